@@ -77,7 +77,12 @@ def _resident_bytes() -> int:
 
 async def fetch_status(path: Path, timeout_s: float = 2.0) -> StatusDocument:
     """Fetch a process's status. Raises OSError if it does not respond, and ValueError if the document is malformed."""
-    return _DECODER.decode(await read_status(path, timeout_s))
+    return decode_status(await read_status(path, timeout_s))
+
+
+def decode_status(document: bytes) -> StatusDocument:
+    """Decode a status document. Raises ValueError if it is malformed."""
+    return _DECODER.decode(document)
 
 
 async def read_status(path: Path, timeout_s: float | None = 2.0) -> bytes:

@@ -9,7 +9,6 @@ from datetime import date
 from decimal import Decimal
 from pathlib import Path
 from typing import TypeVar
-from urllib.parse import parse_qsl, unquote
 
 import uvloop
 
@@ -18,16 +17,17 @@ from exchange.clearing.service.limits import LedgerServiceLimits
 from exchange.clearing.service.queries import open_stored_queries
 from exchange.records.partitions import CLEARING
 from operations.config.loader import load_venue
-from operations.config.process_plan import default_data_dir, run_dir
+from operations.config.process_plan import OPERATOR, default_data_dir, peer_config, run_dir
 from operations.errors import CheckFailedError, UnreachableError, UsageError
 from operations.history.venue_log import DATA_DIR_HINT, fetch_partitions, observer_config, read_log, settled_ends
-from operations.ledger.api.dispatch import call_route, find_route
+from operations.ledger.api.dispatch import call_target
 from operations.ledger.api.errors import TEMPORARY_CODES, ApiError
 from operations.ledger.api.operations import SetAside, Submission, Wait
 from operations.ledger.api.responses import Outcome
 from operations.ledger.api.routes import Context
 from operations.ledger.api.tokens import OPERATOR_TOKEN
-from operations.ledger.client import LedgerClient, Transport, connect
+from operations.ledger.client import LedgerClient, Transport
+from operations.ledger.operator_client import call_ledger
 from operations.ledger.statements import write_statement
 
 _Result = TypeVar("_Result")
@@ -92,28 +92,22 @@ class LedgerTarget:
                 print(f"not final: the ledger has not yet passed the end of {day}", file=sys.stderr)
 
     async def _call_service(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
-        directory = run_dir(self._data_dir)
+        config = peer_config(self._venue, self._data_dir, OPERATOR)
+        services = [process.name for process in self._venue.processes_in_family("ledger")]
         timeout_s = 1.5 * self._limits.ledger_timeout_ms / 1000  # the service's own error is more precise
-        for process in self._venue.processes_in_family("ledger"):
-            try:
-                async with connect(directory / f"{process.name}.api", timeout_s=timeout_s) as ledger:
-                    return await request(ledger)
-            except ApiError as error:
-                if error.code != "unreachable":
-                    raise
-        raise UnreachableError(f"no ledger service responds in {directory}; start the venue, or {DATA_DIR_HINT}")
+        try:
+            return await call_ledger(config, services, request, timeout_s)
+        except ApiError as error:
+            if error.code != "unreachable":
+                raise
+            where = f"in {run_dir(self._data_dir)}; start the venue, or {DATA_DIR_HINT}"
+            if config.jetstream is not None:
+                where = f"({error.message}); see ordinal status"
+            raise UnreachableError(f"no ledger service responds {where}") from error
 
     def _open_log(self) -> Transport:
         context = Context(OPERATOR_TOKEN, open_stored_queries(read_log(self._observer), self._limits))
-
-        async def send(target: str, body: bytes | None) -> bytes:
-            path, _, query = target.partition("?")
-            route, parameters = find_route([unquote(part) for part in path.split("/")])
-            response = await call_route(route, context, [*parameters, *parse_qsl(query)], b"")
-            assert isinstance(response, bytes)
-            return response
-
-        return send
+        return lambda target, _body: call_target(context, "GET", target, b"")
 
 
 @contextmanager

@@ -12,6 +12,7 @@ import msgspec
 import typer
 import uvloop
 
+from exchange.hosting.status_client import NODE
 from exchange.records.positions import End
 from exchange.streams.api import HistoryRemovedError, LogError
 from operations.cli.parameters import Config, Data, Json, PortBase, console, progress_bars
@@ -22,7 +23,6 @@ from operations.history.venue_log import fetch_partitions, observer_config, read
 from operations.reporting.export import FileFormat, check_format, export_events
 from operations.reporting.merged_tape import Coverage, MergedTape, parse_cut
 from operations.reporting.surveillance import analyze_events, print_findings
-from operations.supervisor.node import NODE
 from operations.supervisor.supervision import pid_of
 
 Day = Annotated[

@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 import uvloop
 
+from exchange.hosting.status_client import NODE
 from exchange.telemetry.log import set_up_logging
 from operations.cli.invocation import discard_stdout, invoke
 from operations.cli.parameters import Bots, Config, Data, Host, Node, PlainTcp, PortBase
@@ -17,7 +18,7 @@ from operations.errors import CommandError, UsageError
 from operations.history.record_text import printable
 from operations.order_flow.bots import launch
 from operations.supervisor.data_directory import check_node, claim_data_dir
-from operations.supervisor.node import NODE, run_venue
+from operations.supervisor.node import run_venue
 
 
 def run(

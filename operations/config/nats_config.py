@@ -11,6 +11,7 @@ from operations.config.venue import AUDITOR, INDEXER, Venue
 _ROUTE_USER = "ROUTE"
 """The user as which servers connect to each other. No process can have this name, or derive its password."""
 _STATUS_READERS = ("monitor", AUDITOR, OPERATOR, OBSERVER)
+_LEDGER_METHODS = {"monitor": ("GET",), OPERATOR: ("GET", "POST")}
 
 
 def user_permissions(venue: Venue) -> dict[str, SubjectPermissions]:
@@ -25,6 +26,8 @@ def user_permissions(venue: Venue) -> dict[str, SubjectPermissions]:
             indexes=family == INDEXER,
             reads_status=family in _STATUS_READERS,
             serves_status=family == OPERATOR,
+            ledger_methods=_LEDGER_METHODS.get(family, ()),
+            serves_ledger=family == "ledger",
         )
         for name, family in (families | {OPERATOR: OPERATOR, OBSERVER: OBSERVER}).items()
     }

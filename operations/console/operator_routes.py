@@ -5,7 +5,6 @@ A handler's annotations define how its query is validated and, with its docstrin
 
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -19,7 +18,8 @@ from operations.history.record_text import printable, time_text
 from operations.ledger.api.errors import ApiError
 from operations.ledger.api.parameters import decode_parameters
 from operations.ledger.api.responses import Balances, Page
-from operations.ledger.client import connect
+from operations.ledger.client import LedgerClient
+from operations.ledger.operator_client import call_ledger
 from operations.monitoring.monitor import Monitor
 from operations.monitoring.pipeline import Pipeline
 from operations.monitoring.rejected_logons import group_rejected_logons
@@ -88,15 +88,17 @@ async def list_balances(context: _Context, query: _PageQuery) -> Page[Balances]:
     assert config.monitor is not None
     if not config.monitor.ledgers:
         raise ApiError("not_found", "the config has no ledger service; add one as in config/demo.toml")
-    for name in config.monitor.ledgers:
-        try:
-            async with connect(Path(config.run_dir) / f"{name}.api", timeout_s=_LEDGER_TIMEOUT_S) as ledger:
-                page = await ledger.list_accounts(query.cursor, _ACCOUNTS_PER_PAGE)
-                return Page([await ledger.get_balances(account) for account in page.items], page.next)
-        except ApiError as error:
-            if error.code != "unreachable":
-                raise
-    raise ApiError("not_ready", "no ledger service responds; see /health/ready")
+
+    async def read_page(ledger: LedgerClient) -> Page[Balances]:
+        page = await ledger.list_accounts(query.cursor, _ACCOUNTS_PER_PAGE)
+        return Page([await ledger.get_balances(account) for account in page.items], page.next)
+
+    try:
+        return await call_ledger(config, config.monitor.ledgers, read_page, _LEDGER_TIMEOUT_S)
+    except ApiError as error:
+        if error.code != "unreachable":
+            raise
+        raise ApiError("not_ready", "no ledger service responds; see /health/ready") from error
 
 
 Handler = Callable[[_Context, Any], Awaitable[msgspec.Struct]]

@@ -10,6 +10,7 @@ import asyncio
 import io
 import ssl
 import time
+from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import ExitStack, asynccontextmanager
 from datetime import date
@@ -146,16 +147,15 @@ async def connect(
             yield LedgerClient(_HttpTransport(http, url, timeout_s).send)
 
 
-class _HttpTransport:
+class RetryingTransport(ABC):
     """Retries requests. That is safe because every submission has a reference."""
 
-    def __init__(self, http: aiohttp.ClientSession, url: str, timeout_s: float) -> None:
-        self._http = http
-        self._url = url
+    def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
         self._has_connected = False
 
     async def send(self, path: str, body: bytes | None) -> bytes:
+        """Send a request, as a Transport."""
         deadline, delay_s = time.monotonic() + self._timeout_s, _FIRST_DELAY_S
         unknown: ApiError | None = None
         while True:
@@ -171,6 +171,17 @@ class _HttpTransport:
                     unknown = error
             await asyncio.sleep(delay_s)
             delay_s = min(2 * delay_s, _MAX_DELAY_S)
+
+    @abstractmethod
+    async def _send_once(self, path: str, body: bytes | None, timeout_s: float) -> bytes:
+        """Make one attempt, and set `_has_connected` if it reaches the service."""
+
+
+class _HttpTransport(RetryingTransport):
+    def __init__(self, http: aiohttp.ClientSession, url: str, timeout_s: float) -> None:
+        super().__init__(timeout_s)
+        self._http = http
+        self._url = url
 
     async def _send_once(self, path: str, body: bytes | None, timeout_s: float) -> bytes:
         method, data = ("GET", None) if body is None else ("POST", io.BytesIO(body))

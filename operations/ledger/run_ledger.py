@@ -12,6 +12,7 @@ from exchange.clearing.service.service import LedgerService
 from exchange.hosting.limits import SupervisionLimits
 from exchange.hosting.process import Stop, run_process, sequencer_status, serve, stream_clients
 from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.relay import open_relay
 from exchange.records.partitions import CLEARING, COMMAND, STATE
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import LedgerStatus
@@ -50,6 +51,9 @@ async def run_ledger(config: ProcessConfig, stop: Stop) -> int:
             log.error("cannot listen on port", port=config.ledger.port, reason=error.strerror)
             return 1
         api.listen_unix(Path(config.run_dir) / f"{config.name}.api")
+        if config.jetstream is not None:
+            relay = await stack.enter_async_context(open_relay(config.jetstream, config.name, wait_s=0))
+            api.listen_relay(relay, config.name)
         stack.callback((await serve(config, status, stop, reload)).close)
         stack.callback(service.close)
         starting = asyncio.ensure_future(service.start())

@@ -30,6 +30,7 @@ class Monitor:
     def __init__(self, config: ProcessConfig, client: StatusClient) -> None:
         assert config.monitor is not None
         self.config = config
+        self._client = client
         self._poller = StatusPoller(client, (*config.monitor.processes, *list_supervisors(config)))
         self._evaluator = HealthEvaluator(config)
         self._collector = VenueCollector(config)
@@ -55,6 +56,7 @@ class Monitor:
         """Start monitoring the processes and partitions that a reloaded config adds."""
         assert config.monitor is not None
         self.config = config
+        self._client.nodes = config.nodes
         self._poller.add((*config.monitor.processes, *list_supervisors(config)))
         self._evaluator.expect(config)
         self._collector.config = config

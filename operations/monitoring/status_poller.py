@@ -6,12 +6,12 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import TypeVar
 
-from exchange.hosting.status_client import StatusClient
+from exchange.hosting.relay import MessageTooLargeError
+from exchange.hosting.status_client import TIMEOUT_S, NodeUnreachableError, StatusClient
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import ProcessStatus
 
 INTERVAL_S = 0.5
-TIMEOUT_S = 2.0
 _Status = TypeVar("_Status", bound=ProcessStatus)
 
 
@@ -64,7 +64,7 @@ class StatusPoller:
 
     async def _poll(self, name: str) -> None:
         try:
-            status = await self._client.fetch(name, TIMEOUT_S)
+            status = await self._client.fetch(name)
         except (OSError, ValueError) as error:
             self.latest[name] = PollResult(None, _reason(error), self.latest[name].answered_at)
         else:
@@ -84,6 +84,10 @@ async def poll_statuses(client: StatusClient, names: Iterable[str], kind: type[_
 
 
 def _reason(error: Exception) -> str:
+    if isinstance(error, NodeUnreachableError):
+        return str(error)
+    if isinstance(error, MessageTooLargeError):
+        return f"has too large a status: {error}; raise that limit"
     if isinstance(error, TimeoutError):
         return f"did not answer within {TIMEOUT_S:g} s"
     if isinstance(error, FileNotFoundError | ConnectionError):

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from exchange.hosting.hangup import handle_hangup
 from exchange.hosting.limits import SupervisionLimits
+from exchange.hosting.status_client import NODE
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import NodeStatus
 from exchange.telemetry.status_socket import fetch_status
@@ -21,7 +22,7 @@ from operations.order_flow.bots.plan import BotPlan
 from operations.supervisor.child_process import ChildProcess, command_line, describe_exit
 from operations.supervisor.data_directory import claim_data_dir
 from operations.supervisor.nats_server import ServerProgram, write_server_config
-from operations.supervisor.node import NODE, check_ports_free, lock_data_dir
+from operations.supervisor.node import check_ports_free, lock_data_dir
 
 RESTART_DELAY_S = 20
 """How long a killed node or server stays down, so that the user can watch the others take over."""

@@ -13,6 +13,7 @@ from pathlib import Path
 from exchange.hosting.hangup import handle_hangup
 from exchange.hosting.limits import SupervisionLimits
 from exchange.hosting.process_config import ProcessConfig, load_process_config
+from exchange.hosting.status_client import NODE, relay_statuses
 from exchange.streams.api import ForeignRecordsError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import system_reason_of
@@ -22,7 +23,9 @@ from operations.admin.activation import activate_installed
 from operations.admin.reference_data import publish_reference_data
 from operations.config.ports import PORTS
 from operations.config.process_plan import (
+    OPERATOR,
     entry_module,
+    peer_config,
     plan_processes,
     run_dir,
     serves_only_market_data,
@@ -38,8 +41,6 @@ from operations.supervisor.data_directory import write_private_file
 from operations.supervisor.restarts import RestartPolicy
 from operations.supervisor.supervision import SupervisedProcess, disconnect_reason
 
-NODE = "node"
-"""The name of the supervisor's status socket."""
 _ADDED_FILE = "added-processes"
 """The file that lists the processes added by reloads, one per line."""
 _POLL_S = 0.25
@@ -65,7 +66,9 @@ async def run_venue(
         (run_dir(data_dir) / _ADDED_FILE).unlink(missing_ok=True)
         for config in plan.values():
             write_process_config(config)
-        await _Node(venue, data_dir, plan, bots).run(announce)
+        supervisor = _Node(venue, data_dir, plan, bots)
+        async with relay_statuses(peer_config(venue, data_dir, OPERATOR), node, supervisor.process_names):
+            await supervisor.run(announce)
 
 
 @contextmanager
@@ -153,6 +156,11 @@ class _Node:
         self._stop_requested = asyncio.Event()
         self._force_stop = asyncio.Event()
         self._is_open = False
+
+    @property
+    def process_names(self) -> Container[str]:
+        """A live view of the names of the supervised processes."""
+        return self._processes.keys()
 
     def _supervise(self, config: ProcessConfig) -> SupervisedProcess:
         command = command_line(entry_module(config), config.path)

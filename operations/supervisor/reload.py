@@ -16,7 +16,7 @@ from typing import TypeVar
 import msgspec
 
 from exchange.hosting.process_config import ProcessConfig, SessionEntry, load_process_config
-from exchange.hosting.status_client import StatusClient
+from exchange.hosting.status_client import NODE, StatusClient
 from exchange.records.clearing.operations import LedgerRefdata
 from exchange.records.codec import encode
 from exchange.records.partitions import CLEARING, PartitionKind
@@ -39,7 +39,7 @@ from operations.config.process_plan import plan_processes, run_dir
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, ConfigErrors, UnreachableError, UsageError
 from operations.monitoring.status_poller import poll_statuses
-from operations.supervisor.node import NODE, check_ports_free, start_processes, write_process_config
+from operations.supervisor.node import check_ports_free, start_processes, write_process_config
 
 _REFDATA = reference_data.STREAM
 _POLL_S = 0.05

@@ -22,15 +22,24 @@ class SubjectPermissions:
 
 
 def subject_permissions(
-    venue: str, process: str, access: Iterable[Access], *, indexes: bool, reads_status: bool, serves_status: bool
+    venue: str,
+    process: str,
+    access: Iterable[Access],
+    *,
+    indexes: bool,
+    reads_status: bool,
+    serves_status: bool,
+    ledger_methods: Iterable[str] = (),
+    serves_ledger: bool = False,
 ) -> SubjectPermissions:
     """Return the permissions that `process` needs for its rows of `access`.
 
     With `indexes` it may also create, index and purge those partitions' logs. With `reads_status` it may request the
-    status of any node's processes, and with `serves_status` answer such requests.
+    status of any node's processes, and with `serves_status` answer such requests. It may send requests with
+    `ledger_methods` to any ledger service, and with `serves_ledger` answer those sent to `process`.
     """
     subjects = Subjects(venue)
-    status = f"{subjects.root}.status.*"
+    status = subjects.status("*")
     publish = {f"{subjects.root}.owner.>"}
     subscribe = {f"{subjects.inbox(process)}.>", subjects.owner(process, "*")}
     for row in access:
@@ -48,6 +57,9 @@ def subject_permissions(
         publish.add(status)
     if serves_status:
         subscribe.add(status)
+    publish.update(subjects.ledger("*", method) for method in ledger_methods)
+    if serves_ledger:
+        subscribe.add(subjects.ledger(process, "*"))
     return SubjectPermissions(tuple(sorted(publish)), tuple(sorted(subscribe)))
 
 

@@ -50,6 +50,14 @@ class Subjects:
         """Return the subject on which one instance of a process answers liveness probes."""
         return f"{self.root}.owner.{escape_token(process)}.{instance}"
 
+    def status(self, node: str) -> str:
+        """Return the subject on which a node's supervisor answers status requests."""
+        return f"{self.root}.status.{node}"
+
+    def ledger(self, process: str, method: str) -> str:
+        """Return the subject on which a ledger service answers the operator's requests with one HTTP method."""
+        return f"{self.root}.ledger.{process}.{method}"
+
     def inbox(self, process: str) -> str:
         """Return the prefix of the subjects on which a process receives replies."""
         return f"{self.root}.inbox.{escape_token(process)}"

@@ -2,13 +2,14 @@
 
 from collections.abc import Sequence
 from typing import TypeVar
+from urllib.parse import parse_qsl, unquote
 
 import msgspec
 
 from operations.ledger.api.errors import ApiError
 from operations.ledger.api.operations import explain_decode_error
 from operations.ledger.api.parameters import decode_parameters
-from operations.ledger.api.routes import ROUTES, Context, Route
+from operations.ledger.api.routes import ROUTES, Context, Route, get_statement
 from operations.ledger.api.statement_job import CsvFile
 
 _Schema = TypeVar("_Schema")
@@ -36,6 +37,17 @@ async def call_route(
         raise ApiError("invalid_request", f"{route.method} {route.path} takes no body; use query parameters")
     result = await route.handler(context, *arguments)
     return result if isinstance(result, CsvFile) else msgspec.json.encode(result)
+
+
+async def call_target(context: Context, method: str, target: str, body: bytes) -> bytes:
+    """Serve a request that did not arrive over HTTP. `target` is its path and query. Raises like `call_route`."""
+    path, _, query = target.partition("?")
+    route, parameters = find_route([unquote(part) for part in path.split("/")])
+    if route.method != method or route.handler is get_statement:
+        raise ApiError("method_not_allowed", f"{method} {route.path} is not served here; use the HTTP API")
+    response = await call_route(route, context, [*parameters, *parse_qsl(query)], body)
+    assert isinstance(response, bytes)
+    return response
 
 
 def _decode_json(body: bytes, schema: type[_Schema]) -> _Schema:

@@ -16,13 +16,16 @@ from exchange.clearing.service.errors import LedgerError
 from exchange.clearing.service.limits import LedgerApiLimits
 from exchange.clearing.service.service import LedgerService
 from exchange.hosting.process_config import TokenEntry
+from exchange.hosting.relay import Relay
 from exchange.streams.tls import TlsEntry, server_context
 from exchange.telemetry.log import logger
 from exchange.unix_sockets import unix_address
-from operations.ledger.api.dispatch import call_route, find_route
+from operations.ledger.api.dispatch import call_route, call_target, find_route
 from operations.ledger.api.errors import ApiError
 from operations.ledger.api.listener import BACKLOG, HttpListener, ListenerLimits, bind_tcp, error_response
 from operations.ledger.api.openapi import build_openapi
+from operations.ledger.api.relayed import RelayedReply, RelayedRequest
+from operations.ledger.api.responses import Error
 from operations.ledger.api.routes import Context, Route
 from operations.ledger.api.statement_job import CsvFile, StatementBuilder
 from operations.ledger.api.tokens import OPERATOR_TOKEN, authenticate, check_account, check_permission
@@ -31,6 +34,16 @@ log = logger()
 
 _HEADER_BYTES = 2048
 _CHUNK_BYTES = 64 * 1024
+
+
+def _to_api_error(error: Exception, path: str) -> ApiError:
+    """Convert the exception that is being handled, and log it if it is unexpected."""
+    if isinstance(error, ApiError):
+        return error
+    if isinstance(error, LedgerError):
+        return ApiError(error.code, str(error))
+    log.exception("ledger request failed", path=path)
+    return ApiError("internal_error", "the request failed; see the log of the venue")
 
 
 class ApiServer:
@@ -69,6 +82,23 @@ class ApiServer:
         listening.listen(BACKLOG)
         self._listen(listening, OPERATOR_TOKEN, None)
 
+    def listen_relay(self, relay: Relay, name: str) -> None:
+        """Serve the operator, without a token, over NATS. The server's permissions restrict who may ask."""
+        for method in ("GET", "POST"):
+            relay.serve(relay.subjects.ledger(name, method), partial(self._answer, method))
+
+    async def _answer(self, method: str, message: bytes) -> bytes:
+        try:
+            request = msgspec.json.decode(message, type=RelayedRequest)
+            body = request.body.encode()
+            self._check_size(len(body))
+            context = Context(OPERATOR_TOKEN, self._service.queries, self._service)
+            reply = RelayedReply((await call_target(context, method, request.target, body)).decode())
+        except Exception as error:
+            failure = _to_api_error(error, "")
+            reply = RelayedReply(error=Error(failure.code, failure.message, failure.outcome))
+        return msgspec.json.encode(reply)
+
     async def close(self) -> None:
         """Close all sockets."""
         await asyncio.gather(*(listener.close() for listener in self._listeners))
@@ -91,13 +121,8 @@ class ApiServer:
                 else:
                     token = token or authenticate(self._tokens, request.headers.get("Authorization", ""))
                     return await self._serve(request, route, [*path_values, *request.query.items()], token)
-        except ApiError as error:
-            response = error_response(error)
-        except LedgerError as error:
-            response = error_response(ApiError(error.code, str(error)))
-        except Exception:
-            log.exception("ledger request failed", path=request.path)
-            response = error_response(ApiError("internal_error", "the request failed; see the log of the venue"))
+        except Exception as error:
+            response = error_response(_to_api_error(error, request.path))
         if token is None:
             response.force_close()  # only a client with a token may keep one of the connections
         return await self._send(request, response)

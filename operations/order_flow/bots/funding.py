@@ -4,10 +4,11 @@ import math
 from collections import Counter
 from collections.abc import Iterable
 from decimal import Decimal
-from pathlib import Path
+from functools import partial
 
 from operations.ledger.api.operations import Deposit
-from operations.ledger.client import connect
+from operations.ledger.client import LedgerClient
+from operations.ledger.operator_client import call_ledger
 from operations.order_flow.bots.plan import BotInstrument, BotPlan
 
 _FUNDING_FACTOR = 10
@@ -19,17 +20,20 @@ async def fund_accounts(plan: BotPlan) -> None:
 
     A repeated call deposits nothing more. A fixed reference would ensure that only within the deduplication window.
     """
+    await call_ledger(plan.operator, plan.ledgers, partial(_top_up, plan), timeout_s=5)
+
+
+async def _top_up(plan: BotPlan, ledger: LedgerClient) -> None:
     targets = _compute_targets(plan.instruments)
-    async with connect(Path(plan.ledger_socket), timeout_s=5) as ledger:
-        deposits = []
-        for account in plan.participants:
-            balances = (await ledger.get_balances(account)).balances
-            for asset, target in targets.items():
-                total = int(Decimal(balances[asset].total)) if asset in balances else 0
-                if total < target / 2:
-                    deposits.append(Deposit(account, str(target - total), asset))
-        for deposit in deposits:
-            await ledger.submit(deposit)
+    deposits = []
+    for account in plan.participants:
+        balances = (await ledger.get_balances(account)).balances
+        for asset, target in targets.items():
+            total = int(Decimal(balances[asset].total)) if asset in balances else 0
+            if total < target / 2:
+                deposits.append(Deposit(account, str(target - total), asset))
+    for deposit in deposits:
+        await ledger.submit(deposit)
 
 
 def _compute_targets(instruments: Iterable[BotInstrument]) -> Counter[str]:

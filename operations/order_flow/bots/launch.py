@@ -5,7 +5,7 @@ from pathlib import Path
 
 import msgspec
 
-from operations.config.process_plan import run_dir
+from operations.config.process_plan import OPERATOR, peer_config, run_dir
 from operations.config.tables import BotInstrumentTable, InstrumentTable
 from operations.config.venue import BOTS, Process, Venue
 from operations.errors import UsageError
@@ -16,20 +16,12 @@ _LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 def plan_bots(venue: Venue, data_dir: Path, node: str | None = None) -> BotPlan:
-    """Derive the bots' plan. Raise UsageError if the config has no bots.
-
-    `data_dir` is the directory of `node` or, without `node`, has a subdirectory for each node of a cluster.
-    """
+    """Derive the plan of bots that run on `node`. Raise UsageError if the config has no bots."""
     bots = venue.bots
     if bots is None:
         raise UsageError(f"{venue.file}: has no bots; add a [bots] table, as in config/demo.toml, or omit --bots")
     instruments = {instrument.symbol: instrument for instrument in venue.instruments}
     sessions = (*bots.makers, *bots.takers)
-    ledger_sockets = (
-        run_dir(data_dir if ledger.node == node else data_dir / str(ledger.node)) / f"{ledger.name}.api"
-        for ledger in venue.processes_in_family("ledger")
-        if node in (None, ledger.node)
-    )
     gateways = [process for process in venue.processes.values() if "order_entry" in process.ports]
     return BotPlan(
         addresses=tuple((_find_host(venue, gateway, node), gateway.ports["order_entry"]) for gateway in gateways),
@@ -40,7 +32,8 @@ def plan_bots(venue: Venue, data_dir: Path, node: str | None = None) -> BotPlan:
         takers=tuple(bots.takers),
         participants=tuple(session.participant for session in venue.sessions if session.comp_id in sessions),
         instruments=tuple(_build_instrument(table, instruments[table.symbol]) for table in venue.bot_instruments),
-        ledger_socket=str(next(ledger_sockets, "")),
+        ledgers=tuple(ledger.name for ledger in venue.processes_in_family("ledger")),
+        operator=peer_config(venue, data_dir, OPERATOR),
         status_socket=str(run_dir(data_dir) / f"{BOTS}.sock"),
         state_file=str(data_dir / f"{BOTS}.json"),
     )

@@ -4,6 +4,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from exchange.hosting.process_config import ProcessConfig
 from exchange.records.trading.reference_data import Units
 from operations.history.record_text import price_text, quantity_text
 
@@ -51,7 +52,7 @@ class BotInstrument(Struct, frozen=True):
 class BotPlan(Struct, frozen=True):
     """Everything that the bots' process needs.
 
-    `makers` and `takers` are SenderCompIDs. `ledger_socket` is the operator's API socket, or "" without a ledger.
+    `makers` and `takers` are SenderCompIDs. `ledgers` names the ledger services, which are reached as `operator`.
     A bot tries the order-entry `addresses` in turn.
     """
 
@@ -63,7 +64,8 @@ class BotPlan(Struct, frozen=True):
     takers: tuple[str, ...]
     participants: tuple[str, ...]
     instruments: tuple[BotInstrument, ...]
-    ledger_socket: str
+    ledgers: tuple[str, ...]
+    operator: ProcessConfig
     status_socket: str
     state_file: str
 

@@ -101,7 +101,7 @@ async def run_bots(plan: BotPlan) -> None:
     async with asyncio.TaskGroup() as tasks:
         for bot in bots.values():
             tasks.create_task(bot.stay_connected())
-        if plan.ledger_socket:
+        if plan.ledgers:
             await _fund(plan)
         while True:
             for _ in range(_STEPS_PER_SAVE):
