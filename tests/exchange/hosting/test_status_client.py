@@ -1,0 +1,111 @@
+"""Statuses and ledger requests between hosts, through one NATS server with the permissions of config/cluster.toml."""
+
+import asyncio
+import os
+import subprocess
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+
+from bench.loopback_ports import free_port_base, is_free
+from exchange.hosting import status_client
+from exchange.hosting.relay import open_relay
+from exchange.hosting.status_client import StatusClient, open_status_client, relay_statuses
+from exchange.telemetry.status import CommitterStatus, FollowerStatus, ProcessStatus
+from exchange.telemetry.status_socket import serve_status
+from exchange.unix_sockets import listen_unix
+from operations.config.loader import load_venue
+from operations.config.process_plan import OBSERVER, OPERATOR, peer_config, plan_processes
+from operations.config.venue import Venue
+from operations.monitoring.status_poller import StatusPoller
+from operations.supervisor.nats_server import find_server, write_server_config
+from tests.operations.venues import CONFIGS
+
+
+@pytest.fixture(scope="module")
+def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Venue]:
+    """Start only the server of n1. Requests need no quorum."""
+    venue = load_venue(CONFIGS / "cluster.toml", free_port_base((41, 42, 43, 51)))
+    config = write_server_config(venue, "n1", tmp_path_factory.mktemp("nats"))
+    with subprocess.Popen([find_server().path, "-c", config, "-l", config.with_suffix(".log")]) as server:
+        try:
+            while is_free(venue.port_base + 41):
+                with pytest.raises(subprocess.TimeoutExpired):
+                    server.wait(0.05)
+            yield venue
+        finally:
+            server.kill()
+
+
+def status_with(text: str) -> Callable[[], ProcessStatus]:
+    return lambda: CommitterStatus([text], FollowerStatus(True, 0, 0), ready=True)
+
+
+@pytest.fixture
+async def client(venue: Venue, tmp_path: Path) -> AsyncIterator[StatusClient]:
+    """Relay for n3, whose processes each behave differently. Yield a command's client on another host."""
+    async with AsyncExitStack() as stack:
+        operator = peer_config(venue, tmp_path / "n3", OPERATOR)
+        run_dir = Path(operator.run_dir)
+        run_dir.mkdir(parents=True)
+        texts = {"node": "", "unlisted": "", "matcher-b": "x" * 3_000_000, "ledger-2": os.urandom(1_500_000).hex()}
+        for name, text in texts.items():
+            stack.callback((await serve_status(run_dir / f"{name}.sock", name, status_with(text))).close)
+        await stack.enter_async_context(relay_statuses(operator, "n3", operator.nodes["n3"].processes))
+        client = await stack.enter_async_context(open_status_client(peer_config(venue, tmp_path / "other", OBSERVER)))
+        async with asyncio.timeout(60):
+            while (await poll(client, "node n3")) != {"node n3": ""}:  # noqa: ASYNC110 - no event reports it
+                await asyncio.sleep(0.01)
+        yield client
+
+
+async def poll(client: StatusClient, *names: str) -> dict[str, str]:
+    poller = StatusPoller(client, names)
+    await poller.poll_once()
+    return {name: result.reason for name, result in poller.latest.items()}
+
+
+async def test_stopped_process_and_lost_node_have_different_reasons(client: StatusClient) -> None:
+    assert await poll(client, "monitor-3", "gateway-2", "node n2") == {
+        "monitor-3": "is not running",
+        "gateway-2": "is on node n2, which does not respond",
+        "node n2": "does not respond",
+    }
+
+
+async def test_hung_process_is_not_mistaken_for_a_lost_node(
+    client: StatusClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(status_client, "TIMEOUT_S", 0.05)
+    monkeypatch.setattr(status_client, "_NETWORK_S", 30)
+    async with await listen_unix(asyncio.Protocol, tmp_path / "n3" / "run" / "clearing-b.sock"):
+        assert await poll(client, "clearing-b") == {"clearing-b": "did not answer within 2 s"}
+
+
+async def test_status_is_limited_by_its_compressed_size(client: StatusClient) -> None:
+    assert len((await client.fetch("matcher-b")).damage[0]) == 3_000_000
+    assert await poll(client, "ledger-2") == {
+        "ledger-2": "has too large a status: the reply exceeds the NATS server's max_payload of 1048576 bytes; "
+        "raise that limit"
+    }
+
+
+@pytest.mark.usefixtures("client")
+async def test_supervisor_reads_only_the_sockets_of_its_processes(venue: Venue, tmp_path: Path) -> None:
+    async with open_relay(peer_config(venue, tmp_path, OBSERVER).jetstream, OBSERVER) as relay:
+        assert await relay.request(relay.subjects.status("n3"), b"unlisted", 30) == b"not running"
+
+
+@pytest.mark.parametrize(("user", "method"), [("monitor-1", "POST"), (OBSERVER, "GET"), ("gateway-1", "GET")])
+async def test_server_rejects_ledger_requests_of_other_users(
+    venue: Venue, tmp_path: Path, user: str, method: str
+) -> None:
+    config = plan_processes(venue, tmp_path).get(user) or peer_config(venue, tmp_path, user)
+    async with open_relay(config.jetstream, user) as relay:
+        with pytest.raises(ConnectionError):
+            await relay.request(relay.subjects.ledger("ledger-1", method), b"", 30)
+        assert (
+            f'permissions violation for publish to "ordinal.cluster.ledger.ledger-1.{method.lower()}"' in relay.reason
+        )
