@@ -66,7 +66,7 @@ class Relay:
 
 @asynccontextmanager
 async def open_relay(address: JetStreamAddress, user: str, wait_s: float = _CONNECT_TIMEOUT_S) -> AsyncIterator[Relay]:
-    """Yield a relay once it is connected or has tried every server, at the latest after `wait_s`. It keeps reconnecting."""
+    """Yield a relay once it is connected, has tried every server or has waited `wait_s`. It keeps reconnecting."""
     from exchange.streams.jetstream.connection import Connection
 
     connection = Connection(address, user)

@@ -9,6 +9,7 @@ import msgspec
 
 from exchange.hosting.process_config import ProcessConfig
 from exchange.hosting.relay import MessageTooLargeError, Relay, open_relay
+from exchange.telemetry.reasons import reason_of
 from operations.ledger.api.errors import ApiError
 from operations.ledger.api.relayed import RelayedReply, RelayedRequest
 from operations.ledger.client import LedgerClient, RetryingTransport, connect
@@ -68,6 +69,8 @@ class _RelayTransport(RetryingTransport):
         try:
             return msgspec.json.decode(await self._relay.request(subject, request, timeout_s), type=RelayedReply)
         except MessageTooLargeError as error:
-            raise ApiError("too_large", f"{error}; use the HTTP API") from error
+            raise ApiError("too_large", f"{reason_of(error)}; use the HTTP API") from error
         except ConnectionError as error:
-            raise ApiError("unreachable" if body is None else "outcome_unknown", f"{self._service}: {error}") from error
+            raise ApiError(
+                "unreachable" if body is None else "outcome_unknown", f"{self._service}: {reason_of(error)}"
+            ) from error
