@@ -5,7 +5,6 @@ import json
 import signal
 import socket
 import subprocess
-import sysconfig
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
@@ -14,6 +13,7 @@ from exchange.streams.address import JetStreamAddress
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.log_config import build_log_config
 from exchange.streams.jetstream.log_reader import LogReader
+from operations.supervisor.nats_server import find_server
 
 PASSWORD = "secret"
 ADMIN = "admin"
@@ -53,7 +53,7 @@ class NatsCluster:
 
     def start(self, name: str) -> None:
         """Start a server. It keeps what it has stored before."""
-        program = Path(sysconfig.get_path("scripts")) / "nats-server"
+        program = find_server().path
         command = [program, "-c", self._directory / f"{name}.conf", "-l", self._directory / f"{name}.log"]
         self._processes[name] = subprocess.Popen(command)
 

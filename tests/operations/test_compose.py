@@ -12,10 +12,11 @@ from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
 from operations.config.loader import load_venue
 from operations.config.process_plan import OPERATOR
-from tests.operations.running_demo import DEADLINE_S, ORDINAL, wait_until_healthy
-from tests.operations.venues import CLEARING_DEMO
+from tests.operations.running_demo import DEADLINE_S, ORDINAL, ordinal, wait_until_healthy
+from tests.operations.venues import CLEARING_DEMO, CLUSTER
 
 COMPOSE = Path(__file__).parents[2] / "docker-compose.yml"
+CLUSTER_COMPOSE = COMPOSE.with_name("docker-compose.cluster.yml")
 VENUE_SERVICES = COMPOSE.read_text().split("\nservices:\n")[1].split("\n  dropcopy:\n")[0]
 
 
@@ -73,3 +74,25 @@ def test_service_commands_start_a_venue_outside_containers(tmp_path: Path) -> No
             process.terminate()
         codes = {name: process.wait(DEADLINE_S) for name, process in running.items()}
     assert codes == dict.fromkeys(running, 0), (tmp_path / "log").read_text()
+
+
+@pytest.mark.skipif(shutil.which("docker-compose") is None, reason="docker-compose is not installed")
+def test_docker_compose_accepts_the_cluster_file() -> None:
+    listed = subprocess.check_output(["docker-compose", "-f", CLUSTER_COMPOSE, "config", "--services"], text=True)
+    per_node = [f"{prefix}{node}" for prefix in ("", "nats-", "config-") for node in load_venue(CLUSTER).nodes]
+    assert sorted(listed.split()) == sorted(["network", *per_node])
+
+
+def test_cluster_file_publishes_every_port_and_runs_every_node(tmp_path: Path) -> None:
+    text, venue = CLUSTER_COMPOSE.read_text(), load_venue(CLUSTER)
+    ports = [str(port) for process in venue.processes.values() for port in process.ports.values()]
+    assert re.findall(r'"127\.0\.0\.1:(\d+):\1"', text) == sorted(ports)
+    commands = [json.loads(line) for line in re.findall(r"^    command: (\[.*\])$", text, re.MULTILINE)]
+    assert commands == [
+        [command, "config/cluster.toml", "--node", node, "--data", "/data", *options]
+        for node in venue.nodes
+        for command, options in (("nats-config", ()), ("run", ("--host", "0.0.0.0", "--plain-tcp")))
+    ]
+    assert '["--config", "/data/nats.conf"]' in text
+    written = ordinal("nats-config", str(CLUSTER), "--node", "n1", "--data", str(tmp_path))
+    assert (written.returncode, written.stdout) == (0, f"{tmp_path}/nats.conf\n")

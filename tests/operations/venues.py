@@ -5,6 +5,7 @@ the same reason, its clocks tick every 100 ms unless a test sets `tick_interval_
 """
 
 import os
+import shutil
 from functools import cache
 from pathlib import Path
 
@@ -15,6 +16,8 @@ CONFIGS = Path(__file__).parents[2] / "config"
 CLEARING_DEMO = CONFIGS / "demo.toml"
 """The demo as shipped."""
 LEDGER = CONFIGS / "ledger.toml"
+CLUSTER = CONFIGS / "cluster.toml"
+CLUSTER_PORT_OFFSETS = (1, 2, 3, 11, 12, 13, 41, 42, 43, 51, 52, 53, 70, 71, 80, 81, 82)
 NO_FEED_HEARTBEATS = ("feed_heartbeat_s = 1", "feed_heartbeat_s = 0")
 """A replacement for tests that assert every message that ACME-DC receives."""
 _CREDENTIALS = "demo.credentials.toml"
@@ -42,6 +45,17 @@ def write_demo(
     directory.mkdir(parents=True, exist_ok=True)
     _write_atomically(directory / _CREDENTIALS, credentials)
     return _write_atomically(directory / "venue.toml", text)
+
+
+def write_cluster(directory: Path, *replacements: tuple[str, str], append: str = "") -> Path:
+    """Write the cluster's config and its credentials to `directory`, applying each (old, new) replacement once."""
+    text = CLUSTER.read_text()
+    for old, new in replacements:
+        assert old in text, f"the cluster's config no longer says {old!r}"
+        text = text.replace(old, new, 1)
+    directory.mkdir(parents=True, exist_ok=True)
+    shutil.copy(CLUSTER.with_suffix(".credentials.toml"), directory)
+    return _write_atomically(directory / "venue.toml", text + append)
 
 
 def _select_sections(file: Path, wanted: dict[str, bool]) -> str:

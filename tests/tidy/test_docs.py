@@ -32,7 +32,9 @@ _CODE = re.compile(r"```.*?```|`[^`\n]+`", re.DOTALL)
 
 def command_names() -> set[str]:
     commands = {
-        command.name or command.callback.__name__.replace("_", "-") for command in app.registered_commands if command.callback is not None
+        command.name or command.callback.__name__.replace("_", "-")
+        for command in app.registered_commands
+        if command.callback is not None
     }
     return commands | {str(group.name) for group in app.registered_groups}
 

@@ -18,14 +18,12 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 from nats.errors import NoServersError
 
-from exchange.streams.address import JetStreamAddress
+from exchange.streams.address import OLDEST_SERVER, JetStreamAddress
 from exchange.streams.api import StreamClientError
 from exchange.streams.jetstream.subjects import Subjects
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 
-OLDEST_SERVER = (2, 12)
-"""The oldest supported server release. Replicas of 2.9 diverged permanently after their leader was paused."""
 _CONNECT_TIMEOUT_S = 2
 _RETRY_S = 0.1
 _PING_INTERVAL_S, _MISSED_PINGS = 0.5, 3
