@@ -10,7 +10,11 @@ from exchange.streams.local.history import LocalHistory
 
 def open_history(config: ProcessConfig) -> History:
     """Open the history of a running or stopped venue. Raises LogNotFoundError, another LogError, or OSError."""
-    return open_local_history(Path(config.data_dir))
+    if config.jetstream is None:
+        return open_local_history(Path(config.data_dir))
+    from exchange.streams.jetstream.history import JetStreamHistory
+
+    return JetStreamHistory(config.jetstream, config.name, (home.name for home in config.partitions))
 
 
 def open_local_history(data_dir: Path) -> History:

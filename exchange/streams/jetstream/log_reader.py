@@ -5,6 +5,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from functools import lru_cache, partial
+from typing import Any
 
 import msgspec
 from nats.aio.msg import Msg
@@ -28,18 +29,18 @@ class LogMissingError(ConnectionError):
     """The cluster has no JetStream stream for a partition. An indexer may be about to create it."""
 
 
-class _ApiError(msgspec.Struct):
+class ApiError(msgspec.Struct):
+    """The error in a response of the JetStream API. `code` is an HTTP status, and `err_code` identifies the error."""
+
     description: str = ""
+    code: int = 0
     err_code: int = 0
-
-
-class _Config(msgspec.Struct):
-    metadata: dict[str, str] = {}
 
 
 class _State(msgspec.Struct):
     first_seq: int = 0
     last_seq: int = 0
+    messages: int = 0
     bytes: int = 0
 
 
@@ -56,10 +57,10 @@ class _Cluster(msgspec.Struct):
 class LogInfo(msgspec.Struct):
     """The fields of JetStream's stream info response that the engine uses."""
 
-    config: _Config = msgspec.field(default_factory=_Config)
+    config: dict[str, Any] = {}
     state: _State = msgspec.field(default_factory=_State)
     cluster: _Cluster | None = None
-    error: _ApiError | None = None
+    error: ApiError | None = None
 
 
 def log_metadata(venue: str, partition: str) -> dict[str, str]:
@@ -91,7 +92,7 @@ class LogReader:
         if info.error is not None or (info.cluster is not None and not info.cluster.leader):
             raise ConnectionError(f"{self.partition} has no reachable leader")
         for key, expected in log_metadata(self._connection.address.venue, self.partition).items():
-            if (found := info.config.metadata.get(key)) != expected:
+            if (found := info.config.get("metadata", {}).get(key)) != expected:
                 raise LogError(
                     f"JetStream stream {self.name} is not a log of this venue and release: metadata {key} is "
                     f"{found!r}, not {expected!r}; use another venue.name or another cluster"
@@ -157,6 +158,17 @@ class LogReader:
             f"JetStream stream {self.name} is truncated: messages {first} to {end - 1} are missing; "
             "restore it from a backup"
         )
+
+    async def check_complete(self, info: LogInfo) -> None:
+        """Raise LogError if `info` shows that messages have been removed."""
+        state = info.state
+        if state.first_seq > 1:
+            raise self._missing(1, state.first_seq)
+        if state.messages < state.last_seq:
+            raise LogError(
+                f"JetStream stream {self.name} is truncated: {state.last_seq - state.messages} of its "
+                f"{state.last_seq} messages are missing; restore it from a backup"
+            )
 
     async def verify(self, fold: PartitionFold) -> None:
         """Raise LogError unless the log still has the last message that `fold` has applied."""

@@ -9,6 +9,7 @@ from typing import Protocol
 from exchange.hosting.history import open_local_history
 from exchange.streams.api import History, StreamClient
 from exchange.streams.jetstream.client import JetStreamClient
+from exchange.streams.jetstream.history import JetStreamHistory
 from exchange.streams.limits import StreamLimits
 from tests.exchange.streams.local.harness import ACCESS, HeldDisk, client, sequencer, written_size
 from tests.nats_cluster import NatsCluster
@@ -95,7 +96,7 @@ class JetStreamEngine:
                 connected.failed.exception()
 
     def history(self) -> History:
-        raise NotImplementedError
+        return JetStreamHistory(self._cluster.address(), "observer", ("sym-1",))
 
     def suspend_settling(self) -> None:
         self._cluster.pause("n0")

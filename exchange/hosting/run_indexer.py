@@ -1,0 +1,41 @@
+"""The indexer process of a JetStream venue's node: `python -m exchange.hosting.run_indexer CONFIG.json`."""
+
+from exchange.hosting.process import EXIT_NO_RESTART, Stop, exit_code_for, freeze_memory, run_process, serve
+from exchange.hosting.process_config import ProcessConfig
+from exchange.streams.api import LogError, StreamClientError
+from exchange.streams.jetstream.indexer import Indexer
+from exchange.streams.limits import StreamLimits
+from exchange.telemetry.log import logger
+from exchange.telemetry.reasons import reason_of
+
+log = logger()
+
+
+async def run_indexer(config: ProcessConfig, stop: Stop) -> int:
+    """Create, check and index the logs until shutdown. Return the exit code."""
+    assert config.jetstream is not None
+    indexer = Indexer(config.jetstream, config.name, config.limits.select(StreamLimits))
+
+    async def reload(updated: ProcessConfig) -> None:
+        await indexer.open([home.name for home in updated.partitions])
+
+    freeze_memory()
+    indexer.start([home.name for home in config.partitions])
+    status_server = await serve(config, indexer.status, stop, reload)
+    try:
+        await stop.wait([indexer.failed])
+    except LogError as error:
+        log.error("log cannot be used", reason=reason_of(error))
+        return exit_code_for(error)
+    except StreamClientError as error:
+        log.error("NATS cannot be used", reason=reason_of(error))
+        # During a reload, a server may reject a subject until its own config has been reloaded.
+        return 1 if indexer.is_ready else EXIT_NO_RESTART
+    finally:
+        status_server.close()
+        await indexer.close()
+    return 0
+
+
+if __name__ == "__main__":
+    run_process(run_indexer)

@@ -1,0 +1,180 @@
+"""The JetStream engine's `History`: folds ranges of the logs, each from the nearest index entry."""
+
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
+
+from exchange.records.partitions import COMMAND
+from exchange.records.positions import End, Position, StreamPosition
+from exchange.records.record import Record
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import LogNotFoundError, ReadRun, StoredPartition
+from exchange.streams.jetstream.fold import EPOCH, PartitionFold
+from exchange.streams.jetstream.log_config import deleted_log_error, list_created_partitions
+from exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogInfo, LogMissingError, LogReader
+from exchange.streams.jetstream.messages import LogEntry
+from exchange.streams.jetstream.reader_thread import ReaderThread
+from exchange.streams.jetstream.subjects import PERMANENT_STREAMS
+
+_CURSORS, _NEAR_RECORDS = 4, 2048
+"""The ends of recent reads that are kept per partition, and how far before the next read one may be to be reused."""
+
+
+class JetStreamHistory:
+    """Reads those of `partitions` that have a log, as the NATS user `process`. Use it from one thread at a time."""
+
+    def __init__(self, address: JetStreamAddress, process: str, partitions: Iterable[str]) -> None:
+        self._venue = address.venue
+        self._thread = ReaderThread(address, process)
+        self._cursors = {name: deque[PartitionFold](maxlen=_CURSORS) for name in partitions}
+        self._folds: dict[str, PartitionFold] = {}
+        try:
+            self.refresh()
+        except BaseException:
+            self._thread.stop()  # the traceback keeps this object alive
+            raise
+
+    def refresh(self) -> None:
+        """Extend the view to the current ends of the logs."""
+        calls = {name: self._thread.submit(name, partial(_capture, self._folds.get(name))) for name in self._cursors}
+        try:
+            found = {name: captured for name, call in calls.items() if (captured := call.result()) is not None}
+        finally:
+            for call in calls.values():
+                call.cancel()
+        if not found:
+            raise LogNotFoundError(f"the NATS cluster has no logs of venue {self._venue}")
+        created = list_created_partitions(found[COMMAND][0]) if COMMAND in found else set()
+        for name in sorted((created | self._folds.keys()) & (calls.keys() - found.keys())):
+            # An indexer may have created the log between the two requests.
+            if (captured := self._thread.submit(name, partial(_capture, None)).result()) is None:
+                raise deleted_log_error(self._venue, name)
+            found[name] = captured
+        self._folds = {name: fold for name, (_, fold) in found.items()}
+        self.partitions = {
+            name: StoredPartition(EPOCH, fold.end, {stream: state.end for stream, state in fold.streams.items()})
+            for name, fold in self._folds.items()
+        }
+
+    def records(self, partition: str, first: Position = Position(0), end: End | None = None) -> Iterator[Record]:
+        """Iterate over a partition's records from `first` to `end`."""
+        end = self.partitions[partition].end if end is None else end
+        return _split_runs(self.runs(partition, first, end, lambda _: True))
+
+    def runs(self, partition: str, first: Position, end: End, wants: Callable[[str], bool]) -> Iterator[ReadRun]:
+        """Iterate over the runs of the selected streams."""
+        runs = self._read_range(partition, first, min(end, self.partitions[partition].end))
+        return (run for run in runs if wants(run.stream))
+
+    def search(self, partition: str, first: Position, end: End, patterns: Collection[bytes]) -> Iterator[Record]:
+        """Iterate over the records that contain a pattern."""
+        runs = self.runs(partition, first, end, lambda _: True)
+        candidates = (run for run in runs if _contains_any(b"".join(run.payloads), patterns))
+        return (record for record in _split_runs(candidates) if _contains_any(record.payload, patterns))
+
+    def stream_records(
+        self, partition: str, stream: str, first: StreamPosition = StreamPosition(0)
+    ) -> Iterator[Record]:
+        """Iterate over a stream's records from `first`."""
+        end = self.partitions[partition].stream_ends.get(stream, 0) if partition in self.partitions else 0
+        if first >= end:
+            return iter(())
+        read = self._read_permanent if stream in PERMANENT_STREAMS else self._read_stream
+        records = _split_runs(read(partition, stream, first, end))
+        return (record for record in records if first <= record.stream_position < end)
+
+    def _read_range(self, partition: str, first: Position, end: End) -> Iterator[ReadRun]:
+        if first >= end:
+            return
+        cursors = self._cursors[partition]
+        fold = next((cursor for cursor in reversed(cursors) if 0 <= first - cursor.end <= _NEAR_RECORDS), None)
+        if fold is None:
+            fold = self._find_fold(partition, lambda fold: fold.end <= first)
+        else:
+            cursors.remove(fold)
+        for entries in self._read_batches(partition, fold.sequence):
+            for entry in entries:
+                for run in fold.apply(entry):
+                    start, stop = max(0, first - run.position), min(len(run.payloads), end - run.position)
+                    if start < stop:
+                        yield run if stop - start == len(run.payloads) else _slice_run(run, start, stop)
+                if fold.end >= end:
+                    cursors.append(fold)
+                    return
+
+    def _read_permanent(self, partition: str, stream: str, first: int, end: int) -> Iterator[ReadRun]:
+        placements, position = self._folds[partition].placements, Position(0)
+        while first < end:
+            read = partial(LogReader.read_permanent, placements=placements, first=position)
+            for run in self._thread.submit(partition, read).result():
+                position = Position(run.position + len(run.payloads))
+                if run.stream == stream:
+                    first = max(first, run.first + len(run.payloads))
+                    yield run
+
+    def _read_stream(self, partition: str, stream: str, first: int, end: int) -> Iterator[ReadRun]:
+        """Yield a stream's runs. After a batch without any, skip to the last index entry before the next one."""
+        fold = PartitionFold(partition)
+        while True:
+            found = self._find_fold(partition, partial(_is_before, stream, max(first, fold.end_of(stream))))
+            fold = max(fold, found, key=lambda fold: fold.sequence)
+            for entries in self._read_batches(partition, fold.sequence):
+                runs = [run for entry in entries for run in fold.apply(entry) if run.stream == stream]
+                yield from runs
+                if fold.end_of(stream) >= end:
+                    return
+                if not runs:
+                    break
+
+    def _find_fold(self, partition: str, accepts: Callable[[PartitionFold], bool]) -> PartitionFold:
+        return self._thread.submit(partition, lambda log: log.find_fold(accepts)).result()
+
+    def _read_batches(self, partition: str, sequence: int) -> Iterator[list[LogEntry]]:
+        """Yield the entries after `sequence`, up to the end of the view. The next batch is fetched meanwhile."""
+        last = self._folds[partition].sequence
+        assert sequence < last, "callers read only records that are in the view"
+        call = self._thread.submit(partition, partial(LogReader.fetch_next, sequence=sequence, last=last))
+        try:
+            while sequence < last:
+                entries = call.result()
+                sequence = entries[-1].sequence
+                if sequence < last:
+                    call = self._thread.submit(partition, partial(LogReader.fetch_next, sequence=sequence, last=last))
+                yield entries
+        finally:
+            call.cancel()
+
+
+async def _capture(fold: PartitionFold | None, log: LogReader) -> tuple[LogInfo, PartitionFold] | None:
+    """Return a log's info and its current state, or None if it does not exist. May advance `fold` in place."""
+    try:
+        info = await log.fetch_info()
+    except LogMissingError:
+        return None
+    last = info.state.last_seq
+    if fold is None or last - fold.sequence > 2 * BATCH_MESSAGES:
+        fold = await log.find_fold()
+    while fold.sequence < last:
+        for entry in await log.fetch_next(fold.sequence, last):
+            fold.apply(entry)
+    return info, fold
+
+
+def _is_before(stream: str, first: int, fold: PartitionFold) -> bool:
+    return fold.end_of(stream) <= first
+
+
+def _contains_any(data: bytes, patterns: Collection[bytes]) -> bool:
+    return any(pattern in data for pattern in patterns)
+
+
+def _slice_run(run: ReadRun, start: int, stop: int) -> ReadRun:
+    position, first = Position(run.position + start), StreamPosition(run.first + start)
+    return ReadRun(run.stream, position, first, run.event_time, run.sequencing_time, run.payloads[start:stop])
+
+
+def _split_runs(runs: Iterable[ReadRun]) -> Iterator[Record]:
+    for run in runs:
+        for offset, payload in enumerate(run.payloads):
+            position, stream_position = Position(run.position + offset), StreamPosition(run.first + offset)
+            yield Record(position, run.stream, stream_position, run.event_time, run.sequencing_time, payload)

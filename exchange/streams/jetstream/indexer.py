@@ -1,0 +1,162 @@
+"""The indexer: creates and checks a venue's logs, appends their index entries and reports their state (decision 72)."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Sequence
+
+from exchange.streams.address import JETSTREAM, JetStreamAddress
+from exchange.streams.api import ReadRun
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.fold import EPOCH, encode_index_entry
+from exchange.streams.jetstream.follower import RETRY_S, PartitionFollower
+from exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, SuspectedLogError, check_server, prepare_logs
+from exchange.streams.jetstream.messages import Append, Difference, LogEntry
+from exchange.streams.levels import COMMITTED_1, SEQUENCED, level_name
+from exchange.streams.limits import StreamLimits
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import IndexerStatus, LinkStatus, PartitionStatus, ReplicaDifference, ReplicationStatus
+
+_POLL_S = 0.5
+_CHECK_S, _SUSPECT_S = 5.0, 3.0
+"""The interval between checks of the logs, and how long a suspected failure must persist."""
+_INTERVAL_MESSAGES, _INTERVAL_BYTES = 1000, 8 * 1024 * 1024
+"""An index entry is due after either amount. A reader folds about this much before its first record."""
+_LOG_BYTES_PER_ENTRY_BYTE, _STORED_OVERHEAD_BYTES = 10, 80
+"""Large entries are spaced out to a tenth of the log. The server stores each message with its subject and a header."""
+log = logger()
+
+
+class _IndexedPartition:
+    """Follows one partition, counts its records and appends its index entries."""
+
+    def __init__(self, connection: Connection, name: str) -> None:
+        self.follower = PartitionFollower(connection, name, self, _POLL_S)
+        self.appended: defaultdict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))
+        self.absorbed: defaultdict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))
+        self.differences: dict[str, int] = {}
+        """The first position at which replicas differed, by stream."""
+        self._connection = connection
+        self._messages = self._bytes = self._entry_bytes = 0
+        """The amount of log since the last index entry, and that entry's size."""
+
+    def on_entry(self, entry: LogEntry, runs: Sequence[ReadRun]) -> None:
+        if entry.is_index:
+            self._messages, self._bytes, self._entry_bytes = 0, 0, entry.size
+            return
+        self._messages += 1
+        self._bytes += entry.size + _STORED_OVERHEAD_BYTES
+        attempt = entry.attempt
+        if isinstance(attempt, Difference):
+            self.differences.setdefault(attempt.stream, attempt.position)
+        elif isinstance(attempt, Append):
+            state = self.follower.fold.streams[attempt.stream]
+            appended = sum(len(run.payloads) for run in runs)
+            if appended:
+                self.appended[attempt.stream][attempt.tag or ""] += appended
+            if appended < attempt.count and attempt.fencing_token == state.fencing_token and attempt.first <= state.end:
+                self.absorbed[attempt.stream][attempt.tag or ""] += attempt.count - appended
+
+    def on_batch_end(self) -> None:
+        fold, info = self.follower.fold, self.follower.info
+        is_due = self._messages >= _INTERVAL_MESSAGES or self._bytes >= _INTERVAL_BYTES
+        is_due = is_due and self._bytes >= self._entry_bytes * _LOG_BYTES_PER_ENTRY_BYTE
+        # The rest of a backlog may contain another indexer's entry.
+        if not is_due or info is None or fold.sequence < info.state.last_seq:
+            return
+        entry = encode_index_entry(fold)
+        self._messages, self._bytes, self._entry_bytes = 0, 0, len(entry)
+        if len(entry) + ENVELOPE_BYTES <= self._connection.max_payload:
+            self._connection.publish(self._connection.subjects.index(fold.partition), entry)
+        else:
+            remedy = "raise the NATS servers' max_payload; until then, processes start ever more slowly"
+            log.error("index entry too large", partition=fold.partition, bytes=len(entry), remedy=remedy)
+
+    def status(self) -> PartitionStatus:
+        fold = self.follower.fold
+        levels: dict[str, int] = {level_name(SEQUENCED): fold.end, level_name(COMMITTED_1): fold.end}
+        return PartitionStatus(fold.partition, EPOCH, levels, len(fold.streams), fold.sequencing_time)
+
+    def replication(self) -> ReplicationStatus:
+        info = self.follower.info
+        if info is None or not self._connection.connected:
+            return ReplicationStatus(None, {}, 0)
+        if info.cluster is None:
+            return ReplicationStatus(JETSTREAM, {}, info.state.bytes)
+        followers = {replica.name: replica.current for replica in info.cluster.replicas}
+        return ReplicationStatus(info.cluster.leader, followers, info.state.bytes)
+
+
+class Indexer:
+    """Maintains the logs of a venue. `failed` completes with a LogError if a log or a server is unusable."""
+
+    def __init__(self, address: JetStreamAddress, process: str, limits: StreamLimits) -> None:
+        self.is_ready = False
+        """Whether the logs of the first `open` exist, and have been checked and read."""
+        self._limits = limits
+        self._connection = Connection(address, process)
+        self._partitions: dict[str, _IndexedPartition] = {}
+        self._reason = "the logs are not checked yet"
+        self.failed = self._connection.failed
+
+    def start(self, partitions: Sequence[str]) -> None:
+        """Connect, open `partitions`, and keep checking all logs."""
+        self._connection.start()
+        self._connection.spawn(self._run(partitions))
+
+    async def close(self) -> None:
+        """Disconnect."""
+        await self._connection.close()
+
+    async def _run(self, partitions: Sequence[str]) -> None:
+        await self.open(partitions)
+        self.is_ready = True
+        log.info("logs ready", partitions=len(partitions))
+        while True:
+            await asyncio.sleep(_CHECK_S)
+            await self._prepare(tuple(self._partitions))
+
+    async def open(self, partitions: Sequence[str]) -> None:
+        """Create the logs of new partitions, and wait until each has been read to its end. Raises LogError."""
+        await self._prepare(partitions)
+        for name in partitions:
+            if name not in self._partitions:
+                self._partitions[name] = _IndexedPartition(self._connection, name)
+        for name in partitions:
+            while not self._partitions[name].follower.is_open:
+                await self._partitions[name].follower.wait_for_change()
+
+    async def _prepare(self, partitions: Sequence[str]) -> None:
+        loop, suspected_at = asyncio.get_running_loop(), None
+        while True:
+            try:
+                await check_server(self._connection, self._limits.record_bytes)
+                await prepare_logs(self._connection, partitions)
+            except SuspectedLogError as error:
+                self._reason, suspected_at = str(error), suspected_at or loop.time()
+                if loop.time() > suspected_at + _SUSPECT_S:
+                    raise
+            except ConnectionError as error:
+                self._reason, suspected_at = str(error), None
+            else:
+                self._reason = ""
+                return
+            await asyncio.sleep(RETRY_S)
+
+    def status(self) -> IndexerStatus:
+        """Return the document for the status socket."""
+        reasons = (partition.follower.reason for partition in self._partitions.values())
+        reason = self._connection.reason or next(filter(None, reasons), "" if self.is_ready else self._reason)
+        opened = {name: partition for name, partition in self._partitions.items() if partition.follower.is_open}
+        return IndexerStatus(
+            ready=self.is_ready,
+            sequencers={JETSTREAM: LinkStatus(not reason, reason)},
+            partitions=[partition.status() for partition in opened.values()],
+            appended={name: dict(partition.appended) for name, partition in opened.items()},
+            absorbed={name: dict(partition.absorbed) for name, partition in opened.items()},
+            replica_differences=[
+                ReplicaDifference(name, stream, position)
+                for name, partition in opened.items()
+                for stream, position in partition.differences.items()
+            ],
+            replication={name: partition.replication() for name, partition in opened.items()},
+        )

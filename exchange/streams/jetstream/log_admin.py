@@ -1,0 +1,112 @@
+"""Creates a venue's logs, and checks that they and the servers are fit for use. Indexers do so concurrently."""
+
+import asyncio
+from collections.abc import Collection
+
+import msgspec
+
+from exchange.records.partitions import COMMAND
+from exchange.streams.api import LogError
+from exchange.streams.jetstream.connection import Connection, NoRespondersError
+from exchange.streams.jetstream.log_config import (
+    add_created_partitions,
+    build_log_config,
+    check_log_config,
+    deleted_log_error,
+    list_created_partitions,
+)
+from exchange.streams.jetstream.log_reader import ApiError, LogInfo, LogMissingError, LogReader
+from exchange.streams.jetstream.publication import MESSAGE_BYTES
+
+ENVELOPE_BYTES = 4096
+"""The room that a message needs beside its content, for stream names and headers."""
+_TIMEOUT_S = 1.0
+_NOT_ENABLED = (10039, 10076)
+_NO_PEERS, _NAME_IN_USE, _NOT_CLUSTERED = 10005, 10058, 10074
+
+
+class SuspectedLogError(LogError):
+    """A failure that a starting cluster can also show for a moment. It is real if it persists."""
+
+
+class _Response(msgspec.Struct):
+    error: ApiError | None = None
+
+
+async def call_api(connection: Connection, action: str, request: object, timeout_s: float) -> ApiError | None:
+    """Send a request to the JetStream API, and return its error, if any. Raises ConnectionError."""
+    payload = b"" if request is None else msgspec.json.encode(request)
+    return msgspec.json.decode(await connection.request(f"$JS.API.{action}", payload, timeout_s), type=_Response).error
+
+
+async def check_server(connection: Connection, record_bytes: int) -> None:
+    """Raise LogError if the connected server cannot store the venue's messages, or ConnectionError."""
+    needed = max(record_bytes, MESSAGE_BYTES) + ENVELOPE_BYTES
+    if connection.connected and connection.max_payload < needed:
+        raise LogError(
+            f"the NATS server's max_payload is {connection.max_payload}, too small for limits.record_bytes = "
+            f"{record_bytes}; set max_payload to at least {needed}"
+        )
+    try:
+        error = await call_api(connection, "INFO", None, _TIMEOUT_S)
+        is_enabled = error is None or error.err_code not in _NOT_ENABLED
+    except NoRespondersError:
+        is_enabled = False
+    except ConnectionError as error:
+        raise ConnectionError(connection.reason or "the NATS cluster has no leader") from error
+    if not is_enabled:
+        raise SuspectedLogError(
+            f"JetStream is not enabled for NATS user {connection.process}; enable it on the servers and in the account"
+        )
+
+
+async def prepare_logs(connection: Connection, partitions: Collection[str]) -> None:
+    """Create the logs that have never existed, and check all. Raises ConnectionError, to be retried, or LogError.
+
+    The command partition's log is created first, and lists the others once they exist. This tells a deleted log from
+    that of a new partition.
+    """
+    venue, logs = connection.address.venue, {name: LogReader(connection, name) for name in partitions}
+    command = await _find_log(logs[COMMAND])
+    others = [name for name in partitions if name != COMMAND]
+    found = dict(zip(others, await asyncio.gather(*(_find_log(logs[name]) for name in others)), strict=True))
+    if command is None and any(found.values()):
+        raise SuspectedLogError(str(deleted_log_error(venue, COMMAND)))
+    command = command or await _create_log(connection, logs[COMMAND])
+    created = list_created_partitions(command)
+    for name, info in (found | {COMMAND: command}).items():
+        if info is not None:
+            check_log_config(connection.address, name, info)
+            await logs[name].check_complete(info)
+        elif name in created:
+            raise SuspectedLogError(str(deleted_log_error(venue, name)))
+    await asyncio.gather(*(_create_log(connection, logs[name]) for name in others if found[name] is None))
+    if not created.issuperset(partitions):
+        await _configure(connection, "UPDATE", logs[COMMAND], add_created_partitions(command, partitions))
+
+
+async def _find_log(log: LogReader) -> LogInfo | None:
+    try:
+        return await log.fetch_info()
+    except LogMissingError:
+        return None
+
+
+async def _create_log(connection: Connection, log: LogReader) -> LogInfo:
+    await _configure(connection, "CREATE", log, build_log_config(connection.address, log.partition))
+    return await log.fetch_info()
+
+
+async def _configure(connection: Connection, action: str, log: LogReader, config: object) -> None:
+    failure = f"cannot {action.lower()} JetStream stream {log.name}"
+    try:
+        error = await call_api(connection, f"STREAM.{action}.{log.name}", config, _TIMEOUT_S)
+    except ConnectionError as unanswered:
+        raise ConnectionError(f"{failure}: {unanswered}") from unanswered
+    if error is None or error.err_code == _NAME_IN_USE:  # another indexer was faster
+        return
+    if error.err_code == _NOT_CLUSTERED:
+        raise LogError(f"{failure}: {error.description}; use a cluster of {connection.address.replicas} servers")
+    if error.code == 400 and error.err_code != _NO_PEERS:
+        raise SuspectedLogError(f"{failure}: {error.description}; use another venue.name or another NATS account")
+    raise ConnectionError(f"{failure}: {error.description}")
