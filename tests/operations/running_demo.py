@@ -21,7 +21,7 @@ from typing import Any
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
 from exchange.telemetry.status_socket import read_status
-from tests.operations.venues import DEMO
+from tests.operations.venues import CLUSTER_PORT_OFFSETS, DEMO
 
 ROOT = Path(__file__).parents[2]
 DEADLINE_S = 60
@@ -48,16 +48,21 @@ def environment(sources: Path | None) -> dict[str, str]:
 
 
 class RunningVenue:
-    """An `ordinal run` process that logs to a file next to its data. `sources` selects another checkout."""
+    """An `ordinal run` process that logs to a file next to its data. `sources` selects another checkout.
+
+    A JetStream venue is started with `ordinal run-cluster`.
+    """
 
     def __init__(self, data: Path, config: Path = DEMO, sources: Path | None = None, *options: str) -> None:
         self.data = data
         self.config = config
-        self.port_base = free_port_base(PORT_OFFSETS)
+        is_cluster = 'engine = "jetstream"' in config.read_text()
+        self.port_base = free_port_base(CLUSTER_PORT_OFFSETS if is_cluster else PORT_OFFSETS)
         self.printed = ""
         self.log = data.with_name(f"{data.name}.log")
         with self.log.open("ab") as log:
-            command = [ORDINAL, "run", str(config), "--data", str(data), "--port-base", str(self.port_base), *options]
+            run = "run-cluster" if is_cluster else "run"
+            command = [ORDINAL, run, str(config), "--data", str(data), "--port-base", str(self.port_base), *options]
             self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, env=environment(sources))
 
     def wait_until_open(self) -> str:

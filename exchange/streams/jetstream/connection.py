@@ -309,4 +309,5 @@ async def _disconnect(client: Client) -> None:
         # nats-py has no public way to abort, and leaves the socket open after some failures.
         writer = getattr(client._transport, "_io_writer", None)
         if writer is not None:
-            writer.transport.abort()
+            with suppress(AttributeError):  # Python 3.11 raises it for a TLS transport that was closed twice
+                writer.transport.abort()
