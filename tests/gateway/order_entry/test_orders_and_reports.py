@@ -218,12 +218,11 @@ async def test_interrupted_catch_up_resumes_and_lost_reports_are_resent() -> Non
         await running.released()
         acme = await running.connect(number=acme.number)
         await acme.log_on()
+        keep(held, await acme.until("|14=6000|"))
         await until(running.is_live)
         missing = next(number for number in range(5, 10_000) if number not in held)
         await acme.send(acme.frame("2", f"7={missing}|16=0|"))
-        keep(held, await acme.heartbeat("END"))
-        await until(lambda: not running.fix().resending)
-        keep(held, await acme.heartbeat("SECOND END"))
+        keep(held, await acme.until("|14=6000|"))
         fills = [held[number] for number in sorted(held)]
         assert fills == list(range(1, 6_001))
 
