@@ -59,4 +59,7 @@ def test_every_module_that_reads_a_clock_is_given_the_simulated_one() -> None:
     found = {
         name for name, path in modules().items() if within(name, "exchange", "gateway") and "time" in imports(path)
     }
-    assert found - {"gateway.initiator"} == CLOCK_READERS  # no venue process runs the initiator
+    # No venue process runs the initiator, and the simulator runs the local engine.
+    assert {
+        name for name in found if not within(name, "gateway.initiator", "exchange.streams.jetstream")
+    } == CLOCK_READERS

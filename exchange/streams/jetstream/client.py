@@ -30,6 +30,7 @@ from exchange.streams.jetstream.stream_reader import StreamReader
 from exchange.streams.jetstream.subscription import JetStreamSubscription
 from exchange.streams.limits import StreamLimits
 from exchange.telemetry.log import logger
+from exchange.telemetry.reasons import reason_of
 
 _LINGER_S = 2.0
 """How long `close` waits for staged records to settle."""
@@ -162,10 +163,12 @@ class JetStreamClient:
                 return await self._ownership.claim(partition.follower, partition.outbox, stream, NEXT_TOKEN, True)
             except ClaimRejectedError as error:
                 if error.reject_reason == ClaimRejectReason.TAGGED:
-                    raise StreamClientError(str(error)) from error
-                if str(error) != logged:
-                    log.warning("stream not opened yet", partition=partition.name, stream=stream, reason=str(error))
-                    logged = str(error)
+                    raise StreamClientError(reason_of(error)) from error
+                if reason_of(error) != logged:
+                    log.warning(
+                        "stream not opened yet", partition=partition.name, stream=stream, reason=reason_of(error)
+                    )
+                    logged = reason_of(error)
             await asyncio.sleep(RETRY_S)
 
     async def _share(self, partition: _Partition, stream: str) -> StreamFold:

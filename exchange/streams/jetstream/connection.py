@@ -212,7 +212,7 @@ class Connection:
         """Describe a failure to connect. Raises StreamClientError if retrying cannot succeed."""
         if isinstance(error, NoServersError) and self._socket_error is not None:
             error, self._socket_error = self._socket_error, None
-        if "authorization violation" in str(error).lower():
+        if "authorization violation" in reason_of(error).lower():
             raise StreamClientError(
                 f"{url} rejected this process: process {self.process!r} is not configured, or has another password; "
                 "generate the server's config from the venue's config and credentials"
@@ -248,9 +248,9 @@ class Connection:
     async def _on_error(self, error: Exception) -> None:
         if isinstance(error, OSError):
             self._socket_error = error
-        elif "permissions violation" in str(error):
-            remedy = "generate the server's config from the venue's config"
-            self.fail(StreamClientError(f"NATS user {self.process}: {str(error).removeprefix('nats: ')}; {remedy}"))
+        elif "permissions violation" in reason_of(error):
+            violation, remedy = reason_of(error).removeprefix("nats: "), "generate the server's config again"
+            self.fail(StreamClientError(f"NATS user {self.process}: {violation}; {remedy}"))
 
     async def _use(self, client: Client, url: str) -> None:
         """Send through a connected client until it is lost."""

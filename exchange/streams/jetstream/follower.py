@@ -17,6 +17,7 @@ from exchange.streams.jetstream.fold import PartitionFold
 from exchange.streams.jetstream.log_reader import LogInfo, LogReader
 from exchange.streams.jetstream.messages import LogEntry
 from exchange.telemetry.log import logger
+from exchange.telemetry.reasons import reason_of
 
 _SILENCE_S = 1.25
 """The time without a message after which the leader is probed. The default clock tick makes probes unnecessary."""
@@ -111,7 +112,7 @@ class PartitionFollower:
                 try:
                     await self._probe()
                 except ConnectionError as error:
-                    self._on_probe_failed(str(error))
+                    self._on_probe_failed(reason_of(error))
             await asyncio.sleep(RETRY_S if self._leader_error else self._heard_at + interval_s - self._loop.time())
 
     def _on_probe_failed(self, reason: str) -> None:
@@ -167,7 +168,7 @@ class PartitionFollower:
             try:
                 await self._catch_up()
             except ConnectionError as error:
-                self._read_error = str(error)
+                self._read_error = reason_of(error)
                 self.wake_waiters()
                 await asyncio.sleep(RETRY_S)
             else:

@@ -15,6 +15,7 @@ from exchange.streams.api import LogError, ReadRun
 from exchange.streams.jetstream.connection import Connection, status_of
 from exchange.streams.jetstream.fold import PartitionFold, Placement, decode_index_entry, place_records
 from exchange.streams.jetstream.messages import FORMAT, Append, LogEntry, decode_attempt
+from exchange.telemetry.reasons import reason_of
 
 BATCH_MESSAGES, _BATCH_BYTES = 1024, 1024 * 1024
 """A batch ends with the message that reaches either limit."""
@@ -119,7 +120,7 @@ class LogReader:
         try:
             replies = await self._connection.request_many(subject, payload, _READ_TIMEOUT_S, is_last)
         except ConnectionError as error:
-            raise ConnectionError(f"{self.partition} cannot be read: {error}") from error
+            raise ConnectionError(f"{self.partition} cannot be read: {reason_of(error)}") from error
         status = status_of(replies[-1])
         if status not in ("", "204", "404"):
             raise ConnectionError(f"{self.partition} cannot be read: status {status}")

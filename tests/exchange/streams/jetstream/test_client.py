@@ -1,0 +1,312 @@
+"""The client on real servers: lost messages, leader elections, takeovers and replicas."""
+
+import asyncio
+import json
+import random
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from itertools import count
+from pathlib import Path
+
+import pytest
+from nats.aio.msg import Msg
+
+from exchange.records.positions import Position, StreamPosition
+from exchange.streams.access import Access
+from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, LogError, StreamClientError
+from exchange.streams.jetstream import connection, outbox, ownership, subscription
+from exchange.streams.jetstream.client import JetStreamClient
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.follower import PartitionFollower
+from exchange.streams.jetstream.log_reader import LogReader
+from exchange.streams.jetstream.messages import Append, Attempt, Difference, encode_attempt
+from exchange.streams.levels import SETTLED
+from exchange.streams.limits import StreamLimits
+from tests.exchange.streams.local.harness import Recorder, until
+from tests.nats_cluster import NatsCluster
+
+PROCESSES = ("one", "two", "three")
+ACCESS = [Access(process, "sym-1", ("*",), ("*",)) for process in PROCESSES]
+_venue_numbers = count()
+
+
+class Venue:
+    """A venue with the partition sym-1, on a cluster that it may share with others."""
+
+    def __init__(self, cluster: NatsCluster) -> None:
+        self.cluster = cluster
+        self.name = f"venue{next(_venue_numbers)}"
+
+    @asynccontextmanager
+    async def client(self, process: str, server: str = "n0", **limits: int) -> AsyncIterator[JetStreamClient]:
+        await self.cluster.create_log("sym-1", self.name)
+        client = JetStreamClient(self.cluster.address(self.name, server), process, ACCESS, StreamLimits(**limits))
+        client.start()
+        try:
+            yield client
+        finally:
+            await client.close()
+            if client.failed.done():
+                client.failed.exception()
+
+    async def attempts(self) -> list[Attempt | None]:
+        async with self.cluster.connection(self.name) as admin:
+            return [entry.attempt for entry in await LogReader(admin, "sym-1").fetch(1)]
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NatsCluster]:
+    with NatsCluster(tmp_path_factory.mktemp("nats"), 1, PROCESSES).running() as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def venue(server: NatsCluster) -> Venue:
+    return Venue(server)
+
+
+def numbered(first: int, end: int) -> list[bytes]:
+    return [b"%d" % index for index in range(first, end)]
+
+
+def crash(client: JetStreamClient) -> None:
+    """Disconnect a client without releasing its streams."""
+    client.fail(RuntimeError("crashed"))
+
+
+async def test_every_reader_gets_each_record_once_although_messages_are_lost(
+    venue: Venue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    chance, publish, on_live_message = random.Random(1), Connection.publish, PartitionFollower._on_live_message
+
+    def publish_unreliably(self: Connection, subject: str, payload: bytes, reply: str = "") -> None:
+        for _ in range(chance.choice((0, 1, 1, 1, 2)) if ".log." in subject else 1):
+            publish(self, subject, payload, reply)
+
+    async def receive_unreliably(self: PartitionFollower, message: Msg) -> None:
+        if chance.random() > 0.2:
+            await on_live_message(self, message)
+
+    monkeypatch.setattr(Connection, "publish", publish_unreliably)
+    monkeypatch.setattr(PartitionFollower, "_on_live_message", receive_unreliably)
+    for module in (outbox, ownership):
+        monkeypatch.setattr(module, "RESEND_S", 0.02)
+    async with venue.client("one") as one, venue.client("two") as two, venue.client("three") as three:
+        readers = [Recorder(SETTLED, Position(0)).subscribe(client) for client in (one, two)]
+        writers = [one.publication("sym-1", "tape", "a"), two.publication("sym-1", "tape", "b")]
+        writers.append(await three.claim("sym-1", "orders"))
+        while any(writer.next < 1000 for writer in writers):
+            writer = chance.choice(writers)
+            writer.stage(numbered(writer.next, min(1000, writer.next + chance.randint(1, 9))))
+            if chance.random() < 0.02:
+                readers.append(Recorder(SETTLED, Position(0)).subscribe(three))
+            await asyncio.sleep(0.002)
+        for reader in readers:
+            assert await reader.until(2000) == await readers[0].until(2000)
+        assert readers[0].of("tape") == readers[0].of("orders") == list(enumerate(numbered(0, 1000)))
+        for first in (999, 0, 500, 501, 17):
+            payloads, _ = await one.read_stream("sym-1", "orders", StreamPosition(first), max_records=1)
+            assert payloads == numbered(first, first + max(1, len(payloads)))
+
+
+async def test_backlog_is_read_from_the_log_when_too_many_live_records_wait(
+    venue: Venue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(subscription, "_PENDING_BYTES", 0)
+    async with venue.client("one") as one, venue.client("two") as two:
+        writers = [await one.claim("sym-1", stream) for stream in ("tape", "refdata")]
+        whole, permanent = [], []
+        for index in range(200):
+            writers[index % 2].stage([b"%d" % index])
+            await writers[index % 2].wait_settled()
+            if index % 20 == 5:
+                whole.append(Recorder(SETTLED, Position(3)).subscribe(two))
+                permanent.append(Recorder(SETTLED, Position(3), ("refdata",)).subscribe(two))
+        expected = [(index, ("tape", "refdata")[index % 2], index // 2, b"%d" % index) for index in range(3, 200)]
+        assert [await reader.until(197) for reader in whole] == [expected] * 10
+        assert [await reader.until(99) for reader in permanent] == [expected[::2]] * 10
+
+
+async def test_standby_replica_does_not_send_what_the_lead_appends(
+    venue: Venue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(outbox, "_STANDBY_DELAY_S", 3600)
+    async with venue.client("one") as one, venue.client("two") as two:
+        lead, standby = one.publication("sym-1", "tape", "a"), two.publication("sym-1", "tape", "b")
+        lead.stage([b"0"])
+        await until(lambda: standby.end == 1)
+        standby.stage([b"0", b"1"])
+        await two.state("sym-1")
+        lead.stage([b"1"])
+        await standby.wait_settled()
+    assert {(each.tag, each.first) for each in await venue.attempts() if isinstance(each, Append)} == {
+        ("a", 0),
+        ("a", 1),
+    }
+
+
+async def test_standby_replica_becomes_the_lead_when_the_lead_stops(venue: Venue) -> None:
+    async with venue.client("one") as one, venue.client("two") as two:
+        lead, standby = one.publication("sym-1", "tape", "a"), two.publication("sym-1", "tape", "b")
+        lead.stage([b"0"])
+        await until(lambda: standby.is_standby)
+        standby.stage([b"0", b"1"])
+        await until(lambda: (lead.end, standby.end) == (2, 2))
+        assert (lead.is_standby, standby.is_standby) == (True, False)
+
+
+@pytest.mark.parametrize("standby_is_first", [False, True])
+async def test_standby_replica_reports_a_difference(
+    venue: Venue, monkeypatch: pytest.MonkeyPatch, standby_is_first: bool
+) -> None:
+    monkeypatch.setattr(outbox, "_STANDBY_DELAY_S", 3600)
+    async with venue.client("one") as one, venue.client("two") as two:
+        lead, standby = one.publication("sym-1", "tape", "a"), two.publication("sym-1", "tape", "b")
+        await standby.wait_open()
+        lead.stage([b"0"])
+        await until(lambda: standby.end == 1)
+        if standby_is_first:
+            standby.stage([b"0", b"1", b"other", b"another"])
+        lead.stage([b"1", b"2", b"3"])
+        await until(lambda: standby.end == 4)
+        if not standby_is_first:
+            standby.stage([b"0", b"1"])
+            standby.stage([b"other", b"another"])
+        await (await two.claim("sym-1", "later")).wait_settled()
+    assert [each for each in await venue.attempts() if isinstance(each, Difference)] == [Difference("sym-1", "tape", 2)]
+
+
+async def claim_when_silent(client: JetStreamClient, stream: str) -> set[ClaimRejectReason]:
+    """Claim a stream as for a Logon. Return the reasons of the rejections on the way."""
+    reasons = set()
+    async with asyncio.timeout(60):
+        while True:
+            try:
+                await client.claim("sym-1", stream, is_wanted=True)
+            except ClaimRejectedError as error:
+                reasons.add(error.reject_reason)
+                await asyncio.sleep(0.02)
+            else:
+                return reasons
+
+
+async def test_only_a_wanted_claim_takes_a_stream_from_a_silent_owner(venue: Venue) -> None:
+    async with venue.client("one") as one, venue.client("two", owner_grace_ms=200) as two:
+        first = await one.claim("sym-1", "session")
+        first.stage([b"0"])
+        await first.wait_settled()
+        crash(one)
+        await one.close()
+        with pytest.raises(ClaimRejectedError, match="sym-1 session is owned by one") as rejected:
+            await two.claim("sym-1", "session")
+        assert rejected.value.reject_reason == ClaimRejectReason.HELD
+        assert await claim_when_silent(two, "session") == {ClaimRejectReason.RETURNING}
+        second = two.publication("sym-1", "session", None)
+        assert (second.fencing_token, second.next) == (2, 1)
+
+
+async def test_restarted_process_does_not_wait_for_its_predecessor(venue: Venue) -> None:
+    async with venue.client("one") as before:
+        await before.claim("sym-1", "session")
+        crash(before)
+    async with venue.client("one", owner_grace_ms=3_600_000) as after:
+        await claim_when_silent(after, "session")
+
+
+async def test_fenced_owner_does_not_count_the_records_of_its_successor(venue: Venue) -> None:
+    async with venue.client("one") as one, venue.client("two") as two:
+        first, events = await one.claim("sym-1", "session", 1, acknowledged=True), []
+        first.on_appended, first.on_lost = lambda: events.append("appended"), lambda: events.append("lost")
+        second = await two.claim("sym-1", "session", 2)
+        first.stage([b"old"])
+        second.stage([b"new"])
+        await second.wait_settled()
+        assert (await one.state("sym-1")).stream_ends == {"session": 1}
+        await until(lambda: events)
+        assert (events, first.appended, first.settled) == (["lost"], 0, 0)
+
+
+async def test_single_writer_fails_when_its_stream_is_taken_over(venue: Venue) -> None:
+    async with venue.client("one") as one, venue.client("two") as two:
+        await one.publication("sym-1", "operator", None).wait_open()
+        await two.claim("sym-1", "operator", 2)
+        with pytest.raises(StreamClientError, match="sym-1 operator has been taken over by another writer"):
+            await asyncio.wait_for(one.failed, 30)
+
+
+async def test_messages_that_disagree_with_their_subject_are_ignored(venue: Venue) -> None:
+    async with venue.client("one") as one, venue.cluster.connection(venue.name) as admin:
+        reader = Recorder(SETTLED, Position(0)).subscribe(one)
+        for stream, payload in (
+            ("orders", encode_attempt(Append("sym-1", "tape", 0, 0, "a", [(0, [b"other stream"])]))),
+            ("tape", encode_attempt(Append("sym-2", "tape", 0, 0, "a", [(0, [b"other partition"])]))),
+            ("tape", b"\xc1 not MessagePack"),
+            ("tape", encode_attempt(Append("sym-1", "tape", 0, 0, "a", [(0, [b"valid"])]))),
+        ):
+            admin.publish(admin.subjects.stream("sym-1", stream), payload)
+        assert await reader.until(1) == [(0, "tape", 0, b"valid")]
+
+
+async def test_record_above_the_limit_fails_the_client(venue: Venue) -> None:
+    async with venue.client("one", record_bytes=1000) as one:
+        one.publication("sym-1", "tape", "a").stage([b"small", bytes(1001)])
+        with pytest.raises(StreamClientError, match=r"tape: a record of 1001 bytes exceeds limits.record_bytes = 1000"):
+            await asyncio.wait_for(one.failed, 30)
+
+
+async def test_full_log_gives_its_reason_and_loses_nothing(venue: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outbox, "RESEND_S", 0.02)
+    async with venue.client("one") as one, venue.cluster.connection(venue.name) as admin:
+        name = admin.subjects.log_name("sym-1")
+        config = json.loads(await admin.request(f"$JS.API.STREAM.INFO.{name}", b"", 30))["config"]
+        writer = await one.claim("sym-1", "orders")
+        await admin.request(f"$JS.API.STREAM.UPDATE.{name}", json.dumps(config | {"max_bytes": 1000}).encode(), 30)
+        writer.stage([bytes(2000)])
+        await until(lambda: one.reason == "sym-1 does not accept records: maximum bytes exceeded")
+        await admin.request(f"$JS.API.STREAM.UPDATE.{name}", json.dumps(config).encode(), 30)
+        await until(lambda: writer.settled == 1 and one.connected)
+
+
+async def test_replaced_log_stops_a_running_client(venue: Venue) -> None:
+    async with venue.client("one") as one, venue.cluster.connection(venue.name) as admin:
+        writer = await one.claim("sym-1", "orders")
+        await admin.request(f"$JS.API.STREAM.DELETE.{admin.subjects.log_name('sym-1')}", b"", 30)
+        await venue.cluster.create_log("sym-1", venue.name)
+        writer.stage([b"order"])
+        with pytest.raises(LogError, match="has been replaced: message 1 has changed"):
+            await asyncio.wait_for(one.failed, 30)
+        assert writer.settled == 0
+
+
+async def test_old_server_is_rejected(venue: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
+    await venue.cluster.create_log("sym-1", venue.name)
+    monkeypatch.setattr(connection, "OLDEST_SERVER", (9, 1))
+    client = JetStreamClient(venue.cluster.address(venue.name), "one", ACCESS, StreamLimits())
+    client.start()
+    with pytest.raises(StreamClientError, match=r"runs nats-server 2\.15\.1; upgrade it to 9\.1 or newer"):
+        await asyncio.wait_for(client.failed, 30)
+    await client.close()
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+async def test_leader_election_loses_no_record_and_no_claim(tmp_path: Path, fault: str) -> None:
+    """The owner is connected to the leader, so it also fails over to another server."""
+    with NatsCluster(tmp_path, 3, PROCESSES).running() as cluster:
+        venue = Venue(cluster)
+        await cluster.create_log("sym-1", venue.name)
+        leader = await cluster.find_leader("sym-1", venue.name)
+        follower = next(name for name in cluster.names if name != leader)
+        async with venue.client("one", leader) as one, venue.client("two", follower) as two:
+            writer, reader = await one.claim("sym-1", "session"), Recorder(SETTLED, Position(0)).subscribe(two)
+            for index in range(300):
+                writer.stage([b"%d" % index])
+                if index == 100:
+                    getattr(cluster, fault)(leader)
+                await asyncio.sleep(0.002)
+            await until(lambda: not two.connected)
+            await asyncio.wait_for(writer.wait_settled(), 60)
+            assert await reader.wait_for("session", 300) == list(enumerate(numbered(0, 300)))
+            with pytest.raises(ClaimRejectedError):
+                await two.claim("sym-1", "session", is_wanted=True)
+            assert (writer.fencing_token, writer.lost, reader.cuts, one.epoch("sym-1")) == (1, False, [], 1)
+            await until(lambda: one.connected and two.connected)
