@@ -15,7 +15,7 @@ INSTALLED_CLUSTER := $(VENV)/.installed-cluster
 INSTALLED_BENCH := $(VENV)/.installed-bench
 JSPUREFIX := build/jspurefix/.installed
 
-.PHONY: run run-cluster test test-long soak golden oracle simulate fuzz check bench vendor clean bytecode
+.PHONY: run run-cluster test test-long test-jetstream soak golden oracle simulate fuzz check bench vendor clean bytecode
 
 run: $(INSTALLED) bytecode
 	@exec $(BIN)/ordinal run $(CONFIG) $(BOTS)
@@ -35,11 +35,15 @@ check: $(INSTALLED_TEST)
 test: check system-packages bytecode
 	$(BIN)/pytest -m "not long and not soak" --numprocesses 2 --dist loadgroup --no-loadscope-reorder
 
-test-long: $(INSTALLED_TEST) system-packages chromium $(JSPUREFIX) bytecode
+test-long: $(INSTALLED_TEST) system-packages chromium network-tools $(JSPUREFIX) bytecode
 	$(BIN)/pytest -m "long and not soak"
 
-# Not in CI: the full kill matrix, every simulator mutation and 2,000 simulator seeds.
-soak: $(INSTALLED_TEST) system-packages bytecode
+# Faults on a venue of three nodes in network namespaces, which need root. Part of test-long. FAULTS=9 sets the number.
+test-jetstream: $(INSTALLED_TEST) network-tools bytecode
+	$(BIN)/pytest -m "long and not soak" --capture no tests/cluster
+
+# Not in CI: the full kill matrix, 50 node faults, every simulator mutation and 2,000 simulator seeds.
+soak: $(INSTALLED_TEST) system-packages network-tools bytecode
 	$(BIN)/pytest -m soak
 
 # Record the golden files of a new decoder version (docs/internals/decoder-versions.md).
@@ -125,6 +129,12 @@ system-packages:
 .PHONY: chromium
 chromium:
 	$(call system_package,command -v chromium,chromium)
+
+# The cluster tests connect and partition their nodes.
+.PHONY: network-tools
+network-tools:
+	$(call system_package,command -v ip,iproute2)
+	$(call system_package,command -v nft,nftables)
 
 # A FIX engine for Node.js, for tests/processes/test_jspurefix.py. Without npm, that test reports a skip.
 $(JSPUREFIX): tests/processes/jspurefix/package.json tests/processes/jspurefix/package-lock.json

@@ -55,6 +55,7 @@ class FixClient:
         number: int = 1,
         receive_buffer: int | None = None,
         address: str = "127.0.0.1",
+        host: str = "127.0.0.1",
     ) -> "FixClient":
         own = socket.socket()
         own.bind((address, 0))
@@ -64,7 +65,7 @@ class FixClient:
         if receive_buffer is not None:
             own.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
         try:
-            await asyncio.get_running_loop().sock_connect(own, ("127.0.0.1", port))
+            await asyncio.get_running_loop().sock_connect(own, (host, port))
         except OSError:
             own.close()
             raise

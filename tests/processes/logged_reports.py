@@ -29,10 +29,11 @@ class Report(NamedTuple):
 def reports_in(data: Path, user_partitions: Iterable[str]) -> list[Report]:
     """Return all reports in a venue's log, in order within each user stream."""
     log = open_log(data)
-    return [report for partition in user_partitions for report in _reports(log.records(partition))]
+    return [report for partition in user_partitions for report in render_reports(log.records(partition))]
 
 
-def _reports(records: Iterable[Record]) -> Iterator[Report]:
+def render_reports(records: Iterable[Record]) -> Iterator[Report]:
+    """Yield the reports for the records of one user partition."""
     mass_requests: dict[str, MassRequests] = {}
     for record in records:
         source, slash, _ = record.stream.partition("/")
@@ -68,8 +69,8 @@ def expected_drop_copies(participant: str, reports: Iterable[Report]) -> dict[st
     found: dict[str, list[ReportBody]] = {}
     for session, stream, position, content in reports:
         fields = dict(content)
-        if not session.startswith(participant) or fields.get(b"150") == b"I":
-            continue  # status responses are not drop-copied
+        if not session.startswith(participant) or fields.get(b"150") == b"I" or fields[b"35"] == b"j":
+            continue  # status responses and admission rejects are not drop-copied
         fields[b"115"] = session.encode()
         if stream != MASS_SUMMARIES:
             fields[b"627"] = b"1\x01628=%b\x01630=%d\x01" % (stream.encode(), position + 1)

@@ -45,9 +45,11 @@ class _Application(quickfix.Application):  # type: ignore[misc]
         self._client.session = session
 
     def onLogon(self, session: object) -> None:  # noqa: N802
+        self._client.is_logged_on = True
         self._client.events.put("logon")
 
     def onLogout(self, session: object) -> None:  # noqa: N802
+        self._client.is_logged_on = False
         self._client.events.put("logout")
 
     def toAdmin(self, message: quickfix.Message, session: object) -> None:  # noqa: N802
@@ -79,7 +81,7 @@ class StockClient:
 
     `tls` is the directory of its TLS files. With `stored` it uses a file store and reconnects after a Logout.
     `dictionaries` is a directory that replaces the standard dictionaries. `logons` lists the Logons of both sides as
-    (direction, MsgSeqNum, ResetSeqNumFlag).
+    (direction, MsgSeqNum, ResetSeqNumFlag). `extra` has further settings for the session; FileLogPath enables its log.
     """
 
     def __init__(
@@ -93,23 +95,26 @@ class StockClient:
         stored: bool = False,
         version: Version = Version.FIX_4_4,
         dictionaries: Path | None = None,
+        extra: Mapping[str, object] = {},
     ) -> None:
         self.logons: list[tuple[str, int, bool]] = []
         self.events: queue.Queue[str] = queue.Queue()
         self.reports: queue.Queue[str] = queue.Queue()
         self.rejected: list[str] = []
         self.session: object = None
+        self.is_logged_on = False
         self.password = password
         path = scratch / f"{comp_id}.cfg"
         overrides = {"SocketConnectPort": port, "SenderCompID": comp_id, "FileStorePath": scratch / "store"}
         text = settings(version, tls, dictionaries or stock_dictionaries(), overrides)
-        path.write_text(text + f"ResetOnLogon={reset}\n")
+        path.write_text(text + "".join(f"{key}={value}\n" for key, value in {"ResetOnLogon": reset, **extra}.items()))
         self._application = _Application(self)
         self._settings = quickfix.SessionSettings(str(path))
         self._stores = quickfix.FileStoreFactory(self._settings) if stored else quickfix.MemoryStoreFactory()
         # The plain SocketInitiator does not always connect again after it was rejected.
         initiator = quickfix.ThreadedSocketInitiator if tls is None else quickfix.SSLSocketInitiator
-        self._initiator = initiator(self._application, self._stores, self._settings)
+        self._logs = [quickfix.FileLogFactory(str(extra["FileLogPath"]))] if "FileLogPath" in extra else []
+        self._initiator = initiator(self._application, self._stores, self._settings, *self._logs)
 
     def __enter__(self) -> "StockClient":
         self._initiator.start()

@@ -1,0 +1,158 @@
+"""Runs config/cluster.toml with each node on its own host, under `ordinal run --node`."""
+
+import asyncio
+import json
+import signal
+import subprocess
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import nats
+
+from exchange.streams.jetstream.subjects import Subjects
+from exchange.telemetry.status_socket import read_status
+from operations.config.loader import load_venue
+from operations.config.process_plan import peer_config
+from operations.config.venue import Venue
+from operations.supervisor.data_directory import claim_data_dir
+from operations.supervisor.nats_server import find_server, write_server_config
+from tests.cluster.network import Host, bridged_hosts
+from tests.operations.running_demo import ORDINAL
+from tests.operations.venues import CONFIGS
+
+DEADLINE_S = 90
+NODES = ("n1", "n2", "n3")
+
+
+async def wait_for(find_obstacle: Callable[[], Awaitable[object]]) -> None:
+    """Poll until `find_obstacle` returns a false value. Fail with its last value at the deadline."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + DEADLINE_S
+    while obstacle := await find_obstacle():
+        assert loop.time() < deadline, obstacle
+        await asyncio.sleep(0.1)
+
+
+class Node:
+    """One node, with its own data directory and log file. `ports` has the ports of its processes, by purpose."""
+
+    def __init__(self, name: str, host: Host, venue: Venue) -> None:
+        self.name = name
+        self.host = host
+        self.data = venue.file.with_name(name)
+        self.log = self.data.with_suffix(".log")
+        processes = [process for process in venue.processes.values() if process.node == name]
+        self.ports = {purpose: port for process in processes for purpose, port in process.ports.items()}
+        self._gateways = [process.name for process in processes if process.family == "gateway"]
+        self._command = host.wrap_command(ORDINAL, "run", str(venue.file), "--node", name, "--data", str(self.data))
+        server_config = write_server_config(venue, name, claim_data_dir(venue, self.data))
+        self._server_command = host.wrap_command(str(find_server().path), "--config", str(server_config))
+        self.start()
+
+    def start(self) -> None:
+        """Start the NATS server and the supervisor."""
+        self.start_server()
+        with self.log.open("ab") as log:
+            self._supervisor = subprocess.Popen(self._command, stdout=log, stderr=log)
+
+    def start_server(self) -> None:
+        """Start only the NATS server."""
+        with self.log.with_suffix(".nats.log").open("ab") as log:
+            self.server = subprocess.Popen(self._server_command, stdout=log, stderr=log)
+
+    def kill(self) -> None:
+        """Kill the supervisor, the NATS server and every process."""
+        self.host.signal_all(signal.SIGKILL)
+        self._supervisor.wait()
+        self.server.wait()
+
+    async def fetch_pids(self) -> dict[str, int]:
+        """Return the pids of the supervised processes, by name."""
+        return {process["name"]: process["pid"] for process in (await self._fetch_status("node"))["processes"]}
+
+    async def fetch_sessions(self) -> set[str]:
+        """Return the sessions that are logged on at this node."""
+        statuses = [await self._fetch_status(gateway) for gateway in self._gateways]
+        return {session["name"] for status in statuses for session in status["sessions"] if session["connected"]}
+
+    async def _fetch_status(self, process: str) -> dict[str, Any]:
+        return json.loads(await read_status(self.data / "run" / f"{process}.sock"))
+
+    async def wait_for_health(self, *statuses: str) -> None:
+        """Wait until this node's monitor reports one of `statuses`."""
+
+        async def find_obstacle() -> object:
+            assert self._supervisor.poll() is None, self.log.read_text()[-2_000:]
+            try:
+                async with aiohttp.request("GET", f"{self.url('http')}/health/ready") as response:
+                    health = await response.json()
+            except aiohttp.ClientError as error:
+                return f"{self.name}: {error!r}"
+            reasons = [(check["name"], check["reason"]) for check in health["checks"] if check["reason"]]
+            return health["status"] not in statuses and f"{self.name} is {health['status']}: {reasons}"
+
+        await wait_for(find_obstacle)
+
+    def url(self, purpose: str) -> str:
+        """Return the URL of one of the node's HTTP ports."""
+        return f"http://{self.host.address}:{self.ports[purpose]}"
+
+
+class Cluster:
+    """The running nodes. `observer` is the config with which tools read the venue."""
+
+    def __init__(self, config: Path, hosts: Mapping[str, Host]) -> None:
+        self.config = config
+        self.venue = load_venue(config)
+        self.observer = peer_config(self.venue, config.with_name("observer"), "observer")
+        self.nodes = {name: Node(name, host, self.venue) for name, host in hosts.items()}
+
+    def list_addresses(self, purpose: str) -> list[tuple[str, int]]:
+        """Return the host and port of each gateway's port for `purpose`."""
+        return [(node.host.address, node.ports[purpose]) for node in self.nodes.values() if purpose in node.ports]
+
+    async def wait_until_healthy(self) -> None:
+        """Wait until every node reports that the venue is fully redundant."""
+        for node in self.nodes.values():
+            await node.wait_for_health("ok")
+
+    async def find_leader(self, partition: str) -> Node:
+        """Return the node whose NATS server leads a partition."""
+        address = self.observer.jetstream
+        assert address is not None
+        subjects = Subjects(address.venue)
+        connection = await nats.connect(
+            list(address.servers), user="observer", password=address.password, inbox_prefix=subjects.inbox("observer")
+        )
+        try:
+            async with asyncio.timeout(DEADLINE_S):
+                while True:
+                    with suppress(nats.errors.TimeoutError, KeyError):  # an election is in progress
+                        reply = await connection.request(f"$JS.API.STREAM.INFO.{subjects.log_name(partition)}")
+                        return self.nodes[json.loads(reply.data)["cluster"]["leader"]]
+                    await asyncio.sleep(0.1)
+        finally:
+            await connection.close()
+
+
+@contextmanager
+def running_cluster(directory: Path, *replacements: tuple[str, str]) -> Iterator[Cluster]:
+    """Start the nodes, after applying each (old, new) replacement to the config. Kill them on exit."""
+    with bridged_hosts(NODES) as hosts:
+        text = (CONFIGS / "cluster.toml").read_text()
+        addresses = [('host = "127.0.0.1"', f'host = "{host.address}"') for host in hosts.values()]
+        credentials = ('"cluster.credentials.toml"', f'"{CONFIGS / "cluster.credentials.toml"}"\nplain_tcp = true')
+        for old, new in (*addresses, credentials, *replacements):
+            assert old in text, f"the cluster config no longer says {old!r}"
+            text = text.replace(old, new, 1)
+        config = directory / "venue.toml"
+        config.write_text(text)
+        cluster = Cluster(config, hosts)
+        try:
+            yield cluster
+        finally:
+            for node in cluster.nodes.values():
+                node.kill()

@@ -1,0 +1,188 @@
+"""Whole nodes of a JetStream venue are killed, paused and partitioned while stock FIX clients trade.
+
+ACME's sessions have a short HeartBtInt, so they fail over quickly. BOLT-1 has the usual one and cancel on disconnect:
+it must stay connected unless its own gateway is lost. The environment variable FAULTS sets the number of node faults.
+"""
+
+import asyncio
+import itertools
+import os
+import signal
+import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+
+from exchange.hosting.history import open_history
+from exchange.records.record import Record
+from tests.cluster import checks
+from tests.cluster.members import FailoverClient, OrderFlow
+from tests.cluster.network import find_missing_feature
+from tests.cluster.nodes import Cluster, Node, running_cluster, wait_for
+from tests.cluster.stale_connection import SESSION, STALE_ORDER, StaleConnection
+from tests.processes.audits import assert_audit_passes
+from tests.processes.logged_reports import expected_drop_copies, expected_reports, render_reports
+
+ROUND = (
+    ("kill", "n1"), ("pause", "n2"), ("partition", "n1"),
+    ("kill", "n3"), ("partition", "n2"), ("pause", "n3"),
+    ("pause", "n1"), ("partition", "n3"), ("kill", "n2"),
+)  # fmt: skip
+"""Each fault on each node. The first three are on the nodes with gateways."""
+CANCEL_ON_DISCONNECT = ('comp_id = "BOLT-1"', 'comp_id = "BOLT-1"\ncancel_on_disconnect = true')
+CHECKPOINTS = ("[partition.sym-1]", "[limits]\ncheckpoint_records = 2_000\n\n[partition.sym-1]")
+"""Restarted decoders then restore a checkpoint."""
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    if missing := find_missing_feature():
+        report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
+        report(missing)
+    with running_cluster(tmp_path, CANCEL_ON_DISCONNECT, CHECKPOINTS) as running:
+        yield running
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("count", [3, pytest.param(50, marks=pytest.mark.soak)])
+async def test_no_order_or_report_is_lost_in_node_faults(cluster: Cluster, tmp_path: Path, count: int) -> None:
+    await cluster.wait_until_healthy()
+    order_entry, drop_copy = cluster.list_addresses("order_entry"), cluster.list_addresses("drop_copy")
+    with (
+        FailoverClient(tmp_path, "ACME-1", order_entry, heart_bt_int=3) as acme,
+        FailoverClient(tmp_path, "BOLT-1", order_entry[::-1], heart_bt_int=30) as bolt,
+        FailoverClient(tmp_path, "ACME-DC", drop_copy, heart_bt_int=3) as copies,
+    ):
+        flow = OrderFlow([acme, bolt], [copies])
+        faults = FaultInjector(cluster, flow, bolt)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(flow.run())
+            await faults.run(int(os.environ.get("FAULTS", count)))
+            flow.is_stopped = True
+        await check_against_streams(cluster, flow)
+    for client in flow.clients:
+        checks.check_seq_nums(client)
+    audit = await asyncio.to_thread(assert_audit_passes, cluster.config, tmp_path / "observer")
+    assert "clearing transactions: " in audit
+
+
+class FaultInjector:
+    """Applies one fault at a time, and waits for full recovery. `steady` is the client with cancel on disconnect."""
+
+    def __init__(self, cluster: Cluster, flow: OrderFlow, steady: FailoverClient) -> None:
+        self._cluster = cluster
+        self._flow = flow
+        self._steady = steady
+
+    async def run(self, count: int) -> None:
+        """Apply `count` node faults, and two leader elections in every second round."""
+        await self._flow.wait_until_trading(self._flow.clients)
+        partitions = itertools.cycle(("session", "sym-1", "user-2"))
+        for number in range(count):
+            if number % (2 * len(ROUND)) == 0:
+                partition = next(partitions)
+                await self._replace_leader(partition, signal.SIGKILL)
+                await self._replace_leader(partition, signal.SIGTERM)  # the leader steps down before it exits
+            fault, name = ROUND[number % len(ROUND)]
+            node = self._cluster.nodes[name]
+            async with self._check_isolation(f"{number + 1}: {fault} {name}", node, is_restarted=fault == "kill"):
+                await (self._kill(node) if fault == "kill" else self._cut_off(node, fault == "pause", number))
+
+    async def _replace_leader(self, partition: str, number: signal.Signals) -> None:
+        node = await self._cluster.find_leader(partition)
+        async with self._check_isolation(f"{number.name} to the leader of {partition} on {node.name}", None):
+            node.server.send_signal(number)
+            await asyncio.to_thread(node.server.wait)
+            await self._flow.wait_until_trading(self._flow.clients)
+            node.start_server()
+
+    async def _kill(self, node: Node) -> None:
+        node.kill()
+        await self._flow.wait_until_trading(self._flow.clients)
+        node.start()
+
+    async def _cut_off(self, node: Node, is_paused: bool, number: int) -> None:
+        """Pause or partition a node until the others trade, and have taken over its sessions."""
+        others = [other for other in self._cluster.nodes.values() if other is not node]
+        stale = await StaleConnection.open(node, number) if "order_entry" in node.ports else None
+        clients = list(self._flow.clients)
+        if is_paused:
+            if self._steady.comp_id in await node.fetch_sessions():
+                clients.remove(self._steady)  # its HeartBtInt outlasts the pause, so it continues on the same socket
+            node.host.signal_all(signal.SIGSTOP)
+        else:
+            node.host.partition()
+            await node.wait_for_health("failed")
+        if stale is not None:
+            await stale.take_over(next(other for other in others if "order_entry" in other.ports))
+        await self._flow.wait_until_trading(clients)
+        for other in others:
+            await other.wait_for_health("degraded")
+        if is_paused:
+            node.host.signal_all(signal.SIGCONT)
+        else:
+            await node.wait_for_health("failed")
+            node.host.heal()
+        if stale is not None:
+            await stale.check_fenced()
+
+    @asynccontextmanager
+    async def _check_isolation(self, label: str, lost: Node | None, is_restarted: bool = False) -> AsyncIterator[None]:
+        """Check that a fault restarts no other process, and disconnects `steady` only if its node is `lost`."""
+        steady, started = self._steady, time.monotonic()
+        nodes = [node for node in self._cluster.nodes.values() if not (is_restarted and node is lost)]
+        is_affected = lost is not None and steady.comp_id in await lost.fetch_sessions()
+        pids = {node.name: await node.fetch_pids() for node in nodes}
+        before = len(steady.logons), steady.disconnect_cancels
+        print(f"\n{time.strftime('%H:%M:%S')} {label}", end="", flush=True)
+        yield
+        print(f": {time.monotonic() - started:.1f} s", end="", flush=True)
+        await self._cluster.wait_until_healthy()
+        await self._flow.wait_until_trading(self._flow.clients)
+        print(f", healthy after {time.monotonic() - started:.1f} s", end="", flush=True)
+        assert {node.name: await node.fetch_pids() for node in nodes} == pids, label
+        assert is_affected or (len(steady.logons), steady.disconnect_cancels) == before, label
+
+
+async def check_against_streams(cluster: Cluster, flow: OrderFlow) -> None:
+    """Check the orders, reports, drop copies and balances, once every order has been answered."""
+
+    async def find_unanswered() -> dict[str, set[str]]:
+        unanswered = {}
+        for trader in flow.traders:
+            trader.collect_reports()
+            answered = {value.decode() for report in trader.received for tag, value in report if tag in (b"11", b"379")}
+            if missing := set(flow.sent[trader.comp_id]) - answered:
+                unanswered[trader.comp_id] = missing
+        return unanswered
+
+    await wait_for(find_unanswered)
+    records = await asyncio.to_thread(read_partitions, cluster)
+    market = [record for name in cluster.venue.symbol_partitions for record in records[name]]
+    orders = checks.list_sequenced_orders(market)
+    assert [cl_ord_id for cl_ord_id in orders.pop(SESSION, ()) if cl_ord_id.startswith(STALE_ORDER)] == []
+    assert {session: sorted(ids, key=int) for session, ids in orders.items()} == flow.sent
+    reports = [report for name in cluster.venue.user_partitions for report in render_reports(records[name])]
+    expected = {trader: expected_reports(trader.comp_id, reports) for trader in flow.traders}
+    expected[flow.clients[-1]] = expected_drop_copies("ACME", reports)
+
+    async def find_lagging() -> list[str]:
+        for client in expected:
+            client.collect_reports()
+        return [each.comp_id for each in expected if len(each.received) < sum(map(len, expected[each].values()))]
+
+    await wait_for(find_lagging)
+    for client, streams in expected.items():
+        checks.check_reports(client, streams)
+    balances = checks.sum_trades(market)
+    assert len(balances) >= 2
+    ledgers = [node.url("ledger") for node in cluster.nodes.values() if "ledger" in node.ports]
+    await checks.check_ledgers(ledgers, balances)
+
+
+def read_partitions(cluster: Cluster) -> dict[str, list[Record]]:
+    """Return the records of the symbol and user partitions."""
+    history, venue = open_history(cluster.observer), cluster.venue
+    return {name: list(history.records(name)) for name in (*venue.symbol_partitions, *venue.user_partitions)}
