@@ -55,6 +55,9 @@ def format_server_config(venue: Venue, node: str, store_dir: Path) -> str:
         "name": f"ordinal-{venue.name}",
         "listen": join_address(host, own.route_port),
         "no_advertise": True,
+        # By default, a server keeps routing reads to a host that has failed silently for over a minute.
+        "ping_interval": "1s",
+        "ping_max": 3,
         "authorization": {"user": _ROUTE_USER, "password": password},
         "routes": [f"nats-route://{_ROUTE_USER}:{password}@{address}" for address in others],
     }

@@ -28,6 +28,8 @@ _CONNECT_TIMEOUT_S = 2
 _RETRY_S = 0.1
 _PING_INTERVAL_S, _MISSED_PINGS = 0.5, 3
 _CLOSE_TIMEOUT_S = 1.0
+_FAIL_BACK_S = 2.0
+"""The interval between attempts to return to the preferred server."""
 _PENDING_BYTES = 64 * 1024 * 1024
 """Received bytes that may wait for one subscription's handler. Further messages are dropped."""
 log = logger()
@@ -45,6 +47,7 @@ class _Request:
     def __init__(self, is_last: Callable[[Msg], bool]) -> None:
         self.is_last = is_last
         self.replies: list[Msg] = []
+        """The replies to the copy of the request that was answered first."""
         self.complete: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         """False if the connection was lost."""
 
@@ -155,18 +158,27 @@ class Connection:
         return reply.data
 
     async def request_many(
-        self, subject: str, payload: bytes, timeout_s: float, is_last: Callable[[Msg], bool]
+        self, subject: str, payload: bytes, timeout_s: float, is_last: Callable[[Msg], bool], copies: int = 1
     ) -> list[Msg]:
-        """Return the replies to a request up to the last one. Raises ConnectionError if that is not in time."""
+        """Return the replies to a request up to the last one. Raises ConnectionError if that is not in time.
+
+        Until a reply arrives, the request is repeated at even intervals, up to `copies` times in all.
+        """
         if self.reason:
             raise ConnectionError(self.reason)
-        inbox = f"{self.inbox}.{next(self._request_ids)}"
-        request = self._requests[inbox] = _Request(is_last)
-        self.publish(subject, payload, inbox)
+        request, inboxes = _Request(is_last), []
         try:
-            await asyncio.wait((request.complete,), timeout=timeout_s)
+            for _ in range(copies):
+                if not request.replies:
+                    inboxes.append(inbox := f"{self.inbox}.{next(self._request_ids)}")
+                    self._requests[inbox] = request
+                    self.publish(subject, payload, inbox)
+                await asyncio.wait((request.complete,), timeout=timeout_s / copies)
+                if request.complete.done():
+                    break
         finally:
-            del self._requests[inbox]
+            for inbox in inboxes:
+                del self._requests[inbox]
         if not request.complete.done():
             raise ConnectionError(f"no reply within {timeout_s:g} s")
         if not request.complete.result():
@@ -177,7 +189,9 @@ class Connection:
 
     async def _on_reply(self, reply: Msg) -> None:
         request = self._requests.get(reply.subject)
-        if request is not None and not request.complete.done():
+        if request is None or request.complete.done():
+            return
+        if not request.replies or request.replies[0].subject == reply.subject:
             request.replies.append(reply)
             if request.is_last(reply):
                 request.complete.set_result(True)
@@ -187,12 +201,14 @@ class Connection:
     async def _stay_connected(self) -> None:
         servers, logged = self.address.servers, ""
         failures: dict[str, str] = {}
-        for url in itertools.cycle(servers):
-            client = Client()
+        urls = itertools.cycle(servers)
+        while True:
+            client, url = Client(), next(urls)
             try:
                 await self._connect(client, url)
                 failures, logged = {}, ""
-                await self._use(client, url)
+                if await self._use(client, url):
+                    urls = itertools.cycle(servers)
             except (OSError, NatsError, TimeoutError) as error:
                 failures[url] = self._explain_failure(url, error)
                 self.reason = f"no NATS server is reachable: {', '.join(failures.values())}"
@@ -252,25 +268,51 @@ class Connection:
             violation, remedy = reason_of(error).removeprefix("nats: "), "generate the server's config again"
             self.fail(StreamClientError(f"NATS user {self.process}: {violation}; {remedy}"))
 
-    async def _use(self, client: Client, url: str) -> None:
-        """Send through a connected client until it is lost."""
+    async def _use(self, client: Client, url: str) -> bool:
+        """Send through a connected client until it is lost. Return True if it is to fail back instead."""
         self.reason, self.max_payload = "", client.max_payload
         self.generation += 1
         log.info("NATS connected", server=url)
         sending = self.spawn(self._send(client))
+        tasks = [sending] if url == self.address.servers[0] else [sending, self.spawn(self._wait_for_preferred())]
         try:
             # The client reports no event for a connection whose send buffer does not drain.
-            while client.is_connected and not sending.done():
-                await asyncio.wait((sending,), timeout=_PING_INTERVAL_S)
+            while client.is_connected and not any(task.done() for task in tasks):
+                await asyncio.wait(tasks, timeout=_PING_INTERVAL_S, return_when=asyncio.FIRST_COMPLETED)
+            is_failing_back = client.is_connected and not sending.done()
         finally:
-            sending.cancel()
+            for task in tasks:
+                task.cancel()
             self.reason = self.reason or f"connection to {url} lost"
             self._outgoing = []
             for request in self._requests.values():
                 if not request.complete.done():
                     request.complete.set_result(False)
-        if not self.is_stopped:
+        if not self.is_stopped and not is_failing_back:
             log.warning("NATS disconnected", reason=self.reason)
+        return is_failing_back
+
+    async def _wait_for_preferred(self) -> None:
+        """Wait until the first server is up and has a route from the current one.
+
+        A process that stayed on another node's server would also be interrupted by the loss of that node.
+        """
+        subject = self.subjects.owner(self.process, f"{self.instance}-route")
+        while True:
+            await asyncio.sleep(_FAIL_BACK_S)
+            client = Client()
+            try:
+                with suppress(OSError, NatsError, TimeoutError, StreamClientError):
+                    await self._connect(client, self.address.servers[0])
+                    subscription = await client.subscribe(subject)
+                    await asyncio.sleep(_RETRY_S)  # for the subscription to reach the current server
+                    self.publish(subject, b"")
+                    await subscription.next_msg(_PING_INTERVAL_S)
+                    return
+            finally:
+                await _disconnect(client)
+            del client
+            gc.collect(0)
 
     async def _send(self, client: Client) -> None:
         subscribed: set[str] = set()

@@ -20,6 +20,8 @@ from exchange.telemetry.reasons import reason_of
 BATCH_MESSAGES, _BATCH_BYTES = 1024, 1024 * 1024
 """A batch ends with the message that reaches either limit."""
 _INFO_TIMEOUT_S, _READ_TIMEOUT_S = 1.0, 3.0
+_READ_COPIES = 12
+"""A direct get goes to a random replica, which may be on a host whose failure the servers have not noticed yet."""
 _LAG_RETRY_S, _LAG_RETRIES = 0.01, 100
 """A follower applies a message shortly after the leader has announced it."""
 _STREAM_NOT_FOUND = 10059
@@ -118,7 +120,7 @@ class LogReader:
         is_last = (lambda reply: bool(status_of(reply))) if "batch" in request else (lambda _: True)
         subject, payload = f"$JS.API.DIRECT.GET.{self.name}", msgspec.json.encode(request)
         try:
-            replies = await self._connection.request_many(subject, payload, _READ_TIMEOUT_S, is_last)
+            replies = await self._connection.request_many(subject, payload, _READ_TIMEOUT_S, is_last, _READ_COPIES)
         except ConnectionError as error:
             raise ConnectionError(f"{self.partition} cannot be read: {reason_of(error)}") from error
         status = status_of(replies[-1])

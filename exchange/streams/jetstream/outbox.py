@@ -112,6 +112,8 @@ class Outbox:
             return
         state = self._follower.fold.streams[stream]
         if state.fencing_token != publication.fencing_token:
+            if state.owner == (self._connection.process, self._connection.instance):
+                publication.release()  # this client has claimed the stream again
             publication.mark_lost()
         elif runs:
             publication.advance(state, runs)

@@ -310,3 +310,25 @@ async def test_leader_election_loses_no_record_and_no_claim(tmp_path: Path, faul
                 await two.claim("sym-1", "session", is_wanted=True)
             assert (writer.fencing_token, writer.lost, reader.cuts, one.epoch("sym-1")) == (1, False, [], 1)
             await until(lambda: one.connected and two.connected)
+
+
+async def test_reads_avoid_a_paused_server_and_its_clients_return_to_it(tmp_path: Path) -> None:
+    with NatsCluster(tmp_path, 3, PROCESSES).running() as cluster:
+        venue = Venue(cluster)
+        await cluster.create_log("sym-1", venue.name)
+        leader = await cluster.find_leader("sym-1", venue.name)
+        follower = next(name for name in cluster.names if name != leader)
+        async with venue.client("one", follower) as one:
+            writer = await one.claim("sym-1", "session")
+            writer.stage([b"0"])
+            await writer.wait_settled()
+            cluster.pause(follower)
+            await until(lambda: one._connection.generation == 2)
+            for _ in range(12):  # a third of the requests go to the paused server
+                assert (await one.read_stream("sym-1", "session", StreamPosition(0))).payloads == [b"0"]
+            cluster.resume(follower)
+            await until(lambda: one._connection.generation == 3)
+            writer.stage([b"1"])
+            await asyncio.wait_for(writer.wait_settled(), 60)
+            cluster.kill(follower)
+            await until(lambda: one._connection.generation == 4)
