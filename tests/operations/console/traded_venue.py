@@ -27,12 +27,12 @@ class TradedVenue(NamedTuple):
 def traded_venue(directory: Path) -> Iterator[TradedVenue]:
     """Leave BETA with bids of 60 at 9.90 and 1,500 at 9.80, an ask of 70 at 10.10, and one trade of 40 at 9.90."""
     with running_demo(directory / "data", write_demo(directory, market_data=True, clearing=True)) as venue:
-        order_ids = asyncio.run(_trade(venue))
+        order_ids = asyncio.run(trade(venue))
         wait_until_healthy(venue.port_base + 80)
         yield TradedVenue(venue, f"http://127.0.0.1:{venue.port_base + 80}", order_ids[0], order_ids[-1])
 
 
-async def _trade(venue: RunningVenue) -> list[str]:
+async def trade(venue: RunningVenue) -> list[str]:
     acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
     order_ids = []
     for member, cl_ord_id, terms in (

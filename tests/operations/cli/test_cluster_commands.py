@@ -1,0 +1,198 @@
+"""Every command against config/cluster.toml, as from another host: none can see a node's data directory."""
+
+import asyncio
+import csv
+import io
+import json
+import os
+import re
+import shlex
+import signal
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from bench.loopback_ports import free_port_base
+from operations.cli.app import run_command
+from tests.operations.console.traded_venue import trade
+from tests.operations.running_demo import DEADLINE_S, RunningVenue, http, ordinal, running_demo, wait_until_healthy
+from tests.operations.venues import CONFIGS
+
+CLUSTER = CONFIGS / "cluster.toml"
+PARTITIONS = ["sym-1", "sym-2", "user-1", "user-2", "clearing", "command", "state", "session"]
+Run = Callable[..., str]
+
+
+@pytest.fixture(scope="module")
+def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
+    with running_demo(tmp_path_factory.mktemp("cluster") / "data", CLUSTER) as venue:
+        wait_until_healthy(venue.port_base + 80)
+        yield venue
+
+
+@pytest.fixture(scope="module")
+def order_ids(venue: RunningVenue) -> list[str]:
+    """Trade as `traded_venue` does."""
+    return asyncio.run(trade(venue))
+
+
+@pytest.fixture
+def run(
+    venue: RunningVenue, order_ids: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> Iterator[Run]:
+    """Return a function that runs a command and checks its exit code. It returns stdout, or stderr after a failure."""
+    empty = tmp_path / "empty"
+    empty.mkdir()
+
+    def run(line: str, code: int = 0) -> str:
+        command, *arguments = shlex.split(line)
+        options = ["--data", str(empty), "--port-base", str(venue.port_base)]
+        returned = run_command([command, str(CLUSTER), *arguments, *options])
+        out, err = capsys.readouterr()
+        assert returned == code, out + err
+        return err if code else out
+
+    yield run
+    assert list(empty.iterdir()) == []
+
+
+def mask(text: str) -> str:
+    """Hide log positions, which depend on the number of clock ticks."""
+    return re.sub(r"position \d+", "position N", text)
+
+
+def get(venue: RunningVenue, path: str, monitor: int = 1) -> Any:
+    status, body = http(venue.port_base + 79 + monitor, path)
+    assert status == 200, body
+    return json.loads(body)
+
+
+def wait_for(read: Callable[[], object], expected: object) -> None:
+    deadline = time.monotonic() + DEADLINE_S
+    while (found := read()) != expected:
+        assert time.monotonic() < deadline, found
+        time.sleep(0.1)
+
+
+def test_status_shows_nodes_and_leaders(run: Run) -> None:
+    wait_for(lambda: [node["health"] for node in json.loads(run("status --json"))["nodes"]], ["ok"] * 3)
+    status = json.loads(run("status --json"))
+    assert [row["name"] for row in status["partitions"]] == PARTITIONS
+    assert [row["state"] for row in status["processes"]] == ["running"] * 14
+    assert [sorted([row["leader"], *row["followers"]]) for row in status["replication"].values()] == [
+        ["n1", "n2", "n3"]
+    ] * 8
+    lines = [" ".join(line.split()) for line in run("status").splitlines()]
+    assert "n2 127.0.0.1 running ok clearing-a, gateway-2, monitor-2, indexer-n2" in lines
+    assert "partition leader followers bytes" in lines
+
+
+def test_book_and_trace(run: Run, order_ids: list[str]) -> None:
+    book = json.loads(run("book BETA --json"))
+    assert (book["bids"], book["asks"]) == (
+        [{"price": "9.90", "quantity": "60", "orders": 1}, {"price": "9.80", "quantity": "1500", "orders": 2}],
+        [{"price": "10.10", "quantity": "70", "orders": 1}],
+    )
+    before = json.loads(run(f"book BETA --json --as-of {order_ids[1].rpartition('-')[2]}"))
+    assert (before["bids"], before["asks"]) == ([{"price": "9.90", "quantity": "100", "orders": 1}], [])
+    wait_for(lambda: "clearing" in run(f"trace {order_ids[-1]}"), True)
+    assert {json.loads(line)["partition"] for line in run(f"trace {order_ids[-1]} --json").splitlines()} == {
+        *("sym-1", "user-1", "user-2", "clearing")
+    }
+
+
+@pytest.mark.parametrize("options", ["", "--last 6", "--level sequenced"])
+def test_tail(run: Run, options: str) -> None:
+    kinds = [json.loads(line)["kind"] for line in run(f"tail sym-1 --stream tape --json {options}").splitlines()]
+    assert kinds[-6:] == ["OrderAccepted"] * 5 + ["Trade"]
+
+
+def test_audit(venue: RunningVenue, tmp_path: Path) -> None:
+    done = ordinal("audit", str(CLUSTER), "--json", "--data", str(tmp_path), "--port-base", str(venue.port_base))
+    assert (done.returncode, done.stderr) == (0, "")
+    report = json.loads(done.stdout)
+    assert (report["difference"], report["not_proved"]) == (None, [])
+    print(report)
+
+
+def test_export_and_surveillance(run: Run, tmp_path: Path) -> None:
+    print(run(f"export --out {tmp_path}/out"))
+    (trades,) = tmp_path.glob("out/trades-*.csv")
+    rows = list(csv.DictReader(trades.read_text().splitlines()))
+    assert [(row["symbol"], row["price"], row["quantity"]) for row in rows] == [("BETA", "9.90", "40")]
+    assert run("surveillance").splitlines()[0] == ""
+
+
+def test_ledger(run: Run, venue: RunningVenue) -> None:
+    assert re.fullmatch(r"transaction \d+: ok\n", run("ledger deposit CRUX 12.50 USD --ref first"))
+    assert json.loads(run("ledger balance CRUX --json"))["balances"] == {"USD": {"total": "12.50", "held": "0.00"}}
+    assert run("ledger balance NOBODY", 1) == ""
+    assert run("ledger withdraw CRUX 13 USD", 1) == ""
+    assert "12.50" in run("ledger statement CRUX")
+
+
+def test_console_on_a_node_without_a_ledger_or_matcher(venue: RunningVenue, order_ids: list[str]) -> None:
+    pipeline = get(venue, "/api/v1/pipeline", 2)
+    assert [(node["name"], node["running"]) for node in pipeline["nodes"]] == [(f"n{n}", True) for n in (1, 2, 3)]
+    assert list(pipeline["leaders"]) == PARTITIONS
+    assert [row["order_id"] for row in get(venue, "/api/v1/operator/orders", 2)["orders"]] == order_ids[::-1]
+    assert get(venue, "/api/v1/operator/book?symbol=BETA", 2)["asks"] == [
+        {"price": "10.10", "quantity": "70", "orders": 1}
+    ]
+    assert "ACME" in [row["account"] for row in get(venue, "/api/v1/operator/balances", 2)["items"]]
+    assert 'ordinal_process_up{process="matcher-b"} 1.0' in http(venue.port_base + 81, "/metrics")[1].splitlines()
+
+
+def test_admin(run: Run, venue: RunningVenue, order_ids: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    for line, expected in (
+        ("instrument halt ALFA --why test", "ALFA halted: sym-1 position N"),
+        ("instrument resume ALFA", "ALFA resumed: sym-1 position N"),
+        ("instrument add EPSI --partition sym-2 --tick 0.01 --lot 1", "EPSI added: sym-2 position N"),
+        ("participant add DUNE --user-partition user-2", "DUNE added: sym-1 position N, sym-2 position N"),
+        ("session add DUNE-1 --participant DUNE", "DUNE-1 added: sym-1 position N"),
+        ("session password DUNE-1 --why test", "DUNE-1 password changed: session position N"),
+        ("session reset BOLT-1 --why test", "BOLT-1 sequence numbers reset to 1: sym-2 position N"),
+        ("session remove DUNE-1 --why test", "DUNE-1 removed: sym-1 position N"),
+        (f"cancel {order_ids[1]} --why test", f"{order_ids[1]} canceled: sym-1 position N"),
+    ):
+        monkeypatch.setattr("sys.stdin", io.StringIO("secret\n"))
+        assert mask(run(f"admin {line}")) == f"{expected}\n"
+    assert run(f"admin quarantine sym-1 {order_ids[0].rpartition('-')[2]} --why test", 2) == ""
+
+
+def test_commands_work_after_a_node_is_lost(run: Run, venue: RunningVenue) -> None:
+    """Runs last. n1 has the server, the indexer, the ledger service and the monitor that commands try first."""
+    pids = {event["child"]: event["pid"] for event in venue.events() if event["event"] == "process started"}
+    for name in ("nats-n1", "n1"):
+        os.kill(pids[name], signal.SIGKILL)
+
+    def read_health() -> tuple[str, str]:
+        pipeline = get(venue, "/api/v1/pipeline", 2)
+        return pipeline["health"], pipeline["problems"].get("sym-1")
+
+    wait_for(read_health, ("degraded", "follower n1 has not caught up"))
+    assert run("status").splitlines()[:2] == ["health: degraded", "  node n1: does not respond"]
+    assert json.loads(run("book BETA --json"))["asks"] == [{"price": "10.10", "quantity": "70", "orders": 1}]
+    assert mask(run("admin instrument halt GAMA --why test")) == "GAMA halted: sym-2 position N\n"
+    assert re.fullmatch(r"transaction \d+: ok\n", run("ledger deposit BOLT 1 USD"))
+
+
+@pytest.mark.parametrize("command", [["accept-loss"], ["accept-damage", "segment.log"]])
+def test_repairs_of_log_files_are_rejected(command: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_command(["admin", str(CLUSTER), *command, "--why", "test"]) == 2
+    assert capsys.readouterr().err == (
+        f"{command[0]}: applies only to the local engine, but {CLUSTER} uses JetStream; to repair a node, stop it, "
+        "delete its data directory and start it again: it copies the logs from the other nodes\n"
+    )
+
+
+@pytest.mark.parametrize("line", ["status", "book ALFA", "audit", "admin instrument resume ALFA", "ledger open a"])
+def test_unreachable_cluster_is_one_line(line: str) -> None:
+    base = free_port_base((41, 42, 43))
+    command, *arguments = line.split()
+    done = ordinal(command, str(CLUSTER), *arguments, "--port-base", str(base))
+    servers = ", ".join(f"nats://127.0.0.1:{base + offset} (connection refused)" for offset in (41, 42, 43))
+    assert (done.returncode, done.stdout, done.stderr) == (3, "", f"{CLUSTER}: no NATS server is reachable: {servers}\n")
