@@ -14,7 +14,8 @@ def open_history(config: ProcessConfig) -> History:
         return open_local_history(Path(config.data_dir))
     from exchange.streams.jetstream.history import JetStreamHistory
 
-    return JetStreamHistory(config.jetstream, config.name, (home.name for home in config.partitions))
+    readable = {row.partition for row in config.access if row.reads}
+    return JetStreamHistory(config.jetstream, config.name, (it.name for it in config.partitions if it.name in readable))
 
 
 def open_local_history(data_dir: Path) -> History:

@@ -9,7 +9,9 @@ from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process import EXIT_RESTART, Stop, run_process, serve
 from exchange.hosting.process_config import ProcessConfig, Role
 from exchange.hosting.status_client import StatusClient, open_status_client
+from exchange.streams.api import LogError
 from exchange.telemetry.log import logger
+from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LinkStatus
 from operations.audit.continuous_audit import INTERVAL_S, ContinuousAudit, SettledEnds, merge_settled_ends
 from operations.monitoring.partition_poller import PartitionPoller
@@ -34,7 +36,7 @@ class Auditor:
         decoders, partitions = decoder_specs(config.projections).values(), [home.name for home in config.partitions]
         self._audit = ContinuousAudit(config, audited, decoders, partitions, only_active=True)
         self._poller = PartitionPoller(client, config)
-        self._reloaded = False
+        self._must_restart = False
         self._settled = SettledEnds({}, {}, {})
         self._compared_ns = time.monotonic_ns()
 
@@ -50,7 +52,7 @@ class Auditor:
             if comparing is not None and comparing.done():
                 comparing.result()
                 comparing = None
-                if self._reloaded or decision_count not in (0, self._audit.decision_count):
+                if self._must_restart or decision_count not in (0, self._audit.decision_count):
                     return EXIT_RESTART
                 decision_count = self._audit.decision_count
             if comparing is None and self._settled.ends:
@@ -63,7 +65,7 @@ class Auditor:
 
     async def reload(self, _: ProcessConfig) -> None:
         """Request a restart, because a reload may add sources to a partition. No other process waits for an auditor."""
-        self._reloaded = True
+        self._must_restart = True
 
     async def _poll_ends(self) -> None:
         first, second = await self._poller.poll(), await self._poller.poll()
@@ -76,6 +78,12 @@ class Auditor:
             # Use a thread, so that status requests are served while the audit catches up.
             await asyncio.to_thread(self._audit.advance, settled, self._progress)
         except _StoppedError:
+            return
+        except LogError as error:
+            if not error.retryable:
+                raise
+            log.warning("log unavailable", reason=reason_of(error))
+            self._must_restart = True  # the comparison cannot resume in the middle
             return
         self._compared_ns = time.monotonic_ns()
         for partition in self._audit.differences.keys() - known:

@@ -8,7 +8,7 @@ import typer
 
 from exchange.streams.api import LogError
 from exchange.telemetry.reasons import system_reason_of
-from operations.errors import CommandError
+from operations.errors import CommandError, UnreachableError
 from operations.history.record_text import printable
 
 _PARSER_USAGE_ERROR: type[Exception] = typer.BadParameter.__mro__[2]
@@ -24,9 +24,9 @@ def invoke(app: typer.Typer, arguments: list[str]) -> int:
         for line in error.lines:
             print(printable(line), file=sys.stderr)
         return error.exit_code
-    except LogError as error:  # damaged or removed history
+    except LogError as error:  # damaged or removed history, or a cluster that has lost its quorum
         print(error, file=sys.stderr)
-        return 1
+        return UnreachableError.exit_code if error.retryable else 1
     except _PARSER_USAGE_ERROR as error:
         # The message is empty if no command was given; typer has then printed the help.
         if message := error.format_message():  # type: ignore[attr-defined]

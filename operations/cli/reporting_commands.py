@@ -109,6 +109,8 @@ def _open_tape(
         remedy = "choose a later --day or --after, or pass a backup to --data"
         raise CheckFailedError(f"part of this range is no longer in the log: {error}; {remedy}") from error
     except LogError as error:
+        if error.retryable:
+            raise
         raise CheckFailedError(f"the log is damaged: {error}; restore the file from a backup") from error
 
 

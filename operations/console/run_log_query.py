@@ -142,7 +142,8 @@ def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | Orde
     except UnreachableError as error:
         raise ApiError("not_ready", str(error)) from error
     except (CheckFailedError, LogError) as error:  # no such order, or removed or damaged history
-        raise ApiError("not_found", reason_of(error)) from error
+        is_temporary = isinstance(error, LogError) and error.retryable
+        raise ApiError("not_ready" if is_temporary else "not_found", reason_of(error)) from error
 
 
 def _main() -> int:

@@ -57,12 +57,15 @@ async def connect_status(venue: Venue, config: ProcessConfig) -> AsyncIterator[S
 
 
 def read_log(config: ProcessConfig) -> History:
-    """Load the current log. Raise UnreachableError if there is none, and CheckFailedError if it is damaged."""
+    """Load the current log. Raise UnreachableError if it is missing or offline, and CheckFailedError if damaged."""
     try:
         return open_history(config)
     except LogNotFoundError as error:
-        raise UnreachableError(f"{error}; {DATA_DIR_HINT}") from error
+        remedy = DATA_DIR_HINT if config.jetstream is None else "start the venue, or check venue.name"
+        raise UnreachableError(f"{error}; {remedy}") from error
     except (LogError, OSError) as error:
+        if isinstance(error, LogError) and error.retryable:
+            raise UnreachableError(f"{config.venue}: {reason_of(error)}") from error
         raise CheckFailedError(reason_of(error)) from error
 
 

@@ -205,6 +205,8 @@ def _combine(
 
 
 def _log(config: ProcessConfig, any_running: bool) -> History | None:
+    if any_running and config.jetstream is not None:
+        return None  # the indexers have no partitions while they wait for a quorum, and a read would wait too
     try:
         return read_log(config)
     except UnreachableError:

@@ -4,7 +4,7 @@ from exchange.hosting.process_config import ProcessConfig
 from exchange.hosting.status_client import StatusClient
 from exchange.streams.address import JETSTREAM
 from exchange.telemetry.status import IndexerStatus, PartitionStatus, SequencerStatus
-from operations.monitoring.cluster import NO_INDEXER, NO_LEADER, list_indexers, list_leaderless
+from operations.monitoring.cluster import NO_INDEXER, NO_LEADER, list_indexers
 from operations.monitoring.status_poller import StatusPoller, poll_statuses, select_statuses
 
 
@@ -38,7 +38,7 @@ class PartitionPoller:
         for name in list_indexers(self._config):
             for status in (await poll_statuses(self._client, (name,), IndexerStatus)).values():
                 reason, self.is_running = NO_LEADER, True
-                if status.ready and not list_leaderless(status):
+                if status.ready and status.sequencers[JETSTREAM].connected:
                     self.reasons = {JETSTREAM: ""}
                     return status.partitions
         self.reasons = {JETSTREAM: reason}

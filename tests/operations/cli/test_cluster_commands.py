@@ -40,9 +40,7 @@ def order_ids(venue: RunningVenue) -> list[str]:
 
 
 @pytest.fixture
-def run(
-    venue: RunningVenue, order_ids: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> Iterator[Run]:
+def run(venue: RunningVenue, order_ids: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Iterator[Run]:
     """Return a function that runs a command and checks its exit code. It returns stdout, or stderr after a failure."""
     empty = tmp_path / "empty"
     empty.mkdir()
@@ -195,4 +193,8 @@ def test_unreachable_cluster_is_one_line(line: str) -> None:
     command, *arguments = line.split()
     done = ordinal(command, str(CLUSTER), *arguments, "--port-base", str(base))
     servers = ", ".join(f"nats://127.0.0.1:{base + offset} (connection refused)" for offset in (41, 42, 43))
-    assert (done.returncode, done.stdout, done.stderr) == (3, "", f"{CLUSTER}: no NATS server is reachable: {servers}\n")
+    assert (done.returncode, done.stdout, done.stderr) == (
+        3,
+        "",
+        f"{CLUSTER}: no NATS server is reachable: {servers}\n",
+    )
