@@ -12,6 +12,9 @@ def main() -> None:
     """
     _reopen_standard_streams()
     gc.disable()
+    from exchange.telemetry.log import set_up_logging
+
+    set_up_logging("ordinal", "critical")  # by default, the log would be mixed into a command's output
     if sys.argv[1:2] == ["run"]:
         from operations.cli.venue_command import run_command
     else:

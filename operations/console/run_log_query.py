@@ -20,6 +20,7 @@ from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.registry import decode_record
 from exchange.records.trading import trade_tape
 from exchange.streams.api import History, LogError
+from exchange.telemetry.log import set_up_logging
 from exchange.telemetry.reasons import reason_of
 from operations.console.log_queries import BookQuery, LogQuery, TraceQuery
 from operations.console.operator_responses import OrderList, OrderRow, PastBook, Trace, TraceRow
@@ -148,6 +149,7 @@ def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | Orde
 
 def _main() -> int:
     exit_with_supervisor()
+    set_up_logging("log-query", "error")
     query = msgspec.json.decode(sys.stdin.buffer.read(), type=LogQuery)
     try:
         sys.stdout.buffer.write(msgspec.json.encode(run_query(load_process_config(Path(sys.argv[1])), query)))

@@ -48,11 +48,11 @@ def name_venue(venue: Venue, data_dir: Path) -> Path:
 
 
 @asynccontextmanager
-async def connect_status(venue: Venue, config: ProcessConfig) -> AsyncIterator[StatusClient]:
+async def connect_status(config: ProcessConfig) -> AsyncIterator[StatusClient]:
     """Yield a command's status client. Raise UnreachableError if no NATS server of a cluster accepts it."""
     async with open_status_client(config) as client:
         if client.reason:
-            raise UnreachableError(f"{venue.file}: {client.reason}")
+            raise UnreachableError(client.reason)
         yield client
 
 
@@ -65,7 +65,7 @@ def read_log(config: ProcessConfig) -> History:
         raise UnreachableError(f"{error}; {remedy}") from error
     except (LogError, OSError) as error:
         if isinstance(error, LogError) and error.retryable:
-            raise UnreachableError(f"{config.venue}: {reason_of(error)}") from error
+            raise UnreachableError(reason_of(error)) from error
         raise CheckFailedError(reason_of(error)) from error
 
 
@@ -82,7 +82,7 @@ async def fetch_partitions(venue: Venue, data_dir: Path) -> list[PartitionStatus
     Returns None if the venue is not running. Raises UnreachableError if it is, but a partition's ends are unknown.
     """
     config = observer_config(venue, data_dir)
-    async with connect_status(venue, config) as client:
+    async with connect_status(config) as client:
         poller = PartitionPoller(client, config)
         partitions = await poller.poll()
     if partitions is None and poller.is_running:

@@ -145,7 +145,7 @@ class ClusterStatus(VenueStatus, kw_only=True):
 async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
     """Return the status document, from the log if the venue is stopped. Raises UnreachableError if it has no log."""
     config = observer_config(venue, data_dir)
-    async with connect_status(venue, config) as client:
+    async with connect_status(config) as client:
         poller = StatusPoller(client, (*venue.processes, *list_supervisors(config)))
         await poller.poll_once()
     indexer = select_indexer(config, poller.latest)

@@ -15,6 +15,7 @@ from exchange.clearing.service.errors import LedgerError
 from exchange.hosting.history import open_history
 from exchange.hosting.process_config import load_process_config
 from exchange.records.positions import End
+from exchange.telemetry.log import set_up_logging
 from operations.ledger.api.errors import ApiError
 from operations.ledger.statements import write_statement
 
@@ -73,6 +74,7 @@ class StatementBuilder:
 
 def _run_job(config_path: Path, job: StatementJob) -> int:
     os.nice(10)
+    set_up_logging("statement", "critical")
     try:
         history = open_history(load_process_config(config_path))
         with os.fdopen(1, "w", encoding="utf-8", newline="", closefd=False) as out:

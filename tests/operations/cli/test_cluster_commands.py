@@ -10,13 +10,16 @@ import shlex
 import signal
 import time
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from bench.loopback_ports import free_port_base
+from exchange.telemetry.log import structlog
 from operations.cli.app import run_command
+from operations.ledger.client import connect
 from tests.operations.console.traded_venue import trade
 from tests.operations.running_demo import DEADLINE_S, RunningVenue, http, ordinal, running_demo, wait_until_healthy
 from tests.operations.venues import CONFIGS
@@ -48,7 +51,8 @@ def run(venue: RunningVenue, order_ids: list[str], tmp_path: Path, capsys: pytes
     def run(line: str, code: int = 0) -> str:
         command, *arguments = shlex.split(line)
         options = ["--data", str(empty), "--port-base", str(venue.port_base)]
-        returned = run_command([command, str(CLUSTER), *arguments, *options])
+        with structlog.testing.capture_logs():
+            returned = run_command([command, str(CLUSTER), *arguments, *options])
         out, err = capsys.readouterr()
         assert returned == code, out + err
         return err if code else out
@@ -105,7 +109,7 @@ def test_book_and_trace(run: Run, order_ids: list[str]) -> None:
 @pytest.mark.parametrize("options", ["", "--last 6", "--level sequenced"])
 def test_tail(run: Run, options: str) -> None:
     kinds = [json.loads(line)["kind"] for line in run(f"tail sym-1 --stream tape --json {options}").splitlines()]
-    assert kinds[-6:] == ["OrderAccepted"] * 5 + ["Trade"]
+    assert kinds[-6:] == ["order_accepted"] * 5 + ["trade"]
 
 
 def test_audit(venue: RunningVenue, tmp_path: Path) -> None:
@@ -113,23 +117,32 @@ def test_audit(venue: RunningVenue, tmp_path: Path) -> None:
     assert (done.returncode, done.stderr) == (0, "")
     report = json.loads(done.stdout)
     assert (report["difference"], report["not_proved"]) == (None, [])
-    print(report)
+    equal = {(row["partition"], row["stream"]): row["equal"] for row in report["streams"]}
+    assert (equal["user-1", "sym-1/ACME"], equal["user-2", "sym-1/BOLT"]) == (4, 3)
 
 
 def test_export_and_surveillance(run: Run, tmp_path: Path) -> None:
-    print(run(f"export --out {tmp_path}/out"))
+    run(f"export --out {tmp_path}/out")
     (trades,) = tmp_path.glob("out/trades-*.csv")
     rows = list(csv.DictReader(trades.read_text().splitlines()))
     assert [(row["symbol"], row["price"], row["quantity"]) for row in rows] == [("BETA", "9.90", "40")]
-    assert run("surveillance").splitlines()[0] == ""
+    assert run("surveillance").splitlines()[0] == "Self-trades: 0"
 
 
 def test_ledger(run: Run, venue: RunningVenue) -> None:
     assert re.fullmatch(r"transaction \d+: ok\n", run("ledger deposit CRUX 12.50 USD --ref first"))
     assert json.loads(run("ledger balance CRUX --json"))["balances"] == {"USD": {"total": "12.50", "held": "0.00"}}
-    assert run("ledger balance NOBODY", 1) == ""
-    assert run("ledger withdraw CRUX 13 USD", 1) == ""
-    assert "12.50" in run("ledger statement CRUX")
+    assert run("ledger balance NOBODY", 1) == "unknown_account: account 'NOBODY' does not exist\n"
+    rejected = run("ledger withdraw CRUX 13 USD", 1)
+    assert rejected.endswith(": insufficient_funds: the available balance of CRUX is 0.50 USD too low\n")
+    statement = run("ledger statement CRUX")
+    assert "12.50" in statement
+
+    async def download() -> str:
+        async with connect(f"http://127.0.0.1:{venue.port_base + 71}", "demo") as ledger:
+            return await ledger.get_statement(datetime.now(UTC).date(), "CRUX")
+
+    wait_for(lambda: asyncio.run(download()), statement)
 
 
 def test_console_on_a_node_without_a_ledger_or_matcher(venue: RunningVenue, order_ids: list[str]) -> None:
@@ -148,7 +161,7 @@ def test_admin(run: Run, venue: RunningVenue, order_ids: list[str], monkeypatch:
     for line, expected in (
         ("instrument halt ALFA --why test", "ALFA halted: sym-1 position N"),
         ("instrument resume ALFA", "ALFA resumed: sym-1 position N"),
-        ("instrument add EPSI --partition sym-2 --tick 0.01 --lot 1", "EPSI added: sym-2 position N"),
+        ("instrument add EPSI --partition sym-2 --tick 0.01 --lot 1 --largest-order 9", "EPSI added: sym-2 position N"),
         ("participant add DUNE --user-partition user-2", "DUNE added: sym-1 position N, sym-2 position N"),
         ("session add DUNE-1 --participant DUNE", "DUNE-1 added: sym-1 position N"),
         ("session password DUNE-1 --why test", "DUNE-1 password changed: session position N"),
@@ -158,7 +171,10 @@ def test_admin(run: Run, venue: RunningVenue, order_ids: list[str], monkeypatch:
     ):
         monkeypatch.setattr("sys.stdin", io.StringIO("secret\n"))
         assert mask(run(f"admin {line}")) == f"{expected}\n"
-    assert run(f"admin quarantine sym-1 {order_ids[0].rpartition('-')[2]} --why test", 2) == ""
+    assert mask(run(f"admin quarantine sym-1 {order_ids[0].rpartition('-')[2]} --why test", 2)) == (
+        "sym-1 position N: matcher:sym-1:a is running at position N; "
+        "allowed: the position at which every matcher is paused\n"
+    )
 
 
 def test_commands_work_after_a_node_is_lost(run: Run, venue: RunningVenue) -> None:
@@ -187,7 +203,7 @@ def test_repairs_of_log_files_are_rejected(command: list[str], capsys: pytest.Ca
     )
 
 
-@pytest.mark.parametrize("line", ["status", "book ALFA", "audit", "admin instrument resume ALFA", "ledger open a"])
+@pytest.mark.parametrize("line", ["status", "book ALFA", "audit", "admin instrument resume ALFA", "ledger assets"])
 def test_unreachable_cluster_is_one_line(line: str) -> None:
     base = free_port_base((41, 42, 43))
     command, *arguments = line.split()
@@ -196,5 +212,5 @@ def test_unreachable_cluster_is_one_line(line: str) -> None:
     assert (done.returncode, done.stdout, done.stderr) == (
         3,
         "",
-        f"{CLUSTER}: no NATS server is reachable: {servers}\n",
+        f"no NATS server is reachable: {servers}\n",
     )
