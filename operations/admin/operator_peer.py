@@ -17,6 +17,7 @@ from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.trading import trade_tape
 from exchange.streams.api import ForeignRecordsError, Publication, ReadRun, StreamClient, StreamClientError
 from exchange.streams.levels import SETTLED
+from exchange.telemetry.reasons import reason_of
 from gateway.sessions.passwords import claim_passwords
 from operations.config.process_plan import OPERATOR, peer_config
 from operations.config.venue import Venue
@@ -81,6 +82,8 @@ class OperatorPeer:
 
     def __init__(self, venue: Venue, config: ProcessConfig, statuses: StatusClient) -> None:
         self.statuses = statuses
+        self.engine = "the sequencer" if venue.jetstream is None else "the NATS cluster"
+        """The subject of error messages."""
         self._venue = venue
         self._clients = stream_clients(config)
         self._writers: dict[tuple[str, str], Publication] = {}
@@ -111,7 +114,7 @@ class OperatorPeer:
         except TimeoutError:
             if not client.connected:
                 raise
-            why = f"timed out after {TIMEOUT_S:g} s waiting for another operator's command or for the sequencer"
+            why = f"timed out after {TIMEOUT_S:g} s waiting for another operator's command or for {self.engine}"
             raise UnreachableError(f"{partition}: {why}; nothing was published") from None
 
     async def claim_passwords(self, session: str) -> str:
@@ -120,7 +123,7 @@ class OperatorPeer:
             async with asyncio.timeout(TIMEOUT_S):
                 writer = await claim_passwords(self._clients[SESSION], session)
         except TimeoutError:
-            raise _timeout_error(SESSION) from None
+            raise self._timeout_error(SESSION) from None
         self._writers[SESSION, writer.name] = writer
         return writer.name
 
@@ -135,7 +138,7 @@ class OperatorPeer:
                         partition, stream, StreamPosition(len(collected))
                     )
             except TimeoutError:
-                raise _timeout_error(partition) from None
+                raise self._timeout_error(partition) from None
             collected += payloads
         return collected
 
@@ -161,13 +164,17 @@ class OperatorPeer:
         try:
             await _wait_until(lambda: confirmation.reading, client)
         except TimeoutError:
-            raise _timeout_error(partition) from None
+            raise self._timeout_error(partition) from None
         try:
             writer.stage(list(payloads))
             await _wait_until(lambda: confirmation.done, client)
         except (TimeoutError, StreamClientError, ForeignRecordsError) as error:
             raise CheckFailedError(self._describe_incomplete(writer, confirmation, error)) from error
         return confirmation
+
+    def _timeout_error(self, partition: str) -> UnreachableError:
+        text = f"{self.engine} did not respond within {TIMEOUT_S:g} s; nothing was published there"
+        return UnreachableError(f"{partition}: {text}")
 
     def _describe_incomplete(self, writer: Publication, confirmation: Confirmation, error: Exception) -> str:
         partition, tail = writer.partition, f"ordinal tail {self._venue.file} {writer.partition}"
@@ -192,16 +199,11 @@ async def operator_peer(venue: Venue, data_dir: Path) -> AsyncIterator[OperatorP
             yield peer
         except (ConnectionError, TimeoutError) as error:
             reason = next(iter(peer.distinct_clients)).reason
-            raise UnreachableError(f"{name}: the sequencer is not responding ({reason})") from error
+            raise UnreachableError(f"{name}: {peer.engine} is not responding ({reason or reason_of(error)})") from error
         except StreamClientError as error:
             raise CheckFailedError(f"{name}: {error}") from error
         finally:
             await peer.close()
-
-
-def _timeout_error(partition: str) -> UnreachableError:
-    text = f"the sequencer did not respond within {TIMEOUT_S:g} s; nothing was published there"
-    return UnreachableError(f"{partition}: {text}")
 
 
 async def _wait_connected(client: StreamClient) -> None:

@@ -23,7 +23,7 @@ from operations.audit.replay import published_input_end
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UsageError
 from operations.history.record_text import payload_text
-from operations.history.venue_log import observer_config, read_log, settled_ends
+from operations.history.venue_log import observer_config, read_log, read_settled_log
 
 _POLL_S = 0.05
 
@@ -74,10 +74,11 @@ async def _record_at(venue: Venue, data_dir: Path, target: QuarantineTarget) -> 
     kinds = [kind for kind, partition in venue.decoder_pairs if partition == target.partition]
     if target.kind not in kinds:
         raise UsageError(f"--decoder: {target.partition} has no {target.kind}; allowed: {', '.join(kinds)}")
-    end = (await settled_ends(venue, data_dir))[target.partition]
+    log, settled = await read_settled_log(venue, data_dir)
+    end = settled[target.partition]
     if target.position >= end:
         raise UsageError(f"{target}: is not settled; allowed: below {end}")
-    record = next(read_log(observer_config(venue, data_dir)).records(target.partition, Position(target.position)))
+    record = next(log.records(target.partition, Position(target.position)))
     if not venue.decoders[target.kind].factory(target.partition).reads(record.stream):
         raise _usage_error(target, f"belongs to {record.stream}, which no {target.kind} reads")
     return record

@@ -4,6 +4,7 @@ Like `ordinal audit`, it reads the stored history, and it takes the settled ends
 only cost to the order path is reading from the same disk.
 """
 
+import math
 import time
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
@@ -31,11 +32,15 @@ from operations.audit.replay import (
 from operations.audit.workers import Progress
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UnreachableError
-from operations.history.venue_log import check_partition, fetch_partitions, name_venue, observer_config
+from operations.history.venue_log import (
+    check_partition,
+    fetch_partitions,
+    name_venue,
+    observer_config,
+    tolerated_outage_s,
+)
 
 INTERVAL_S = 0.5
-_UNREACHABLE_TIMEOUT_S = 10
-"""How long a sequencer may be unreachable. The supervisor restarts one within 5 s."""
 
 
 class SettledEnds(NamedTuple):
@@ -156,14 +161,14 @@ def follow_audit(
         check_partition(venue, only)
     audited = [name for name in venue.audited_partitions if only in (None, name)]
     audit = ContinuousAudit(observer_config(venue, data_dir), audited, venue.decoders.values(), venue.partitions)
-    last_response = -float(_UNREACHABLE_TIMEOUT_S)
+    last_response = -math.inf
     try:
         while True:
             status = uvloop.run(_poll_twice(venue, data_dir))
             if status is not None:
                 audit.advance(merge_settled_ends(*status, venue.settle_level), progress)
                 last_response = time.monotonic()
-            elif time.monotonic() - last_response > _UNREACHABLE_TIMEOUT_S:
+            elif time.monotonic() - last_response > tolerated_outage_s(venue):
                 raise UnreachableError(
                     f"{name_venue(venue, data_dir)}: the venue is not running, so there is nothing to follow"
                 )

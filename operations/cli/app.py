@@ -53,7 +53,7 @@ from operations.config.process_plan import OPERATOR, default_data_dir, entry_mod
 from operations.config.venue import BOTS
 from operations.errors import NotProvedError, UsageError
 from operations.history.record_text import record_to_json, record_to_line
-from operations.history.venue_log import observer_config, parse_order_id, read_log, settled_ends
+from operations.history.venue_log import parse_order_id, read_settled_log
 from operations.inspection.book import print_book, view_book
 from operations.inspection.status import print_status, venue_status
 from operations.inspection.tail import TailQuery, tail_partition
@@ -213,9 +213,9 @@ def book(
     Example: ordinal book config/demo.toml ALFA
     """
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
-    settled = uvloop.run(settled_ends(venue, data_dir))
+    log, settled = uvloop.run(read_settled_log(venue, data_dir))
     with progress_bars() as progress:
-        view = view_book(venue, read_log(observer_config(venue, data_dir)), settled, symbol, as_of, progress)
+        view = view_book(venue, log, settled, symbol, as_of, progress)
     if as_json:
         print(json.dumps(msgspec.to_builtins(view)))
     else:
@@ -238,9 +238,9 @@ def trace(
     """
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     parse_order_id(venue, order_id)  # a usage error takes precedence over an unreachable venue
-    settled = uvloop.run(settled_ends(venue, data_dir))
+    log, settled = uvloop.run(read_settled_log(venue, data_dir))
     with progress_bars() as progress:
-        traced, units = trace_order(venue, read_log(observer_config(venue, data_dir)), settled, order_id, progress)
+        traced, units = trace_order(venue, log, settled, order_id, progress)
     if as_json:
         print("\n".join(json.dumps(entry.to_json()) for entry in traced))
     else:

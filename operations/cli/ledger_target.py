@@ -19,7 +19,13 @@ from exchange.records.partitions import CLEARING
 from operations.config.loader import load_venue
 from operations.config.process_plan import OPERATOR, default_data_dir, peer_config, run_dir
 from operations.errors import CheckFailedError, UnreachableError, UsageError
-from operations.history.venue_log import DATA_DIR_HINT, fetch_partitions, observer_config, read_log, settled_ends
+from operations.history.venue_log import (
+    DATA_DIR_HINT,
+    fetch_partitions,
+    observer_config,
+    read_log,
+    read_settled_log,
+)
 from operations.ledger.api.dispatch import call_target
 from operations.ledger.api.errors import TEMPORARY_CODES, ApiError
 from operations.ledger.api.operations import SetAside, Submission, Wait
@@ -86,9 +92,9 @@ class LedgerTarget:
 
     def print_statement(self, day: date, account: str | None) -> None:
         """Write a statement to stdout, and warn if it is not final."""
-        settled = uvloop.run(settled_ends(self._venue, self._data_dir)).get(CLEARING)
+        log, settled = uvloop.run(read_settled_log(self._venue, self._data_dir))
         with _translate_errors():
-            if not write_statement(read_log(self._observer), day, sys.stdout, account, settled):
+            if not write_statement(log, day, sys.stdout, account, settled.get(CLEARING)):
                 print(f"not final: the ledger has not yet passed the end of {day}", file=sys.stderr)
 
     async def _call_service(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:

@@ -19,7 +19,7 @@ from operations.cli.parameters import Config, Data, Json, PortBase, console, pro
 from operations.config.loader import load_venue
 from operations.config.process_plan import default_data_dir, run_dir
 from operations.errors import CheckFailedError, UnreachableError
-from operations.history.venue_log import fetch_partitions, observer_config, read_log
+from operations.history.venue_log import fetch_partitions, observer_config, read_log_with_ends
 from operations.reporting.export import FileFormat, check_format, export_events
 from operations.reporting.merged_tape import Coverage, MergedTape, parse_cut
 from operations.reporting.surveillance import analyze_events, print_findings
@@ -104,7 +104,8 @@ def _open_tape(
         raise UnreachableError(f"{data_dir}: the venue is running, but no sequencer responds; see ordinal status")
     settled = {entry.name: End(entry.levels[f"committed:{venue.settle_level}"]) for entry in status}
     try:
-        yield MergedTape(read_log(observer_config(venue, data_dir)), settled, None if day is None else day.date(), cut)
+        log, settled = read_log_with_ends(observer_config(venue, data_dir), settled)
+        yield MergedTape(log, settled, None if day is None else day.date(), cut)
     except HistoryRemovedError as error:
         remedy = "choose a later --day or --after, or pass a backup to --data"
         raise CheckFailedError(f"part of this range is no longer in the log: {error}; {remedy}") from error

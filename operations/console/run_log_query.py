@@ -27,7 +27,7 @@ from operations.console.operator_responses import OrderList, OrderRow, PastBook,
 from operations.console.public.messages import Level
 from operations.errors import CheckFailedError, UnreachableError, UsageError
 from operations.history.record_text import price_text, printable, quantity_text, time_text
-from operations.history.venue_log import listings, read_log
+from operations.history.venue_log import listings, read_log_with_ends
 from operations.inspection.book import view_book
 from operations.inspection.trace import trace_order
 from operations.ledger.api.errors import ApiError
@@ -127,8 +127,8 @@ async def _fetch_settled_ends(config: ProcessConfig) -> dict[str, End]:
 
 
 def _open_log(config: ProcessConfig) -> _SettledLog:
-    ends = asyncio.run(_fetch_settled_ends(config))
-    return _SettledLog(config.venue, PartitionKind.SYMBOL.select(ends), read_log(config), ends)
+    log, ends = read_log_with_ends(config, asyncio.run(_fetch_settled_ends(config)))
+    return _SettledLog(config.venue, PartitionKind.SYMBOL.select(ends), log, ends)
 
 
 def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | OrderList:

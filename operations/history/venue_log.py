@@ -42,6 +42,11 @@ def observer_config(venue: Venue, data_dir: Path) -> ProcessConfig:
     return replace(peer_config(venue, data_dir, OBSERVER), data_dir=str(data_dir))
 
 
+def tolerated_outage_s(venue: Venue) -> int:
+    """Return how long `--follow` waits for the venue. It outlasts a sequencer's restart, or a leader election."""
+    return 10 if venue.jetstream is None else 30
+
+
 def name_venue(venue: Venue, data_dir: Path) -> Path:
     """Return the path that identifies a venue in error messages. Commands do not use a cluster's data directory."""
     return data_dir if venue.jetstream is None else venue.file
@@ -69,11 +74,19 @@ def read_log(config: ProcessConfig) -> History:
         raise CheckFailedError(reason_of(error)) from error
 
 
-async def settled_ends(venue: Venue, data_dir: Path) -> dict[str, End]:
-    """Return each partition's settled end, or {} if the venue is stopped, in which case the whole log is settled."""
+async def read_settled_log(venue: Venue, data_dir: Path) -> tuple[History, dict[str, End]]:
+    """Return the log and each partition's settled end. A stopped venue has no ends: its whole log is settled."""
     status = await fetch_partitions(venue, data_dir)
     level = f"committed:{venue.settle_level}"
-    return {} if status is None else {name: level_end(venue, status, name, level) for name in venue.partitions}
+    ends = {} if status is None else {name: level_end(venue, status, name, level) for name in venue.partitions}
+    return read_log_with_ends(observer_config(venue, data_dir), ends)
+
+
+def read_log_with_ends(config: ProcessConfig, polled: dict[str, End]) -> tuple[History, dict[str, End]]:
+    """Load the log after its settled ends were polled, and return it with the latest known settled ends."""
+    log = read_log(config)
+    # An indexer's status lags behind the JetStream history, which has only settled records.
+    return log, polled if config.jetstream is None else {name: log.partitions[name].end for name in polled}
 
 
 async def fetch_partitions(venue: Venue, data_dir: Path) -> list[PartitionStatus] | None:

@@ -44,7 +44,7 @@ class BookView(Struct, frozen=True):
 def view_book(
     venue: VenueLayout, log: History, settled: Mapping[str, End], symbol: str, as_of: int | None, progress: Progress
 ) -> BookView:
-    """Return the book of `symbol` at the partition end `as_of`, by default the settled end (see `settled_ends`).
+    """Return the book of `symbol` at the partition end `as_of`, by default the settled end (see `read_settled_log`).
 
     The book is empty before the instrument was listed. Raises UsageError for an unknown symbol or an end that the
     partition has not reached.

@@ -20,10 +20,9 @@ from operations.history.venue_log import (
     name_venue,
     observer_config,
     read_log,
+    tolerated_outage_s,
 )
 
-_RECONNECT_TIMEOUT_S = 10
-"""How long to wait for the sequencer to reconnect. The supervisor restarts it within 5 s."""
 _LOOKBACK_FACTOR = 8
 
 
@@ -59,7 +58,8 @@ async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: S
         allowed = ", ".join(level_name(level) for level in range(committers + 1))
         raise UsageError(f"--level: {query.level} is not allowed; allowed: {allowed}") from error
     observer = observer_config(venue, data_dir)
-    status = await fetch_partitions(venue, data_dir)
+    # The JetStream history has every record at every level, and is ahead of an indexer's status.
+    status = await fetch_partitions(venue, data_dir) if query.follow or venue.jetstream is None else None
     if status is None and query.follow:
         raise UnreachableError(
             f"{name_venue(venue, data_dir)}: the venue is not running, so there is nothing to follow"
@@ -147,6 +147,7 @@ class _Follower:
         self._show = show
         self._name = name_venue(venue, data_dir)
         self._client = stream_clients(observer_config(venue, data_dir))[query.partition]
+        self._outage_s = tolerated_outage_s(venue)
         self._finished = asyncio.Event()
         self._subscription = self._client.subscribe(query.partition, self, level, Position(query.first))
 
@@ -160,7 +161,7 @@ class _Follower:
             while not finished.done() and not self._client.failed.done():
                 await asyncio.wait((finished, self._client.failed), timeout=1, return_when=asyncio.FIRST_COMPLETED)
                 disconnected_s = 0 if self._client.connected else disconnected_s + 1
-                if disconnected_s > _RECONNECT_TIMEOUT_S:
+                if disconnected_s > self._outage_s:
                     raise UnreachableError(f"{self._name}: the venue has stopped")
             if self._client.failed.done():
                 self._client.failed.result()

@@ -135,8 +135,8 @@ def trace_order(
 ) -> tuple[list[TraceEntry], Units | None]:
     """Return the settled records about an order, and its instrument's units (None if the symbol is unknown).
 
-    For `settled`, see `settled_ends`. Raises UsageError for a malformed OrderID(37), and CheckFailedError if no order
-    has it.
+    For `settled`, see `read_settled_log`. Raises UsageError for a malformed OrderID(37), and CheckFailedError if no
+    order has it.
     """
     partition, position = parse_order_id(venue, order_id)
     ends = {name: settled.get(name, table.end) for name, table in log.partitions.items()}

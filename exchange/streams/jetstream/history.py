@@ -91,7 +91,7 @@ class JetStreamHistory:
         if fold is None:
             fold = self._find_fold(partition, lambda fold: fold.end <= first)
         else:
-            cursors.remove(fold)
+            del cursors[[cursor is fold for cursor in cursors].index(True)]  # `remove` might take an equal one
         for entries in self._read_batches(partition, fold.sequence):
             for entry in entries:
                 for run in fold.apply(entry):

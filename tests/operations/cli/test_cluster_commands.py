@@ -88,7 +88,7 @@ def test_status_shows_nodes_and_leaders(run: Run) -> None:
         ["n1", "n2", "n3"]
     ] * 8
     lines = [" ".join(line.split()) for line in run("status").splitlines()]
-    assert "n2 127.0.0.1 running ok clearing-a, gateway-2, monitor-2, indexer-n2" in lines
+    assert "n2 127.0.0.1 running ok indexer-n2, clearing-a, gateway-2, monitor-2" in lines
     assert "partition leader followers bytes" in lines
 
 
@@ -102,7 +102,7 @@ def test_book_and_trace(run: Run, order_ids: list[str]) -> None:
     assert (before["bids"], before["asks"]) == ([{"price": "9.90", "quantity": "100", "orders": 1}], [])
     wait_for(lambda: "clearing" in run(f"trace {order_ids[-1]}"), True)
     assert {json.loads(line)["partition"] for line in run(f"trace {order_ids[-1]} --json").splitlines()} == {
-        *("sym-1", "user-1", "user-2", "clearing")
+        *("sym-1", "user-2", "clearing")
     }
 
 
