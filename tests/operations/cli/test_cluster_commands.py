@@ -22,16 +22,17 @@ from operations.cli.app import run_command
 from operations.ledger.client import connect
 from tests.operations.console.traded_venue import trade
 from tests.operations.running_demo import DEADLINE_S, RunningVenue, http, ordinal, running_demo, wait_until_healthy
-from tests.operations.venues import CONFIGS
+from tests.operations.venues import CLUSTER, write_cluster
 
-CLUSTER = CONFIGS / "cluster.toml"
+AUDITOR = '[process.auditor]\nnode = "n3"\nruns = ["auditor:sym-1", "auditor:user-1", "auditor:clearing"]\n'
 PARTITIONS = ["sym-1", "sym-2", "user-1", "user-2", "clearing", "command", "state", "session"]
 Run = Callable[..., str]
 
 
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
-    with running_demo(tmp_path_factory.mktemp("cluster") / "data", CLUSTER) as venue:
+    directory = tmp_path_factory.mktemp("cluster")
+    with running_demo(directory / "data", write_cluster(directory, append=AUDITOR)) as venue:
         wait_until_healthy(venue.port_base + 80)
         yield venue
 
@@ -52,7 +53,7 @@ def run(venue: RunningVenue, order_ids: list[str], tmp_path: Path, capsys: pytes
         command, *arguments = shlex.split(line)
         options = ["--data", str(empty), "--port-base", str(venue.port_base)]
         with structlog.testing.capture_logs():
-            returned = run_command([command, str(CLUSTER), *arguments, *options])
+            returned = run_command([command, str(venue.config), *arguments, *options])
         out, err = capsys.readouterr()
         assert returned == code, out + err
         return err if code else out
@@ -83,7 +84,7 @@ def test_status_shows_nodes_and_leaders(run: Run) -> None:
     wait_for(lambda: [node["health"] for node in json.loads(run("status --json"))["nodes"]], ["ok"] * 3)
     status = json.loads(run("status --json"))
     assert [row["name"] for row in status["partitions"]] == PARTITIONS
-    assert [row["state"] for row in status["processes"]] == ["running"] * 14
+    assert [row["state"] for row in status["processes"]] == ["running"] * 15
     assert [sorted([row["leader"], *row["followers"]]) for row in status["replication"].values()] == [
         ["n1", "n2", "n3"]
     ] * 8
@@ -112,13 +113,29 @@ def test_tail(run: Run, options: str) -> None:
     assert kinds[-6:] == ["order_accepted"] * 5 + ["trade"]
 
 
+def test_tail_follows(run: Run) -> None:
+    end = json.loads(run("tail sym-2 --last 1 --json"))["position"] + 2
+    lines = run(f"tail sym-2 --follow --to {end} --json").splitlines()
+    assert [json.loads(line)["position"] for line in lines] == list(range(end))
+
+
+@pytest.mark.usefixtures("order_ids")
 def test_audit(venue: RunningVenue, tmp_path: Path) -> None:
-    done = ordinal("audit", str(CLUSTER), "--json", "--data", str(tmp_path), "--port-base", str(venue.port_base))
+    done = ordinal("audit", str(venue.config), "--json", "--data", str(tmp_path), "--port-base", str(venue.port_base))
     assert (done.returncode, done.stderr) == (0, "")
     report = json.loads(done.stdout)
     assert (report["difference"], report["not_proved"]) == (None, [])
     equal = {(row["partition"], row["stream"]): row["equal"] for row in report["streams"]}
     assert (equal["user-1", "sym-1/ACME"], equal["user-2", "sym-1/BOLT"]) == (4, 3)
+
+
+def test_auditor_verifies_the_trade(run: Run, order_ids: list[str]) -> None:
+    def has_passed() -> list[bool]:
+        rows = json.loads(run("status --json"))["decoders"]
+        position = int(order_ids[-1].rpartition("-")[2])
+        return [row["position"] > position for row in rows if (row["name"], row["partition"]) == ("auditor", "sym-1")]
+
+    wait_for(has_passed, [True])
 
 
 def test_export_and_surveillance(run: Run, tmp_path: Path) -> None:
@@ -136,7 +153,7 @@ def test_ledger(run: Run, venue: RunningVenue) -> None:
     rejected = run("ledger withdraw CRUX 13 USD", 1)
     assert rejected.endswith(": insufficient_funds: the available balance of CRUX is 0.50 USD too low\n")
     statement = run("ledger statement CRUX")
-    assert "12.50" in statement
+    assert [row["amount"] for row in csv.DictReader(statement.splitlines()) if row["reference"] == "first"] == ["12.50"]
 
     async def download() -> str:
         async with connect(f"http://127.0.0.1:{venue.port_base + 71}", "demo") as ledger:

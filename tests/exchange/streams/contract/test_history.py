@@ -40,14 +40,16 @@ async def test_history_equals_the_subscribed_records(engine: Engine) -> None:
             list(history.records("sym-9"))
 
 
-async def test_interleaved_reads_from_one_position_are_independent(engine: Engine) -> None:
+async def test_interleaved_reads_are_independent(engine: Engine) -> None:
     async with engine.running(), engine.client("writer") as writer:
         at = {payload: position for position, *_, payload in (await publish_sample(writer)).records}
         history, middle = engine.history(), Position(at[b"o0"])
         for _ in range(2):
             list(history.records("sym-1", Position(0), End(middle)))
-        pairs = zip(history.records("sym-1", middle), history.records("sym-1", middle), strict=True)
-        assert [(one.payload, other.payload) for one, other in pairs] == [(it, it) for it in (b"o0", b"t2", b"t3")]
+        paused = history.records("sym-1", middle)
+        assert next(paused).payload == b"o0"
+        assert [record.payload for record in history.records("sym-1", Position(middle + 1))] == [b"t2", b"t3"]
+        assert [record.payload for record in paused] == [b"t2", b"t3"]
 
 
 async def test_ranges_may_begin_and_end_within_a_batch(engine: Engine) -> None:
