@@ -64,19 +64,21 @@ async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: S
         raise UnreachableError(
             f"{name_venue(venue, data_dir)}: the venue is not running, so there is nothing to follow"
         )
-    stop = None if status is None else level_end(venue, status, query.partition, query.level)
-    if query.last is not None and stop is not None:
+    if status is None:
+        log = read_log(observer)
+        if query.last is not None:
+            query = replace(query, first=_find_start_of_last(log, query, query.last))
+        _show_from_log(log, query, None, show)
+        return
+    stop = level_end(venue, status, query.partition, query.level)
+    if query.last is not None:
         end = stop if query.end is None else min(stop, query.end)
         for record in await _fetch_last(venue, data_dir, query, query.last, level, End(end)):
             show(record)
         if not query.follow:
             return
         query = replace(query, first=end)
-    elif query.last is not None:
-        query = replace(query, first=_find_start_of_last(read_log(observer), query, query.last))
-    if status is None:
-        _show_from_log(read_log(observer), query, None, show)
-    elif query.follow or level == SEQUENCED:
+    if query.follow or level == SEQUENCED:
         # Records at the live edge may not be on disk yet, so read them from the sequencer.
         await _Follower(venue, data_dir, query, level, None if query.follow else stop, show).run()
     else:

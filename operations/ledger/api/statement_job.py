@@ -15,6 +15,7 @@ from exchange.clearing.service.errors import LedgerError
 from exchange.hosting.history import open_history
 from exchange.hosting.process_config import load_process_config
 from exchange.records.positions import End
+from exchange.streams.api import LogError
 from exchange.telemetry.log import set_up_logging
 from operations.ledger.api.errors import ApiError
 from operations.ledger.statements import write_statement
@@ -84,6 +85,10 @@ def _run_job(config_path: Path, job: StatementJob) -> int:
         failure = "not_final", f"the ledger has not yet passed the end of {job.day}; retry later, or omit `final`"
     except LedgerError as error:
         failure = error.code, str(error)
+    except LogError as error:
+        if not error.retryable:
+            raise
+        failure = "not_ready", f"{error}; retry later"
     sys.stderr.buffer.write(msgspec.json.encode(failure))
     return _FAILED
 
