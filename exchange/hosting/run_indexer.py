@@ -2,7 +2,8 @@
 
 from exchange.hosting.process import EXIT_NO_RESTART, Stop, exit_code_for, freeze_memory, run_process, serve
 from exchange.hosting.process_config import ProcessConfig
-from exchange.streams.api import LogError, StreamClientError
+from exchange.hosting.retention import build_retention
+from exchange.streams.api import HistoryRemovedError, LogError, StreamClientError
 from exchange.streams.jetstream.indexer import Indexer
 from exchange.streams.limits import StreamLimits
 from exchange.telemetry.log import logger
@@ -14,9 +15,10 @@ log = logger()
 async def run_indexer(config: ProcessConfig, stop: Stop) -> int:
     """Create, check and index the logs until shutdown. Return the exit code."""
     assert config.jetstream is not None
-    indexer = Indexer(config.jetstream, config.name, config.limits.select(StreamLimits))
+    indexer = Indexer(config.jetstream, config.name, config.limits.select(StreamLimits), build_retention(config))
 
     async def reload(updated: ProcessConfig) -> None:
+        indexer.retainer.retention = build_retention(updated)
         await indexer.open([home.name for home in updated.partitions])
 
     freeze_memory()
@@ -26,7 +28,8 @@ async def run_indexer(config: ProcessConfig, stop: Stop) -> int:
         await stop.wait([indexer.failed])
     except LogError as error:
         log.error("log cannot be used", reason=reason_of(error))
-        return exit_code_for(error)
+        # An indexer that retention has overtaken resumes from the last index entry when it is restarted.
+        return 1 if isinstance(error, HistoryRemovedError) else exit_code_for(error)
     except StreamClientError as error:
         log.error("NATS cannot be used", reason=reason_of(error))
         # During a reload, a server may reject a subject until its own config has been reloaded.

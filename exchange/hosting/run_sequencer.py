@@ -10,9 +10,8 @@ from msgspec.structs import replace
 
 from exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve
 from exchange.hosting.process_config import ProcessConfig
-from exchange.records.partitions import COMMAND, Ticks, select_by_ticks
-from exchange.records.platform.checkpoints import STREAMS
-from exchange.records.trading import operator_commands, reference_data
+from exchange.hosting.retention import build_retention
+from exchange.records.partitions import Ticks, select_by_ticks
 from exchange.streams.access import AccessTable
 from exchange.streams.address import SequencerAddress
 from exchange.streams.api import LogError
@@ -25,7 +24,6 @@ from exchange.streams.local.sequencer_peer import HELLO_S, Peer
 from exchange.streams.local.storage.disk import DISK, Disk
 from exchange.streams.local.storage.log_reader import log_directory
 from exchange.streams.local.storage.retainer import Retainer
-from exchange.streams.local.storage.retention import Retention
 from exchange.streams.local.storage.scrubber import Scrubber
 from exchange.streams.tls import streams_context, watch_handshakes
 from exchange.telemetry.log import logger
@@ -56,13 +54,13 @@ async def run_sequencer(
             await stop.wait_for_free_space(disk, log_directory(Path(config.data_dir)), limits.log_free_bytes)
         return exit_code_for(error)
     servers = await _listen(sequencer, config.sequencers[config.name])
-    retainer = Retainer(sequencer.log, _build_retention(config), lambda: sequencer.committed, wall_clock)
+    retainer = Retainer(sequencer.log, build_retention(config), lambda: sequencer.committed, wall_clock)
     retaining = asyncio.ensure_future(retainer.run())
     scrubbing = asyncio.ensure_future(Scrubber(lambda: sequencer.log.reader, limits.scrub_bytes_per_s).run())
 
     async def reload(updated: ProcessConfig) -> None:
         await sequencer.begin(_local_partitions(updated), AccessTable(updated.access))
-        retainer.retention = _build_retention(updated)
+        retainer.retention = build_retention(updated)
 
     status_server = await serve(config, lambda: replace(sequencer.status(), retention=retainer.status()), stop, reload)
     freeze_memory()
@@ -125,17 +123,6 @@ async def _start(
 
 def _local_partitions(config: ProcessConfig) -> tuple[str, ...]:
     return tuple(home.name for home in config.partitions if home.sequencer == config.name)
-
-
-def _build_retention(config: ProcessConfig) -> Retention:
-    """Build the retention policy. Write access to checkpoint streams identifies the running decoder replicas."""
-    named = (stream for access in config.access if access.partition == COMMAND for stream in access.writes)
-    return Retention(
-        config.history,
-        config.limits.select(StreamLimits).history_s,
-        tuple(stream for stream in named if stream.startswith(STREAMS)),
-        (operator_commands.STREAM, reference_data.STREAM),
-    )
 
 
 async def _listen(sequencer: Sequencer, address: SequencerAddress) -> list[asyncio.Server]:

@@ -13,7 +13,7 @@ import pytest
 from exchange.hosting.history import open_local_history
 from exchange.records.clearing.statuses import AlertReason
 from exchange.records.clearing.transactions import Transaction, decode_transaction
-from exchange.streams.local.storage.retention import REMOVE
+from exchange.streams.retention import REMOVE
 from operations.admin.activation import check_input_retained
 from operations.errors import CheckFailedError
 from operations.ledger.api.operations import CallFunction, Chain, RegisterFunction

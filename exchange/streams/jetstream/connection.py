@@ -34,6 +34,7 @@ _PENDING_BYTES = 64 * 1024 * 1024
 """Received bytes that may wait for one subscription's handler. Further messages are dropped."""
 log = logger()
 
+Headers = dict[str, str] | None
 MessageHandler = Callable[[Msg], Awaitable[None]]
 
 
@@ -75,7 +76,7 @@ class Connection:
         self._handlers: dict[str, MessageHandler] = {f"{self.inbox}.*": self._on_reply}
         self._requests: dict[str, _Request] = {}
         self._request_ids = itertools.count()
-        self._outgoing: list[tuple[str, bytes, str]] = []
+        self._outgoing: list[tuple[str, bytes, str, Headers]] = []
         self._has_work = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
         self._socket_error: OSError | None = None
@@ -129,10 +130,10 @@ class Connection:
 
     # --- messages
 
-    def publish(self, subject: str, payload: bytes, reply: str = "") -> None:
+    def publish(self, subject: str, payload: bytes, reply: str = "", headers: Headers = None) -> None:
         """Queue a message. It is dropped if there is no connection. The caller must bound what it has in flight."""
         if not self.reason:
-            self._outgoing.append((subject, payload, reply))
+            self._outgoing.append((subject, payload, reply, headers))
             self._has_work.set()
 
     def subscribe(self, subject: str, handler: MessageHandler) -> None:
@@ -152,13 +153,19 @@ class Connection:
 
         self.subscribe(subject, on_request)
 
-    async def request(self, subject: str, payload: bytes, timeout_s: float) -> bytes:
+    async def request(self, subject: str, payload: bytes, timeout_s: float, headers: Headers = None) -> bytes:
         """Return the reply to a request. Raises ConnectionError if there is none in time."""
-        (reply,) = await self.request_many(subject, payload, timeout_s, lambda _: True)
+        (reply,) = await self.request_many(subject, payload, timeout_s, lambda _: True, headers=headers)
         return reply.data
 
     async def request_many(
-        self, subject: str, payload: bytes, timeout_s: float, is_last: Callable[[Msg], bool], copies: int = 1
+        self,
+        subject: str,
+        payload: bytes,
+        timeout_s: float,
+        is_last: Callable[[Msg], bool],
+        copies: int = 1,
+        headers: Headers = None,
     ) -> list[Msg]:
         """Return the replies to a request up to the last one. Raises ConnectionError if that is not in time.
 
@@ -172,7 +179,7 @@ class Connection:
                 if not request.replies:
                     inboxes.append(inbox := f"{self.inbox}.{next(self._request_ids)}")
                     self._requests[inbox] = request
-                    self.publish(subject, payload, inbox)
+                    self.publish(subject, payload, inbox, headers)
                 await asyncio.wait((request.complete,), timeout=timeout_s / copies)
                 if request.complete.done():
                     break
@@ -325,8 +332,8 @@ class Connection:
                     await client.subscribe(subject, cb=handler, pending_bytes_limit=_PENDING_BYTES)
                     subscribed.add(subject)
                 outgoing, self._outgoing = self._outgoing, []
-                for subject, payload, reply in outgoing:
-                    await client.publish(subject, payload, reply)
+                for subject, payload, reply, headers in outgoing:
+                    await client.publish(subject, payload, reply, headers)
             except (OSError, NatsError):
                 if client.is_connected:
                     raise

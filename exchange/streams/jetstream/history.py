@@ -13,7 +13,7 @@ from exchange.streams.jetstream.fold import EPOCH, PartitionFold
 from exchange.streams.jetstream.log_config import deleted_log_error, list_created_partitions
 from exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogInfo, LogMissingError, LogReader
 from exchange.streams.jetstream.messages import LogEntry
-from exchange.streams.jetstream.reader_thread import ReaderThread
+from exchange.streams.jetstream.reader_thread import PendingRead, ReaderThread
 from exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 
 _CURSORS, _NEAR_RECORDS = 4, 2048
@@ -88,7 +88,7 @@ class JetStreamHistory:
             return
         cursors = self._cursors[partition]
         fold = next((cursor for cursor in reversed(cursors) if 0 <= first - cursor.end <= _NEAR_RECORDS), None)
-        if fold is None:
+        if fold is None or fold.sequence < self._thread.submit(partition, LogReader.fetch_floor).result().fold.sequence:
             fold = self._find_fold(partition, lambda fold: fold.end <= first)
         else:
             del cursors[[cursor is fold for cursor in cursors].index(True)]  # `remove` might take an equal one
@@ -130,19 +130,24 @@ class JetStreamHistory:
         return self._thread.submit(partition, lambda log: log.find_fold(accepts)).result()
 
     def _read_batches(self, partition: str, sequence: int) -> Iterator[list[LogEntry]]:
-        """Yield the entries after `sequence`, up to the end of the view. The next batch is fetched meanwhile."""
+        """Yield the entries after `sequence`, up to the end of the view. A long read fetches one batch ahead."""
         last = self._folds[partition].sequence
         assert sequence < last, "callers read only records that are in the view"
-        call = self._thread.submit(partition, partial(LogReader.fetch_next, sequence=sequence, last=last))
+
+        def submit(after: int) -> PendingRead[list[LogEntry]]:
+            return self._thread.submit(partition, lambda log: log.fetch_next(after, last))
+
+        entries = submit(sequence).result()
+        yield entries
+        ahead = submit(entries[-1].sequence) if entries[-1].sequence < last else None
         try:
-            while sequence < last:
-                entries = call.result()
-                sequence = entries[-1].sequence
-                if sequence < last:
-                    call = self._thread.submit(partition, partial(LogReader.fetch_next, sequence=sequence, last=last))
+            while ahead is not None:
+                entries = ahead.result()
+                ahead = submit(entries[-1].sequence) if entries[-1].sequence < last else None
                 yield entries
         finally:
-            call.cancel()
+            if ahead is not None:
+                ahead.cancel()
 
 
 async def _capture(fold: PartitionFold | None, log: LogReader) -> tuple[LogInfo, PartitionFold] | None:
@@ -152,7 +157,8 @@ async def _capture(fold: PartitionFold | None, log: LogReader) -> tuple[LogInfo,
     except LogMissingError:
         return None
     last = info.state.last_seq
-    if fold is None or last - fold.sequence > 2 * BATCH_MESSAGES:
+    floor = await log.fetch_floor()
+    if fold is None or fold.sequence < max(floor.fold.sequence, last - 2 * BATCH_MESSAGES):
         fold = await log.find_fold()
     while fold.sequence < last:
         for entry in await log.fetch_next(fold.sequence, last):

@@ -1,6 +1,7 @@
 """The indexer: creates and checks a venue's logs, appends their index entries and reports their state (decision 72)."""
 
 import asyncio
+import time
 from collections import defaultdict
 from collections.abc import Sequence
 
@@ -11,14 +12,18 @@ from exchange.streams.jetstream.fold import EPOCH, encode_index_entry
 from exchange.streams.jetstream.follower import RETRY_S, PartitionFollower
 from exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, SuspectedLogError, check_server, prepare_logs
 from exchange.streams.jetstream.messages import Append, Difference, LogEntry
+from exchange.streams.jetstream.retainer import Retainer
 from exchange.streams.levels import COMMITTED_1, SEQUENCED, level_name
 from exchange.streams.limits import StreamLimits
+from exchange.streams.retention import Retention
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import IndexerStatus, LinkStatus, PartitionStatus, ReplicaDifference, ReplicationStatus
 
 _POLL_S = 0.5
 _CHECK_S, _SUSPECT_S = 5.0, 3.0
 """The interval between checks of the logs, and how long a suspected failure must persist."""
+_SHORTENED_S = 30.0
+"""How long a log must appear shorter than it was. A deposed leader reports an old end until it steps down."""
 _INTERVAL_MESSAGES, _INTERVAL_BYTES = 1000, 8 * 1024 * 1024
 """An index entry is due after either amount. A reader folds about this much before its first record."""
 _LOG_BYTES_PER_ENTRY_BYTE, _STORED_OVERHEAD_BYTES = 10, 80
@@ -36,6 +41,7 @@ class _IndexedPartition:
         self.differences: dict[str, int] = {}
         """The first position at which replicas differed, by stream."""
         self._connection = connection
+        self._shortened_at: float | None = None
         self._messages = self._bytes = self._entry_bytes = 0
         """The amount of log since the last index entry, and that entry's size."""
 
@@ -71,6 +77,16 @@ class _IndexedPartition:
             remedy = "raise the NATS servers' max_payload; until then, processes start ever more slowly"
             log.error("index entry too large", partition=fold.partition, bytes=len(entry), remedy=remedy)
 
+    def check_end(self, now: float) -> None:
+        """Raise LogError if the log has lost its last messages, as when an old backup has been restored."""
+        info, sequence = self.follower.info, self.follower.fold.sequence
+        if info is None or info.state.last_seq >= sequence:
+            self._shortened_at = None
+        elif self._shortened_at is None:
+            self._shortened_at = now
+        elif now > self._shortened_at + _SHORTENED_S:
+            raise self.follower.log.missing_error(info.state.last_seq + 1, sequence + 1)
+
     def status(self) -> PartitionStatus:
         fold = self.follower.fold
         levels: dict[str, int] = {level_name(SEQUENCED): fold.end, level_name(COMMITTED_1): fold.end}
@@ -89,12 +105,14 @@ class _IndexedPartition:
 class Indexer:
     """Maintains the logs of a venue. `failed` completes with a LogError if a log or a server is unusable."""
 
-    def __init__(self, address: JetStreamAddress, process: str, limits: StreamLimits) -> None:
+    def __init__(self, address: JetStreamAddress, process: str, limits: StreamLimits, retention: Retention) -> None:
         self.is_ready = False
         """Whether the logs of the first `open` exist, and have been checked and read."""
         self._limits = limits
         self._connection = Connection(address, process)
         self._partitions: dict[str, _IndexedPartition] = {}
+        self._followers: dict[str, PartitionFollower] = {}
+        self.retainer = Retainer(self._connection, self._followers, retention)
         self._reason = "the logs are not checked yet"
         self.failed = self._connection.failed
 
@@ -111,9 +129,12 @@ class Indexer:
         await self.open(partitions)
         self.is_ready = True
         log.info("logs ready", partitions=len(partitions))
+        self._connection.spawn(self.retainer.run())
         while True:
             await asyncio.sleep(_CHECK_S)
             await self._prepare(tuple(self._partitions))
+            for partition in self._partitions.values():
+                partition.check_end(time.monotonic())
 
     async def open(self, partitions: Sequence[str]) -> None:
         """Create the logs of new partitions, and wait until each has been read to its end. Raises LogError."""
@@ -121,9 +142,10 @@ class Indexer:
         for name in partitions:
             if name not in self._partitions:
                 self._partitions[name] = _IndexedPartition(self._connection, name)
+                self._followers[name] = self._partitions[name].follower
         for name in partitions:
-            while not self._partitions[name].follower.is_open:
-                await self._partitions[name].follower.wait_for_change()
+            while not self._followers[name].is_open:
+                await self._followers[name].wait_for_change()
 
     async def _prepare(self, partitions: Sequence[str]) -> None:
         loop, suspected_at = asyncio.get_running_loop(), None
@@ -144,7 +166,7 @@ class Indexer:
 
     def status(self) -> IndexerStatus:
         """Return the document for the status socket."""
-        reasons = (partition.follower.reason for partition in self._partitions.values())
+        reasons = (follower.reason for follower in self._followers.values())
         reason = self._connection.reason or next(filter(None, reasons), "" if self.is_ready else self._reason)
         opened = {name: partition for name, partition in self._partitions.items() if partition.follower.is_open}
         return IndexerStatus(

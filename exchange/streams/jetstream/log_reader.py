@@ -1,6 +1,7 @@
 """Reads a partition's log with direct gets, which any server that stores it can answer (decision 70)."""
 
 import asyncio
+import copy
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from datetime import datetime
@@ -11,8 +12,9 @@ import msgspec
 from nats.aio.msg import Msg
 
 from exchange.records.positions import Nanoseconds, Position
-from exchange.streams.api import LogError, ReadRun
+from exchange.streams.api import HistoryRemovedError, LogError, ReadRun
 from exchange.streams.jetstream.connection import Connection, status_of
+from exchange.streams.jetstream.floor import Floor, decode_floor
 from exchange.streams.jetstream.fold import PartitionFold, Placement, decode_index_entry, place_records
 from exchange.streams.jetstream.messages import FORMAT, Append, LogEntry, decode_attempt
 from exchange.telemetry.reasons import reason_of
@@ -24,6 +26,7 @@ _READ_COPIES = 12
 """A direct get goes to a random replica, which may be on a host whose failure the servers have not noticed yet."""
 _LAG_RETRY_S, _LAG_RETRIES = 0.01, 100
 """A follower applies a message shortly after the leader has announced it."""
+_FLOOR_RETRIES = 20
 _STREAM_NOT_FOUND = 10059
 _CACHED_SUBJECTS = 4096
 
@@ -79,6 +82,9 @@ class LogReader:
         self.name = connection.subjects.log_name(partition)
         self.subject_of = lru_cache(_CACHED_SUBJECTS)(partial(connection.subjects.stream, partition))
         """Returns the subject of a stream."""
+        self.floor_sequence = 0
+        """The sequence number of the message that `fetch_floor` returned last, or 0."""
+        self._floor = Floor(PartitionFold(partition))
         self._connection = connection
         self._index_subject = connection.subjects.index(partition)
 
@@ -143,31 +149,71 @@ class LogReader:
             if found := await self._get(seq=first, next_by_subj=subject, batch=count, max_bytes=_BATCH_BYTES):
                 return [self.parse(message) for message in found]
             await asyncio.sleep(_LAG_RETRY_S)
+        await self.check_complete(await self.fetch_info())
         raise ConnectionError(f"{self.partition} cannot be read: the server lacks the messages from {first} on")
 
     async def fetch_next(self, sequence: int, last: int) -> list[LogEntry]:
         """Return a batch of the consecutive entries that follow `sequence`, up to `last`, which must exist.
 
-        Raises LogError if a message is missing (architecture, rule 13).
+        Raises HistoryRemovedError, or another LogError if a message is missing (architecture, rule 13).
         """
         entries = await self.fetch(sequence + 1, count=min(BATCH_MESSAGES, last - sequence))
         for expected, entry in enumerate(entries, sequence + 1):
             if entry.sequence != expected:
-                raise self._missing(expected, entry.sequence)
+                raise await self._explain_gap(expected, entry.sequence)
         return entries
 
-    def _missing(self, first: int, end: int) -> LogError:
+    async def find_first(self, subject: str) -> int | None:
+        """Return the sequence number of the oldest message on a subject, if there is one."""
+        found = await self._get(seq=1, next_by_subj=subject)
+        return _sequence_of(found[0]) if found else None
+
+    async def fetch_floor(self) -> Floor:
+        """Return the current floor, which the caller must not change. It is the initial state if nothing is removed."""
+        subject = self._connection.subjects.floor(self.partition)
+        if self.floor_sequence and not await self._get(seq=self.floor_sequence + 1, next_by_subj=subject):
+            return self._floor
+        for message in await self._get(last_by_subj=subject):
+            if (sequence := _sequence_of(message)) > self.floor_sequence:
+                floor = decode_floor(message.data)
+                if floor is None:
+                    raise LogError(f"JetStream stream {self.name}: message {sequence} is not a valid floor")
+                self._floor, self.floor_sequence = floor, sequence
+        return self._floor
+
+    async def _fetch_floor_above(self, sequence: int) -> Floor:
+        """Return the floor. Ask again while it is not above `sequence`, because the replica that answers may lag."""
+        for _ in range(_FLOOR_RETRIES):
+            if (await self.fetch_floor()).fold.sequence > sequence:
+                break
+            await asyncio.sleep(_LAG_RETRY_S)
+        return self._floor
+
+    async def _explain_gap(self, first: int, end: int) -> LogError:
+        floor = await self._fetch_floor_above(first)
+        return self._removed_error(floor) if first < floor.fold.sequence else self.missing_error(first, end)
+
+    def _removed_error(self, floor: Floor) -> HistoryRemovedError:
+        return HistoryRemovedError(f"{self.partition}: retention has removed the records before {floor.fold.end}")
+
+    def missing_error(self, first: int, end: int) -> LogError:
+        """Build the error for messages from `first` to `end` that retention has not removed."""
         return LogError(
             f"JetStream stream {self.name} is truncated: messages {first} to {end - 1} are missing; "
             "restore it from a backup"
         )
 
     async def check_complete(self, info: LogInfo) -> None:
-        """Raise LogError if `info` shows that messages have been removed."""
+        """Raise LogError if `info` shows that messages are missing which retention has not removed."""
         state = info.state
-        if state.first_seq > 1:
-            raise self._missing(1, state.first_seq)
-        if state.messages < state.last_seq:
+        if state.messages == state.last_seq:
+            return
+        fold = (await self._fetch_floor_above(state.last_seq - state.messages)).fold
+        complete_from = max(1, fold.sequence)
+        oldest = fold.placements[0].sequence if fold.placements else complete_from
+        if state.first_seq > oldest:
+            raise self.missing_error(oldest, state.first_seq)
+        if state.last_seq - state.messages >= complete_from:
             raise LogError(
                 f"JetStream stream {self.name} is truncated: {state.last_seq - state.messages} of its "
                 f"{state.last_seq} messages are missing; restore it from a backup"
@@ -179,7 +225,7 @@ class LogReader:
             return
         (entry,) = await self.fetch(fold.sequence, count=1)
         if entry.sequence != fold.sequence:
-            raise self._missing(fold.sequence, entry.sequence)
+            raise await self._explain_gap(fold.sequence, entry.sequence)
         if entry.time != fold.stored_at:
             raise LogError(
                 f"JetStream stream {self.name} has been replaced: message {fold.sequence} has changed; "
@@ -187,24 +233,29 @@ class LogReader:
             )
 
     async def find_fold(self, accepts: Callable[[PartitionFold], bool] = lambda _: True) -> PartitionFold:
-        """Return the state in the last index entry that `accepts`, or the initial state if there is none.
+        """Return the state in the last index entry that `accepts`, or that of the floor if there is none.
 
-        This is a binary search, so `accepts` must be true up to some point in the log and false after it.
+        This is a binary search, so `accepts` must be true up to some point in the log and false after it. Raises
+        HistoryRemovedError if that point is below the floor.
         """
-        best, low, high = PartitionFold(self.partition), 1, 0
+        floor = await self.fetch_floor()
+        if floor.fold.sequence and not accepts(floor.fold):
+            raise self._removed_error(floor)
+        best, low, high = floor.fold, floor.fold.sequence + 1, 0
         found = await self._get(last_by_subj=self._index_subject)
         middle = _sequence_of(found[0]) if found else 0
         while middle:
             fold = decode_index_entry(found[0].data) if found else None
             if fold is not None and fold.partition == self.partition and accepts(fold):
-                best, low = fold, _sequence_of(found[0]) + 1
+                # Concurrent indexers can append their entries out of order.
+                best, low = fold if fold.sequence > best.sequence else best, _sequence_of(found[0]) + 1
             else:
                 high = middle - 1
             if low > high:
                 break
             middle = (low + high) // 2
             found = await self._get(seq=middle, next_by_subj=self._index_subject)
-        return best
+        return copy.deepcopy(best) if best is floor.fold else best
 
     async def read_permanent(self, placements: Sequence[Placement], first: Position) -> list[ReadRun]:
         """Return a batch of the permanent records from position `first` on, which `placements` locate.
@@ -223,7 +274,7 @@ class LogReader:
                 break
             attempt = attempts.get(placement.sequence)
             if not isinstance(attempt, Append):
-                raise self._missing(placement.sequence, placement.sequence + 1)
+                raise self.missing_error(placement.sequence, placement.sequence + 1)
             runs += place_records(attempt, placement.count, placement.position, placement.sequencing_time)
         return runs
 

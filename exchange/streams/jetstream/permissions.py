@@ -51,7 +51,7 @@ def subject_permissions(
         for pattern in row.writes:
             publish.update(_match_subjects(subjects, row.partition, pattern))
         if indexes:
-            publish |= {"$JS.API.INFO", subjects.index(row.partition)}
+            publish |= {"$JS.API.INFO", subjects.index(row.partition), subjects.floor(row.partition)}
             publish |= {f"{_STREAM_API}.{action}.{log}" for action in ("CREATE", "UPDATE", "PURGE")}
     if reads_status:
         publish.add(status)

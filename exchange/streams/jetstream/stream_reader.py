@@ -2,12 +2,13 @@
 
 import copy
 from collections import OrderedDict, deque
-from typing import NamedTuple
 
 from exchange.records.positions import StreamPosition
+from exchange.streams.api import HistoryRemovedError
+from exchange.streams.jetstream.floor import StreamCursor, cursor_in
 from exchange.streams.jetstream.fold import StreamFold
 from exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogReader
-from exchange.streams.jetstream.messages import Append
+from exchange.streams.jetstream.messages import Append, LogEntry
 
 _CACHED_STREAMS, _CURSORS_PER_STREAM = 1024, 8
 _NEAR_RECORDS = 2048
@@ -16,28 +17,26 @@ _MIN_MESSAGES = 32
 """The least batch size, because the wanted record may be many messages after the cursor."""
 
 
-class _Cursor(NamedTuple):
-    """The state of a stream after the message at `sequence`."""
-
-    sequence: int
-    state: StreamFold
-
-
 class StreamReader:
     """Reads the streams of one log. It remembers where recent reads ended, so that sequential reads need no search."""
 
     def __init__(self, log: LogReader) -> None:
         self._log = log
-        self._cursors: OrderedDict[str, deque[_Cursor]] = OrderedDict()
+        self._cursors: OrderedDict[str, deque[StreamCursor]] = OrderedDict()
 
     async def read(self, stream: str, first: StreamPosition, max_records: int | None) -> list[bytes]:
         """Return a batch of payloads from `first`, which must exist. Raises ConnectionError or LogError."""
-        sequence, found = await self._find_cursor(stream, first)
-        state = copy.copy(found)
+        near = [cursor for cursor in self._cursors.get(stream, ()) if 0 <= first - cursor.state.end <= _NEAR_RECORDS]
+        cursor = max(near, key=lambda cursor: cursor.sequence) if near else await self.find_cursor(stream, first)
+        sequence, state = cursor.sequence, copy.copy(cursor.state)
         payloads: list[bytes] = []
         while not payloads:
             count = min(BATCH_MESSAGES, max(_MIN_MESSAGES, first - state.end + (max_records or BATCH_MESSAGES)))
-            for entry in await self._log.fetch(sequence + 1, self._log.subject_of(stream), count):
+            entries = await self._fetch_after(stream, sequence, count)
+            if entries is None:
+                cursor = await self.find_cursor(stream, first)
+                sequence, state = cursor.sequence, copy.copy(cursor.state)
+            for entry in entries or ():
                 attempt = entry.attempt
                 if isinstance(attempt, Append) and state.end <= first < attempt.first + attempt.count:
                     self._remember(stream, sequence, state)  # the caller may use only a part of the batch
@@ -51,15 +50,39 @@ class StreamReader:
         self._remember(stream, sequence, state)
         return payloads
 
-    async def _find_cursor(self, stream: str, first: StreamPosition) -> _Cursor:
-        near = [cursor for cursor in self._cursors.get(stream, ()) if 0 <= first - cursor.state.end <= _NEAR_RECORDS]
-        if near:
-            return max(near, key=lambda cursor: cursor.sequence)
-        fold = await self._log.find_fold(lambda fold: fold.end_of(stream) <= first)
-        return _Cursor(fold.sequence, fold.streams.get(stream, StreamFold()))
+    async def _fetch_after(self, stream: str, sequence: int, count: int) -> list[LogEntry] | None:
+        """Return a stream's next entries, or None if retention may have removed some of them.
+
+        A filtered read cannot reveal missing messages, so the floor is checked after it.
+        """
+        try:
+            entries = await self._log.fetch(sequence + 1, self._log.subject_of(stream), count)
+        except ConnectionError:
+            if await self._is_below_floor(stream, sequence):
+                return None
+            raise
+        return None if await self._is_below_floor(stream, sequence) else entries
+
+    async def _is_below_floor(self, stream: str, sequence: int) -> bool:
+        if sequence >= (await self._log.fetch_floor()).cursor_of(stream).sequence:
+            return False
+        self._cursors.pop(stream, None)
+        return True
+
+    async def find_cursor(self, stream: str, first: StreamPosition) -> StreamCursor:
+        """Search the index for a point shortly before a stream position. Raises HistoryRemovedError."""
+        try:
+            return cursor_in(await self._log.find_fold(lambda fold: fold.end_of(stream) <= first), stream)
+        except HistoryRemovedError:
+            cursor = (await self._log.fetch_floor()).cursor_of(stream)
+        if cursor.state.end > first:
+            raise HistoryRemovedError(
+                f"{self._log.partition} {stream}: retention has removed the records before {cursor.state.end}"
+            )
+        return cursor
 
     def _remember(self, stream: str, sequence: int, state: StreamFold) -> None:
         cursors = self._cursors[stream] = self._cursors.pop(stream, deque(maxlen=_CURSORS_PER_STREAM))
-        cursors.append(_Cursor(sequence, copy.copy(state)))
+        cursors.append(StreamCursor(sequence, copy.copy(state)))
         if len(self._cursors) > _CACHED_STREAMS:
             self._cursors.popitem(last=False)

@@ -46,6 +46,10 @@ class Subjects:
         """Return the subject of a partition's index entries."""
         return self.log(partition, "index")
 
+    def floor(self, partition: str) -> str:
+        """Return the subject of the messages that record what retention removes from a partition's log."""
+        return self.log(partition, "floor")
+
     def owner(self, process: str, instance: str) -> str:
         """Return the subject on which one instance of a process answers liveness probes."""
         return f"{self.root}.owner.{escape_token(process)}.{instance}"

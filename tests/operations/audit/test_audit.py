@@ -24,7 +24,7 @@ from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from exchange.records.trading.trade_tape import decode_tape
 from exchange.streams.api import LogError
 from exchange.streams.local.storage.log_reader import open_log
-from exchange.streams.local.storage.retention import REMOVE
+from exchange.streams.retention import REMOVE
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.user_partitioner import UserPartitioner
 from operations.admin.reference_data import configured_entries

@@ -21,8 +21,9 @@ from exchange.records.trading.order_entry import (
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.streams.local.storage.disk import DISK
-from exchange.streams.local.storage.retention import Retention, retain
+from exchange.streams.local.storage.retention import retain
 from exchange.streams.local.storage.segment import list_segments
+from exchange.streams.retention import Retention
 from operations.reporting import export
 from operations.reporting.merged_tape import MergedTape, parse_cut
 from operations.reporting.trading_days import Calendar

@@ -7,8 +7,9 @@ from functools import partial
 from exchange.streams.api import LogError
 from exchange.streams.local.storage.disk import Worker
 from exchange.streams.local.storage.log import Log
-from exchange.streams.local.storage.retention import KEEP, Retention, free_point, journal_tails, last_time, retain
+from exchange.streams.local.storage.retention import free_point, journal_tails, last_time, retain
 from exchange.streams.local.storage.segment import Segment
+from exchange.streams.retention import KEEP, Retention
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import RetentionStatus

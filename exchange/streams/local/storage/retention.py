@@ -6,33 +6,16 @@ indexes do not change. The default is to keep everything, because an audit needs
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 
 from exchange.records.partitions import COMMAND, SESSION, STATE
-from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT, STREAMS, decode_checkpoint
-from exchange.records.platform.session_journal import STATE_EVERY
+from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
 from exchange.records.positions import Position, StreamPosition
 from exchange.streams.local.protocol.block import BINDING_NUMBER
 from exchange.streams.local.storage.archive import Range, write_archive
 from exchange.streams.local.storage.disk import Disk
 from exchange.streams.local.storage.log_reader import LogReader
 from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, Segment, SegmentBytes, load_index
-
-KEEP, ARCHIVE, REMOVE = "keep", "archive", "remove"
-
-
-@dataclass(frozen=True, slots=True)
-class Retention:
-    """The policy for history older than `age_s`: KEEP, ARCHIVE or REMOVE.
-
-    `checkpoints` names the checkpoint streams of all running decoder replicas. A replica with no checkpoint needs its
-    entire partition. Streams named in `permanent`, in any partition, and all streams of COMMAND are never removed.
-    """
-
-    history: str = KEEP
-    age_s: int = 0
-    checkpoints: tuple[str, ...] = ()
-    permanent: tuple[str, ...] = ()
+from exchange.streams.retention import ARCHIVE, REMOVE, Retention, find_journal_tail, find_pin, parse_checkpoint_stream
 
 
 def free_point(reader: LogReader, checkpoints: tuple[str, ...], committed: int) -> int:
@@ -42,8 +25,8 @@ def free_point(reader: LogReader, checkpoints: tuple[str, ...], committed: int) 
 
 def _pinned_offsets(reader: LogReader, name: str) -> Iterator[int]:
     """Yield the log offsets of the input and snapshots that a replica's latest checkpoints refer to."""
-    snapshots = name.removeprefix(STREAMS)
-    source, command = reader.partitions.get(snapshots.split("/")[1]), reader.partitions.get(COMMAND)
+    partition, snapshots = parse_checkpoint_stream(name)
+    source, command = reader.partitions.get(partition), reader.partitions.get(COMMAND)
     if source is None:
         return  # nothing has ever been sequenced there
     names = None if command is None else command.stream(name)
@@ -54,13 +37,9 @@ def _pinned_offsets(reader: LogReader, name: str) -> Iterator[int]:
     state = reader.partitions[STATE]
     stream = state.stream(snapshots)
     assert stream is not None, "a checkpoint names a snapshot that is settled"
-    records = reader.stream_records(COMMAND, name, StreamPosition(first))
-    latest = [decode_checkpoint(record.payload) for record in records]
-    read_from = min(checkpoint.input_end for checkpoint in latest)
-    yield reader.position_offset(source.number, Position(read_from))
-    yield reader.stream_offset(
-        state.number, stream.number, StreamPosition(min(each.first_part_position for each in latest))
-    )
+    pin = find_pin(record.payload for record in reader.stream_records(COMMAND, name, StreamPosition(first)))
+    yield reader.position_offset(source.number, pin.input)
+    yield reader.stream_offset(state.number, stream.number, pin.snapshot)
 
 
 def last_time(disk: Disk, segment: Segment) -> int | None:
@@ -73,7 +52,7 @@ def journal_tails(reader: LogReader) -> dict[int, int]:
     """Return, by stream number, the first position of each session journal that a failover needs."""
     journals = reader.partitions.get(SESSION)
     streams = () if journals is None else tuple(journals.streams.values())
-    return {stream.number: max(0, stream.end - 1) // STATE_EVERY * STATE_EVERY for stream in streams}
+    return {stream.number: find_journal_tail(stream.end) for stream in streams}
 
 
 def retain(disk: Disk, segment: Segment, retention: Retention, journals: Mapping[int, int]) -> bool:

@@ -22,8 +22,9 @@ from exchange.streams.api import StreamClient
 from exchange.streams.levels import SEQUENCED
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.storage.disk import DISK
-from exchange.streams.local.storage.retention import Retention, retain
+from exchange.streams.local.storage.retention import retain
 from exchange.streams.local.storage.segment import list_segments
+from exchange.streams.retention import Retention
 from operations.config.loader import load_venue
 from operations.config.process_plan import access_table
 from tests.exchange.clearing.partition import START_TIME

@@ -16,8 +16,8 @@ from exchange.streams.local.storage.archive import CHUNK_BYTES, write_archive
 from exchange.streams.local.storage.disk import Disk
 from exchange.streams.local.storage.log_reader import open_log
 from exchange.streams.local.storage.retainer import Retainer
-from exchange.streams.local.storage.retention import ARCHIVE, REMOVE, Retention
 from exchange.streams.local.storage.segment import SegmentBytes
+from exchange.streams.retention import ARCHIVE, REMOVE, Retention
 from exchange.telemetry.status import RetentionStatus
 from tests.exchange.streams.local.harness import Recorder, client, sequencer, until
 

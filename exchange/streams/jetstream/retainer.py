@@ -1,0 +1,169 @@
+"""Applies `history = "remove"`: raises the floors of the logs, and later purges what is below them (decision 72)."""
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from exchange.records.partitions import COMMAND, SESSION, STATE
+from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
+from exchange.records.positions import StreamPosition
+from exchange.streams.api import HistoryRemovedError, LogError
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.floor import Floor, StreamCursor, encode_floor
+from exchange.streams.jetstream.fold import PartitionFold
+from exchange.streams.jetstream.follower import PartitionFollower
+from exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, call_api
+from exchange.streams.jetstream.log_reader import LogReader
+from exchange.streams.jetstream.stream_reader import StreamReader
+from exchange.streams.retention import REMOVE, Pin, Retention, find_journal_tail, find_pin, parse_checkpoint_stream
+from exchange.telemetry.log import logger
+from exchange.telemetry.reasons import reason_of
+
+_MIN_POLL_S, _MAX_POLL_S = 2, 60
+"""The bounds of the interval between passes, which is otherwise `history_s`."""
+_PURGE_MESSAGES = 2000
+"""The range of sequence numbers in one purge request. A server stores no new message while it purges."""
+_TIMEOUT_S = 10.0
+log = logger()
+
+
+@dataclass(slots=True)
+class _Needed:
+    """The first position that is needed in a partition, if any, and in some of its streams."""
+
+    position: int | None = None
+    streams: dict[str, int] = field(default_factory=dict)
+
+    def is_after(self, fold: PartitionFold) -> bool:
+        """Return whether every needed record comes after the state `fold`."""
+        if self.position is not None and fold.end > self.position:
+            return False
+        return all(fold.end_of(stream) <= first for stream, first in self.streams.items())
+
+
+class Retainer:
+    """The retention task of one indexer. Those of several indexers can run concurrently."""
+
+    def __init__(
+        self, connection: Connection, followers: Mapping[str, PartitionFollower], retention: Retention
+    ) -> None:
+        self.retention = retention
+        self._connection = connection
+        self._followers = followers
+        self._seen: dict[str, Floor] = {}
+        """The floors as of the previous pass."""
+        self._purged: dict[str, int] = {}
+
+    async def run(self) -> None:
+        """Apply the policy until cancelled. A failure is logged, and the next pass retries."""
+        while True:
+            await asyncio.sleep(min(max(self.retention.age_s, _MIN_POLL_S), _MAX_POLL_S))
+            if self.retention.history != REMOVE:
+                continue
+            try:
+                await self.apply(time.time_ns())
+            except Exception as error:
+                # A problem with old history must not stop the indexing.
+                is_unexpected = not isinstance(error, LogError | ConnectionError)
+                log.warning("history not removed", reason=reason_of(error), exc_info=is_unexpected)
+
+    async def apply(self, now_ns: int) -> None:
+        """Purge up to the floors of the previous pass, which every server has stored by now, and raise the floors."""
+        for name, floor in self._seen.items():
+            if floor.fold.sequence > self._purged.get(name, 0):
+                await self._purge(self._followers[name].log, floor)
+                self._purged[name] = floor.fold.sequence
+                log.info("history removed", partition=name, end=floor.fold.end)
+        followers = dict(self._followers)
+        if not all(follower.is_open for follower in followers.values()):
+            return
+        needed = await self._find_needed()
+        # As in one shared log, a checkpoint also keeps the later records of other partitions, which an audit needs.
+        cutoff = now_ns - self.retention.age_s * 1_000_000_000
+        for name in needed.keys() & followers.keys():
+            cutoff = await _lower_cutoff(followers[name], needed[name], cutoff)
+        for name in followers.keys() - {COMMAND}:
+            await self._raise_floor(followers[name], needed[name], cutoff)
+            self._seen[name] = await followers[name].log.fetch_floor()
+
+    async def _find_needed(self) -> defaultdict[str, _Needed]:
+        """Return what the latest checkpoints of the replicas need, by partition."""
+        command = self._followers[COMMAND]
+        reader, needed = StreamReader(command.log), defaultdict[str, _Needed](_Needed)
+        for name in self.retention.checkpoints:
+            first, pin = command.fold.end_of(name) - CHECKPOINTS_KEPT, Pin()
+            if first >= 0:
+                payloads: list[bytes] = []
+                while len(payloads) < CHECKPOINTS_KEPT:
+                    payloads += await reader.read(name, StreamPosition(first + len(payloads)), CHECKPOINTS_KEPT)
+                pin = find_pin(payloads)
+            partition, snapshots = parse_checkpoint_stream(name)
+            others = needed[partition].position
+            needed[partition].position = pin.input if others is None else min(others, pin.input)
+            needed[STATE].streams[snapshots] = pin.snapshot
+        return needed
+
+    async def _raise_floor(self, follower: PartitionFollower, needed: _Needed, cutoff: int) -> None:
+        reader = follower.log
+        current, current_at = await reader.fetch_floor(), reader.floor_sequence
+        try:
+            fold = await reader.find_fold(lambda fold: fold.stored_at < cutoff and needed.is_after(fold))
+        except HistoryRemovedError:
+            return
+        if fold.sequence <= current.fold.sequence:
+            return
+        tails = await _find_tails(follower, current, fold) if reader.partition == SESSION else {}
+        data = encode_floor(Floor(fold, tails))
+        if len(data) + ENVELOPE_BYTES > self._connection.max_payload:
+            raise LogError(f"the floor of {reader.partition} has {len(data)} bytes; raise the servers' max_payload")
+        # The server rejects the floor if another indexer has published one meanwhile, so a floor never falls.
+        expected = {"Nats-Expected-Last-Subject-Sequence": str(current_at)}
+        await self._connection.request(self._connection.subjects.floor(reader.partition), data, _TIMEOUT_S, expected)
+
+    async def _purge(self, reader: LogReader, floor: Floor) -> None:
+        """Remove the messages below a floor. The message at the floor stays, because `LogReader.verify` reads it."""
+        subjects, partition, base = self._connection.subjects, reader.partition, floor.fold.sequence
+        ends = dict.fromkeys((subjects.index(partition), subjects.floor(partition)), base)
+        if partition == SESSION:
+            for name in floor.fold.streams:
+                ends[reader.subject_of(name)] = min(base, floor.cursor_of(name).sequence + 1)
+        else:
+            ends[subjects.log(partition, "data.>")] = base
+        for subject, end in ends.items():
+            start = await reader.find_first(subject)
+            while start is not None and start < end:
+                start = min(end, start + _PURGE_MESSAGES)
+                request = {"filter": subject, "seq": start}
+                if error := await call_api(self._connection, f"STREAM.PURGE.{reader.name}", request, _TIMEOUT_S):
+                    raise LogError(f"cannot purge JetStream stream {reader.name}: {error.description}")
+
+
+async def _lower_cutoff(follower: PartitionFollower, needed: _Needed, cutoff: int) -> int:
+    """Return the time at which a partition's first needed record was stored, if that is before `cutoff`."""
+    if needed.is_after(follower.fold):
+        return cutoff
+    last = follower.fold.sequence
+    with suppress(HistoryRemovedError):
+        fold = await follower.log.find_fold(needed.is_after)
+        while fold.stored_at < cutoff:
+            for entry in await follower.log.fetch_next(fold.sequence, last):
+                fold.apply(entry)
+                if not needed.is_after(fold):
+                    return min(cutoff, entry.time)
+        return cutoff
+    return 0  # a replica needs records that are gone, so keep the rest
+
+
+async def _find_tails(follower: PartitionFollower, current: Floor, fold: PartitionFold) -> dict[str, StreamCursor]:
+    """Return a cursor for each session stream of which a failover needs records that precede `fold`."""
+    reader, tails = StreamReader(follower.log), {}
+    for name, state in fold.streams.items():
+        first = find_journal_tail(follower.fold.end_of(name))
+        if first < current.fold.end_of(name):
+            tails[name] = current.cursor_of(name)
+        elif first < state.end:
+            tails[name] = await reader.find_cursor(name, first)
+    return tails

@@ -1,0 +1,268 @@
+"""The indexer creates, checks and indexes the logs, and exits with one clear line if they are unusable."""
+
+import asyncio
+import json
+import secrets
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from exchange.hosting.limits import LimitTable
+from exchange.hosting.process import Stop
+from exchange.hosting.process_config import PartitionHome, ProcessConfig
+from exchange.hosting.run_indexer import run_indexer
+from exchange.records.positions import Nanoseconds, StreamPosition
+from exchange.streams.address import JETSTREAM, JetStreamAddress
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.log_admin import call_api, prepare_logs
+from exchange.streams.jetstream.log_config import build_log_config
+from exchange.streams.jetstream.messages import Append, Difference
+from exchange.telemetry.status import IndexerStatus, LinkStatus, ReplicaDifference
+from exchange.telemetry.status_socket import fetch_status
+from operations.supervisor.node import write_process_config
+from tests.exchange.streams.jetstream.logs import LogWriter
+from tests.nats_cluster import ADMIN, NatsCluster
+
+PARTITIONS = ("command", "sym-1")
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NatsCluster]:
+    with NatsCluster(tmp_path_factory.mktemp("nats"), 1).running() as running:
+        yield running
+
+
+@pytest.fixture
+async def admin(server: NatsCluster) -> AsyncIterator[Connection]:
+    async with server.connection(secrets.token_hex(4)) as connection:
+        yield connection
+
+
+@pytest.fixture(autouse=True)
+def errors(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The reasons with which indexers have exited. Their waits are shortened."""
+    reasons: list[str] = []
+    log = SimpleNamespace(error=lambda _, reason: reasons.append(reason))
+    monkeypatch.setattr("exchange.hosting.run_indexer.log", log)
+    monkeypatch.setattr("exchange.hosting.run_indexer.freeze_memory", lambda: None)
+    for name in ("_POLL_S", "_CHECK_S", "_SUSPECT_S", "_SHORTENED_S"):
+        monkeypatch.setattr(f"exchange.streams.jetstream.indexer.{name}", 0.05)
+    return reasons
+
+
+def configure(
+    directory: Path, address: JetStreamAddress, partitions: tuple[str, ...] = PARTITIONS, **limits: int
+) -> ProcessConfig:
+    homes = tuple(PartitionHome(name, JETSTREAM) for name in partitions)
+    config = ProcessConfig(
+        ADMIN, address.venue, str(directory), str(directory), ("indexer",), homes, {}, (), 1, "keep",
+        LimitTable(limits), jetstream=address,
+    )  # fmt: skip
+    directory.mkdir(exist_ok=True)
+    write_process_config(config)
+    return config
+
+
+async def wait_for_status(config: ProcessConfig, condition: Callable[[IndexerStatus], object]) -> IndexerStatus:
+    async with asyncio.timeout(60):
+        while True:
+            status = await fetch_status(config.status_path) if config.status_path.exists() else None
+            if isinstance(status, IndexerStatus) and condition(status):
+                return status
+            await asyncio.sleep(0.02)
+
+
+@asynccontextmanager
+async def running(config: ProcessConfig) -> AsyncIterator[asyncio.Future[int]]:
+    stop = Stop()
+    code = asyncio.ensure_future(run_indexer(config, stop))
+    try:
+        yield code
+    finally:
+        stop.requested.set_result(None)
+        await code
+
+
+async def run_to_failure(config: ProcessConfig) -> None:
+    async with running(config) as code:
+        assert await asyncio.wait_for(asyncio.shield(code), 30) == 78
+
+
+def append(first: int, count: int, tag: str, token: int = 0, stream: str = "tape") -> Append:
+    return Append("sym-1", stream, StreamPosition(first), token, tag, [(Nanoseconds(1), [b"x"] * count)])
+
+
+async def test_three_indexers_create_the_logs_together_and_add_partitions(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("exchange.streams.jetstream.indexer._SUSPECT_S", 30)
+    with NatsCluster(tmp_path, 3).running() as cluster:
+        configs = [configure(tmp_path / f"r{name}", cluster.address(first=name)) for name in cluster.names]
+        async with running(configs[0]) as first, running(configs[1]) as second, running(configs[2]) as third:
+            for config in configs:
+                await wait_for_status(config, lambda status: status.ready)
+            for config in configs:
+                write_process_config(
+                    replace(config, partitions=(*config.partitions, PartitionHome("sym-2", JETSTREAM)))
+                )
+            for config in configs:
+                status = await wait_for_status(
+                    config, lambda it: "sym-2" in it.replication and it.replication["sym-2"].leader
+                )
+                replication = status.replication["sym-2"]
+                assert {replication.leader, *replication.followers} == {"n0", "n1", "n2"}
+        assert (first.result(), second.result(), third.result()) == (0, 0, 0)
+
+
+async def test_status_counts_records_by_tag_and_reports_differences(admin: Connection, tmp_path: Path) -> None:
+    config = configure(tmp_path, admin.address)
+    async with running(config):
+        await wait_for_status(config, lambda status: status.ready)
+        skipped = append(9, 1, "b"), append(4, 1, "b", token=5)
+        await LogWriter(admin, "sym-1").send(
+            append(0, 3, "a"), append(1, 3, "b"), *skipped, Difference("sym-1", "tape", 2)
+        )
+        status = await wait_for_status(config, lambda status: status.replica_differences)
+    assert status.sequencers == {"jetstream": LinkStatus(True, "")}
+    assert [(each.name, each.epoch, each.levels) for each in status.partitions] == [
+        ("command", 1, {"sequenced": 0, "committed:1": 0}),
+        ("sym-1", 1, {"sequenced": 4, "committed:1": 4}),
+    ]
+    assert (status.appended["sym-1"], status.absorbed["sym-1"]) == ({"tape": {"a": 3, "b": 1}}, {"tape": {"b": 2}})
+    assert status.replica_differences == [ReplicaDifference("sym-1", "tape", 2)]
+
+
+async def test_index_entry_follows_a_thousand_messages_and_is_not_repeated(admin: Connection, tmp_path: Path) -> None:
+    config, writer = configure(tmp_path, admin.address), LogWriter(admin, "sym-1")
+    await prepare_logs(admin, PARTITIONS)
+    await writer.send(*(append(position, 1, "a") for position in range(1000)))
+    for end in (1001, 1002):
+        async with running(config), asyncio.timeout(60):
+            while not (await writer.log.find_fold()).sequence:  # noqa: ASYNC110 - the server has no event for it
+                await asyncio.sleep(0.02)
+            await writer.send(append(end - 1, 1, "a"))
+            await wait_for_status(
+                config, lambda it: it.ready and it.partitions[1].levels["sequenced"] == writer.fold.end
+            )
+    assert ((await writer.log.find_fold()).end, (await writer.log.fetch_info()).state.last_seq) == (1000, 1003)
+
+
+async def test_oversized_index_entry_is_logged_and_skipped(
+    admin: Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    events: asyncio.Queue[str] = asyncio.Queue()
+    log = SimpleNamespace(error=lambda event, **_: events.put_nowait(event), info=lambda *_, **__: None)
+    monkeypatch.setattr("exchange.streams.jetstream.indexer.log", log)
+    monkeypatch.setattr("exchange.streams.jetstream.indexer._INTERVAL_MESSAGES", 1)
+    config, writer = configure(tmp_path, admin.address), LogWriter(admin, "sym-1")
+    await prepare_logs(admin, PARTITIONS)
+    await writer.send(*(append(0, 1, secrets.token_hex(400_000), stream=name) for name in "abc"))
+    async with running(config) as code:
+        assert await asyncio.wait_for(events.get(), 30) == "index entry too large"
+    assert (code.result(), (await writer.log.fetch_info()).state.last_seq) == (0, 3)
+
+
+UNSAFE = "JetStream stream {log} has an unsafe configuration: "
+
+
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        (
+            {"metadata": {}},
+            "JetStream stream {log} is not a log of this venue and release: metadata ordinal.venue is None, not "
+            "'{venue}'; use another venue.name or another cluster",
+        ),
+        (
+            {"name": "other"},
+            "cannot create JetStream stream {log}: subjects overlap with an existing stream; "
+            "use another venue.name or another NATS account",
+        ),
+        ({"max_age": 10**12}, UNSAFE + "max_age is 1000000000000; set it to 0"),
+        ({"max_msgs_per_subject": 5}, UNSAFE + "max_msgs_per_subject is 5; set it to -1"),
+        ({"storage": "memory"}, UNSAFE + 'storage is "memory"; set it to "file"'),
+        ({"persist_mode": "async"}, UNSAFE + 'persist_mode is "async"; set it to "default"'),
+        ({"discard": "old"}, UNSAFE + 'discard is "old"; set it to "new"'),
+        (
+            {"republish": None},
+            UNSAFE + 'republish is null; set it to {{"src": "ordinal.{venue}.log.command.>", '
+            '"dest": "ordinal.{venue}.live.command.>"}}',
+        ),
+    ],
+)
+async def test_foreign_or_changed_stream_is_rejected(
+    admin: Connection, tmp_path: Path, errors: list[str], changes: dict[str, object], reason: str
+) -> None:
+    stream = build_log_config(admin.address, "command")
+    assert await call_api(admin, f"STREAM.CREATE.{(stream | changes)['name']}", stream | changes, 30) is None
+    await run_to_failure(configure(tmp_path, admin.address))
+    assert errors == [reason.format(log=stream["name"], venue=admin.address.venue)]
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+@pytest.mark.parametrize(
+    ("action", "partition", "body", "reason"),
+    [
+        ("PURGE", "sym-1", {"seq": 2}, "is truncated: messages 1 to 1 are missing"),
+        ("PURGE", "sym-1", None, "is truncated: messages 1 to 2 are missing"),
+        ("PURGE", "sym-1", {"filter": "*.*.log.sym-1.data.last"}, "is truncated: 1 of its 2 messages are missing"),
+        ("DELETE", "sym-1", None, "has been deleted, but venue {} has other logs"),
+        ("DELETE", "command", None, "has been deleted, but venue {} has other logs"),
+    ],
+)
+async def test_truncated_or_deleted_log_is_rejected(
+    admin: Connection, tmp_path: Path, errors: list[str], action: str, partition: str, body: object, reason: str,
+    is_running: bool,
+) -> None:  # fmt: skip
+    config, name = configure(tmp_path, admin.address), admin.subjects.log_name(partition)
+    async with running(config) as code:
+        await wait_for_status(config, lambda status: status.ready)
+        await LogWriter(admin, "sym-1").send(append(0, 1, "a"), append(0, 1, "a", stream="last"))
+        await wait_for_status(config, lambda status: "last" in status.appended["sym-1"])
+        if is_running:
+            await call_api(admin, f"STREAM.{action}.{name}", body, 30)
+            assert await asyncio.wait_for(asyncio.shield(code), 30) == 78
+    if not is_running:
+        await call_api(admin, f"STREAM.{action}.{name}", body, 30)
+        await run_to_failure(config)
+    assert errors == [f"JetStream stream {name} {reason.format(admin.address.venue)}; restore it from a backup"]
+
+
+async def test_log_that_is_replaced_by_a_shorter_one_is_rejected(
+    admin: Connection, tmp_path: Path, errors: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("exchange.streams.jetstream.indexer._SUSPECT_S", 30)
+    config, name = configure(tmp_path, admin.address), admin.subjects.log_name("sym-1")
+    async with running(config) as code:
+        await wait_for_status(config, lambda status: status.ready)
+        await LogWriter(admin, "sym-1").send(append(0, 1, "a"))
+        await wait_for_status(config, lambda status: status.appended["sym-1"])
+        await call_api(admin, f"STREAM.DELETE.{name}", None, 30)
+        await call_api(admin, f"STREAM.CREATE.{name}", build_log_config(admin.address, "sym-1"), 30)
+        assert await asyncio.wait_for(asyncio.shield(code), 30) == 78
+    assert errors == [f"JetStream stream {name} is truncated: messages 1 to 1 are missing; restore it from a backup"]
+
+
+async def test_unsuitable_server_is_rejected(admin: Connection, tmp_path: Path, errors: list[str]) -> None:
+    name = admin.subjects.log_name("command")
+    await run_to_failure(configure(tmp_path, admin.address, record_bytes=2**20))
+    await run_to_failure(configure(tmp_path, replace(admin.address, replicas=3)))
+    await prepare_logs(admin, PARTITIONS)
+    await run_to_failure(configure(tmp_path, replace(admin.address, replicas=3)))
+    plain = NatsCluster(tmp_path, 1)
+    settings = json.loads((tmp_path / "n0.conf").read_text())
+    (tmp_path / "n0.conf").write_text(json.dumps(settings | {"jetstream": False}, indent=1))
+    with plain.running():
+        await run_to_failure(configure(tmp_path, plain.address()))
+    assert errors == [
+        "the NATS server's max_payload is 1048576, too small for limits.record_bytes = 1048576; "
+        "set max_payload to at least 1052672",
+        f"cannot create JetStream stream {name}: replicas > 1 not supported in non-clustered mode; "
+        "use a cluster of 3 servers",
+        UNSAFE.format(log=name.replace("command", "sym-1")) + "num_replicas is 1; set it to 3",
+        "JetStream is not enabled for NATS user admin; enable it on the servers and in the account",
+    ]

@@ -1,0 +1,95 @@
+"""Writes logs message by message, and keeps the records that a fold from the first message derives."""
+
+import asyncio
+import random
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
+from functools import partial
+
+from exchange.records.positions import Nanoseconds, StreamPosition
+from exchange.records.record import Record
+from exchange.streams.access import Access
+from exchange.streams.api import retry_until_connected
+from exchange.streams.jetstream.client import JetStreamClient
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.fold import PartitionFold, StreamFold, encode_index_entry
+from exchange.streams.jetstream.log_reader import LogReader
+from exchange.streams.jetstream.messages import Append, Attempt, Claim, encode_attempt
+from exchange.streams.limits import StreamLimits
+from tests.nats_cluster import ADMIN
+
+
+class LogWriter:
+    """The only writer of attempts to one log."""
+
+    def __init__(self, connection: Connection, partition: str) -> None:
+        self.log = LogReader(connection, partition)
+        self.fold = PartitionFold(partition)
+        self.records: list[Record] = []
+        self._connection = connection
+        self._random = random.Random(0)
+
+    async def send(self, *attempts: Attempt) -> None:
+        """Store attempts, and fold them."""
+        for attempt in attempts[:-1]:
+            self._connection.publish(self.log.subject_of(attempt.stream), encode_attempt(attempt))
+        await self._connection.request(self.log.subject_of(attempts[-1].stream), encode_attempt(attempts[-1]), 30)
+        last = (await self.log.fetch_info()).state.last_seq
+        while self.fold.sequence < last:
+            for entry in await self.log.fetch_next(self.fold.sequence, last):
+                for run in self.fold.apply(entry):
+                    rows = zip(range(run.position, self.fold.end), range(run.first, 2**62), run.payloads, strict=False)
+                    self.records += [
+                        Record._make((position, run.stream, index, run.event_time, run.sequencing_time, payload))
+                        for position, index, payload in rows
+                    ]
+
+    async def append(self, stream: str, payloads: Iterable[bytes]) -> None:
+        """Append records to a stream in one message."""
+        token = self.fold.streams.get(stream, StreamFold()).fencing_token
+        first = StreamPosition(self.fold.end_of(stream))
+        await self.send(Append(self.fold.partition, stream, first, token, None, [(Nanoseconds(7), list(payloads))]))
+
+    async def index(self, entry: bytes | None = None) -> None:
+        """Append an index entry, by default for the current state."""
+        subject = self._connection.subjects.index(self.fold.partition)
+        await self._connection.request(subject, entry or encode_index_entry(self.fold), 30)
+
+    async def write_randomly(self, streams: tuple[str, ...], rounds: int) -> None:
+        """Write attempts that overlap, leave gaps or are fenced, and index entries, some of them out of order."""
+        choose, partition, older = self._random, self.fold.partition, None
+        for _ in range(rounds):
+            attempts: list[Attempt] = []
+            for stream in choose.choices(streams, k=8):
+                state = self.fold.streams.get(stream, StreamFold())
+                first = StreamPosition(max(0, state.end + choose.choice((0, 0, 0, -1, 1))))
+                runs = [
+                    (Nanoseconds(time), [choose.randbytes(6) for _ in range(choose.randint(1, 3))]) for time in (1, 2)
+                ]
+                attempts.append(Append(partition, stream, first, state.fencing_token, None, runs))
+                if choose.random() < 0.1:
+                    attempts.append(Claim(partition, stream, state.fencing_token + 1, "writer", "1"))
+            await self.send(*attempts)
+            await self.index()
+            if choose.random() < 0.3:
+                await self.index(older)
+            older = encode_index_entry(self.fold)
+
+    def of(self, stream: str) -> list[Record]:
+        """Return the records of one stream."""
+        return [record for record in self.records if record.stream == stream]
+
+
+@asynccontextmanager
+async def reading_client(connection: Connection, partition: str) -> AsyncIterator[JetStreamClient]:
+    """Run a client of the same venue that may read and write a whole partition."""
+    client = JetStreamClient(connection.address, ADMIN, [Access(ADMIN, partition, ("*",), ("*",))], StreamLimits())
+    client.start()
+    try:
+        async with asyncio.timeout(60):
+            await retry_until_connected(partial(client.state, partition))
+            yield client
+    finally:
+        await client.close()
+        if client.failed.done():
+            client.failed.exception()

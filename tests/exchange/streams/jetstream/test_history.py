@@ -1,0 +1,126 @@
+"""Reads that start from index entries equal a fold from the first message, in any thread or process."""
+
+import multiprocessing
+import threading
+from itertools import islice
+from pathlib import Path
+
+import pytest
+
+from exchange.records.positions import End, Position, StreamPosition
+from exchange.streams.api import LogError, LogNotFoundError
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.history import JetStreamHistory
+from exchange.streams.jetstream.log_admin import call_api, prepare_logs
+from exchange.streams.jetstream.log_reader import LogReader
+from exchange.streams.jetstream.messages import LogEntry
+from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
+from tests.nats_cluster import ADMIN, NatsCluster
+
+PARTITIONS = ("command", "sym-1")
+STREAMS = ("tape", "orders/A/1", "refdata", "operator")
+
+
+async def write_log(admin: Connection, rounds: int) -> LogWriter:
+    await prepare_logs(admin, PARTITIONS)
+    writer = LogWriter(admin, "sym-1")
+    await writer.write_randomly(STREAMS, rounds)
+    return writer
+
+
+@pytest.fixture(autouse=True)
+def _small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("exchange.streams.jetstream.log_reader.BATCH_MESSAGES", 7)
+
+
+async def test_reads_from_any_position_equal_a_fold_from_the_start(admin: Connection) -> None:
+    writer = await write_log(admin, 25)
+    history = JetStreamHistory(admin.address, ADMIN, PARTITIONS)
+    assert len(writer.records) > 200
+    assert list(history.records("sym-1")) == writer.records
+    for first in (*range(len(writer.records), 0, -7), *range(0, len(writer.records), 11)):
+        assert list(history.records("sym-1", Position(first), End(first + 9))) == writer.records[first : first + 9]
+    for stream in STREAMS:
+        expected = writer.of(stream)
+        assert list(history.stream_records("sym-1", stream)) == expected
+        for first in range(len(expected), 0, -5):
+            found = history.stream_records("sym-1", stream, StreamPosition(first))
+            assert list(islice(found, 6)) == expected[first : first + 6]
+            async with reading_client(admin, "sym-1") as client:
+                batch = await client.read_stream("sym-1", stream, StreamPosition(first))
+            assert batch == ([record.payload for record in expected[first:]], True)
+
+
+async def test_stream_records_skip_the_parts_of_the_log_without_the_stream(
+    admin: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    writer = await write_log(admin, 0)
+    for payload in (b"first", b"second"):
+        await writer.write_randomly(("tape",), 15)
+        await writer.append("rare", [payload])
+    history, fetch_next = JetStreamHistory(admin.address, ADMIN, PARTITIONS), LogReader.fetch_next
+    fetched: list[int] = []
+
+    async def count_fetches(log: LogReader, sequence: int, last: int) -> list[LogEntry]:
+        fetched.append(sequence)
+        return await fetch_next(log, sequence, last)
+
+    monkeypatch.setattr(LogReader, "fetch_next", count_fetches)
+    assert list(history.stream_records("sym-1", "rare")) == writer.of("rare")
+    assert len(fetched) <= 6, "the whole log has about 40 batches"
+
+
+async def test_read_continues_in_both_processes_after_a_fork(admin: Connection) -> None:
+    writer = await write_log(admin, 10)
+    records = JetStreamHistory(admin.address, ADMIN, PARTITIONS).records("sym-1")
+    assert list(islice(records, 40)) == writer.records[:40]
+
+    def read_rest() -> None:
+        assert list(records) == writer.records[40:]
+
+    child = multiprocessing.get_context("fork").Process(target=read_rest)
+    child.start()
+    child.join(30)
+    child.kill()
+    assert child.exitcode == 0
+    read_rest()
+
+
+async def test_thread_ends_when_the_history_is_freed(admin: Connection) -> None:
+    await write_log(admin, 5)
+    before = set(threading.enumerate())
+    history = JetStreamHistory(admin.address, ADMIN, PARTITIONS)
+    next(history.records("sym-1"))
+    (thread,) = set(threading.enumerate()) - before
+    del history
+    assert not thread.is_alive()
+
+
+async def test_missing_logs_are_reported_by_cause(admin: Connection) -> None:
+    venue = admin.address.venue
+    with pytest.raises(LogNotFoundError, match=f"^the NATS cluster has no logs of venue {venue}$"):
+        JetStreamHistory(admin.address, ADMIN, PARTITIONS)
+    await prepare_logs(admin, PARTITIONS)
+    assert list(JetStreamHistory(admin.address, ADMIN, (*PARTITIONS, "sym-2")).partitions) == ["command", "sym-1"]
+    await call_api(admin, f"STREAM.DELETE.ordinal_{venue}_sym-1", None, 30)
+    with pytest.raises(LogError, match=f"ordinal_{venue}_sym-1 has been deleted"):
+        JetStreamHistory(admin.address, ADMIN, PARTITIONS)
+
+
+async def test_outside_purge_is_reported_as_truncation(admin: Connection) -> None:
+    writer = await write_log(admin, 5)
+    history = JetStreamHistory(admin.address, ADMIN, PARTITIONS)
+    await call_api(admin, f"STREAM.PURGE.{writer.log.name}", {"seq": 5}, 30)
+    with pytest.raises(LogError, match="is truncated: messages 1 to 4 are missing"):
+        list(history.records("sym-1"))
+    await call_api(admin, f"STREAM.PURGE.{writer.log.name}", None, 30)
+    with pytest.raises(LogError, match="is truncated: messages 1 to "):
+        list(history.records("sym-1"))
+
+
+def test_stopped_cluster_is_one_retryable_error(tmp_path: Path) -> None:
+    with pytest.raises(
+        LogError, match=r"^no NATS server is reachable: (\S+ \(connection refused\)(, |$)){3}"
+    ) as raised:
+        JetStreamHistory(NatsCluster(tmp_path, 3).address(), ADMIN, PARTITIONS)
+    assert raised.value.retryable

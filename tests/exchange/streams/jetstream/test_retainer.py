@@ -1,0 +1,201 @@
+"""Retention removes only what no checkpoint or failover needs, and readers of the rest get HistoryRemovedError."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from exchange.records.codec import encode
+from exchange.records.platform.checkpoints import Checkpoint
+from exchange.records.positions import Position, StreamPosition
+from exchange.streams.api import HistoryRemovedError, LogError
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.follower import PartitionFollower
+from exchange.streams.jetstream.history import JetStreamHistory
+from exchange.streams.jetstream.log_admin import call_api, prepare_logs
+from exchange.streams.jetstream.messages import LogEntry
+from exchange.streams.jetstream.retainer import Retainer
+from exchange.streams.levels import SETTLED
+from exchange.streams.retention import REMOVE, Retention
+from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
+from tests.exchange.streams.local.harness import Recorder
+from tests.nats_cluster import ADMIN
+
+PARTITIONS = ("command", "state", "session", "sym-1", "user-1")
+CHECKPOINTS, SNAPSHOTS = "checkpoints/matcher/sym-1/a", "matcher/sym-1/a"
+HOUR_NS = 3600 * 10**9
+
+
+class Venue:
+    """Logs, with a writer and a follower for each."""
+
+    def __init__(self, admin: Connection) -> None:
+        self.admin = admin
+        self.writers = {name: LogWriter(admin, name) for name in PARTITIONS}
+        self.followers = {name: PartitionFollower(admin, name, self, 60) for name in PARTITIONS}
+
+    def on_entry(self, entry: LogEntry, runs: object) -> None: ...
+
+    def on_batch_end(self) -> None: ...
+
+    async def retain(self, checkpoints: tuple[str, ...] = (), after_ns: int = HOUR_NS, passes: int = 2) -> None:
+        """Apply a `history_s` of one hour, as of `after_ns` from now."""
+        for follower in self.followers.values():
+            await follower.sync()
+        retainer = Retainer(self.admin, self.followers, Retention(REMOVE, 3600, checkpoints))
+        for _ in range(passes):
+            await retainer.apply(time.time_ns() + after_ns)
+
+    async def write_blocks(self, partition: str, stream: str, blocks: int, size: int = 10) -> None:
+        """Write `blocks` messages of `size` records, each followed by an index entry."""
+        writer = self.writers[partition]
+        for _ in range(blocks):
+            end = writer.fold.end_of(stream)
+            await writer.append(stream, (b"%d" % position for position in range(end, end + size)))
+            await writer.index()
+
+    async def checkpoint(self, input_end: int, snapshot: int) -> None:
+        record = Checkpoint("matcher", "sym-1", "a", "1", "", input_end, [], snapshot, snapshot, 1, b"")
+        await self.writers["command"].append(CHECKPOINTS, [encode(record)])
+        await self.writers["command"].index()
+
+    async def floors(self) -> dict[str, int]:
+        """Return the first position of each partition from which anything is removed."""
+        ends = {name: (await writer.log.fetch_floor()).fold.end for name, writer in self.writers.items()}
+        return {name: end for name, end in ends.items() if end}
+
+    async def count_messages(self, partition: str) -> int:
+        return (await self.writers[partition].log.fetch_info()).state.messages
+
+
+@pytest.fixture
+async def venue(admin: Connection) -> AsyncIterator[Venue]:
+    await prepare_logs(admin, PARTITIONS)
+    async with asyncio.timeout(60):
+        yield Venue(admin)
+
+
+async def test_records_stay_until_they_are_old_and_the_floor_precedes_the_purge(venue: Venue) -> None:
+    await venue.write_blocks("sym-1", "tape", 5)
+    await venue.retain(after_ns=HOUR_NS // 2)
+    assert (await venue.floors(), await venue.count_messages("sym-1")) == ({}, 10)
+    await venue.retain(passes=1)
+    assert (await venue.floors(), await venue.count_messages("sym-1")) == ({"sym-1": 50}, 11)
+    await venue.retain()  # by another indexer
+    assert (await venue.floors(), await venue.count_messages("sym-1")) == ({"sym-1": 50}, 3)
+
+
+async def test_last_three_checkpoints_of_every_replica_keep_their_records(venue: Venue) -> None:
+    for _ in range(6):
+        await venue.write_blocks("user-1", "reports", 1)
+        await venue.write_blocks("state", SNAPSHOTS, 1)
+        await venue.write_blocks("sym-1", "tape", 1)
+    await venue.checkpoint(15, 10)
+    await venue.checkpoint(35, 40)
+    await venue.retain((CHECKPOINTS,))
+    assert await venue.floors() == {"user-1": 10}, "only what precedes the replica's first record"
+    await venue.checkpoint(45, 50)
+    await venue.checkpoint(60, 59)
+    await venue.retain((CHECKPOINTS, "checkpoints/matcher/sym-1/b"))
+    assert await venue.floors() == {"user-1": 10, "state": 10}
+    await venue.retain((CHECKPOINTS,))
+    assert await venue.floors() == {"user-1": 40, "state": 40, "sym-1": 30}
+    await venue.write_blocks("user-1", "reports", 1)
+    await venue.retain((CHECKPOINTS, "checkpoints/added/sym-1/a"))
+    assert await venue.floors() == {"user-1": 40, "state": 40, "sym-1": 30}
+    assert await venue.count_messages("command") == 8
+
+
+async def test_journal_tails_and_passwords_outlive_the_floor(venue: Venue) -> None:
+    await venue.write_blocks("session", "passwords/IDLE", 1, size=1)
+    await venue.write_blocks("session", "IDLE", 6, size=100)
+    for _ in range(2):
+        await venue.write_blocks("session", "BUSY", 8, size=100)
+        await venue.retain()
+    assert await venue.floors() == {"session": 2201}
+    assert await venue.count_messages("session") == 5, "three tails, an index entry and the floor"
+    async with reading_client(venue.admin, "session") as client:
+        for stream, first, end in (("passwords/IDLE", 0, 1), ("IDLE", 500, 600), ("BUSY", 1500, 1600)):
+            batch = await client.read_stream("session", stream, StreamPosition(first))
+            assert batch == ([b"%d" % position for position in range(first, end)], True)
+        with pytest.raises(HistoryRemovedError, match=r"^session IDLE: retention has removed the records before 500$"):
+            await client.read_stream("session", "IDLE", StreamPosition(499))
+
+
+async def test_every_read_is_correct_or_reports_the_removal(venue: Venue) -> None:
+    writer, streams = venue.writers["sym-1"], ("tape", "orders/A/1", "refdata")
+    await writer.write_randomly(streams, 12)
+    early_history = JetStreamHistory(venue.admin.address, ADMIN, PARTITIONS)
+    async with reading_client(venue.admin, "sym-1") as client:
+        await client.read_stream("sym-1", "tape", StreamPosition(0), 1)  # leaves a cursor below the floor
+        await writer.write_randomly(streams, 3)
+        cutoff = time.time_ns()
+        await writer.write_randomly(streams, 5)
+        await venue.retain(after_ns=cutoff - time.time_ns() + HOUR_NS, passes=1)
+        floor = (await writer.log.fetch_floor()).fold.end
+        await venue.retain(after_ns=0)
+        assert 0 < floor < writer.fold.end
+        with pytest.raises(HistoryRemovedError):
+            list(early_history.records("sym-1"))
+        early_history.refresh()
+        assert list(early_history.records("sym-1", Position(floor))) == writer.records[floor:]
+        with pytest.raises(HistoryRemovedError, match=f"^sym-1: retention has removed the records before {floor}$"):
+            next(early_history.records("sym-1", Position(floor - 1)))
+        for record in writer.records:
+            stream, first = record.stream, record.stream_position
+            if record.position >= floor or stream == "refdata":
+                assert (await client.read_stream("sym-1", stream, first, 1)).payloads[0] == record.payload
+                assert next(early_history.stream_records("sym-1", stream, first)) == record
+            else:
+                with pytest.raises(HistoryRemovedError):
+                    await client.read_stream("sym-1", stream, first, 1)
+                with pytest.raises(HistoryRemovedError):
+                    next(early_history.stream_records("sym-1", stream, first))
+
+
+async def test_purged_log_opens_and_accepts_records(venue: Venue) -> None:
+    await venue.write_blocks("sym-1", "refdata", 1, size=1)
+    await venue.write_blocks("sym-1", "tape", 3)
+    await venue.retain()
+    await prepare_logs(venue.admin, PARTITIONS)
+    async with reading_client(venue.admin, "sym-1") as client:
+        permanent = Recorder(SETTLED, Position(0), ("refdata",)).subscribe(client)
+        from_floor = Recorder(SETTLED, Position(31)).subscribe(client)
+        (await client.claim("sym-1", "tape")).stage([b"new"])
+        assert await permanent.wait_for("refdata", 1) == [(0, b"0")]
+        assert await from_floor.wait_for("tape", 1) == [(30, b"new")]
+        Recorder(SETTLED, Position(30)).subscribe(client)
+        with pytest.raises(HistoryRemovedError, match=r"^sym-1: retention has removed the records before 31$"):
+            await client.failed
+    await call_api(venue.admin, f"STREAM.PURGE.{venue.writers['sym-1'].log.name}", {"seq": 2}, 30)
+    with pytest.raises(LogError, match="is truncated: messages 1 to 6 are missing"):
+        await prepare_logs(venue.admin, PARTITIONS)
+
+
+async def test_reader_that_is_overtaken_by_the_purge_reports_the_removal(venue: Venue) -> None:
+    await venue.write_blocks("sym-1", "tape", 1)
+    log = venue.writers["sym-1"].log
+    fold = await log.find_fold()
+    await venue.write_blocks("sym-1", "tape", 3)
+    await venue.retain()
+    for read in (log.verify(fold), log.fetch_next(fold.sequence, 8)):
+        with pytest.raises(HistoryRemovedError, match=r"before 40$"):
+            await read
+
+
+async def test_floor_of_a_slow_indexer_is_rejected(venue: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
+    await venue.write_blocks("sym-1", "tape", 1)
+    request, subject = venue.admin.request, venue.admin.subjects.floor("sym-1")
+
+    async def overtake(target: str, *arguments: Any) -> bytes:
+        if target == subject:
+            monkeypatch.undo()
+            await venue.write_blocks("sym-1", "tape", 1)
+            await venue.retain()
+        return await request(target, *arguments)
+
+    monkeypatch.setattr(venue.admin, "request", overtake)
+    await venue.retain(passes=1)
+    assert await venue.floors() == {"sym-1": 20}
