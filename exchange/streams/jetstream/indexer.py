@@ -17,6 +17,7 @@ from exchange.streams.levels import COMMITTED_1, SEQUENCED, level_name
 from exchange.streams.limits import StreamLimits
 from exchange.streams.retention import Retention
 from exchange.telemetry.log import logger
+from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import IndexerStatus, LinkStatus, PartitionStatus, ReplicaDifference, ReplicationStatus
 
 _POLL_S = 0.5
@@ -154,11 +155,11 @@ class Indexer:
                 await check_server(self._connection, self._limits.record_bytes)
                 await prepare_logs(self._connection, partitions)
             except SuspectedLogError as error:
-                self._reason, suspected_at = str(error), suspected_at or loop.time()
+                self._reason, suspected_at = reason_of(error), suspected_at or loop.time()
                 if loop.time() > suspected_at + _SUSPECT_S:
                     raise
             except ConnectionError as error:
-                self._reason, suspected_at = str(error), None
+                self._reason, suspected_at = reason_of(error), None
             else:
                 self._reason = ""
                 return

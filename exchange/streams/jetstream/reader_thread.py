@@ -13,6 +13,7 @@ from exchange.streams.address import JetStreamAddress
 from exchange.streams.api import LogError
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.log_reader import LogReader
+from exchange.telemetry.reasons import reason_of
 
 _UNAVAILABLE_S = 15.0
 """How long a read is retried. It outlasts a leader election."""
@@ -61,7 +62,7 @@ class _Session:
                 # A cluster in which no server accepts the first connection is stopped, so waiting would not help.
                 is_stopped = all(f"{url} (" in connection.reason for url in connection.address.servers)
                 if (is_stopped and not connection.generation) or self.loop.time() > deadline:
-                    raise LogError(connection.reason or str(error), retryable=True) from None
+                    raise LogError(connection.reason or reason_of(error), retryable=True) from None
             await asyncio.sleep(_RETRY_S if connection.generation else _CONNECTING_S)
         raise LogError(str(connection.failed.exception()))
 

@@ -83,7 +83,7 @@ def test_users_may_write_only_their_own_streams() -> None:
         "sym-1.permanent.operator",
         "sym-1.permanent.refdata",
     ]
-    assert {subject.rpartition(".")[2] for subject in writes("indexer-n1")} == {"index"}
+    assert {subject.rpartition(".")[2] for subject in writes("indexer-n1")} == {"index", "floor"}
 
 
 def test_servers_sync_every_write() -> None:
