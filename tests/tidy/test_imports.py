@@ -71,7 +71,12 @@ def test_only_the_log_module_imports_structlog() -> None:
     assert users == ["exchange.telemetry.log"]
 
 
-ENTRY_MODULES = {"exchange.hosting.run_sequencer", "exchange.hosting.run_decoders", "gateway.run_gateway"} | {
+ENTRY_MODULES = {
+    "exchange.hosting.run_indexer",
+    "exchange.hosting.run_sequencer",
+    "exchange.hosting.run_decoders",
+    "gateway.run_gateway",
+} | {
     "gateway.fix.dictionary.quickfix_xml",  # for users of the FIX engine as a library
     "operations.fix_tools.messages_page",
     "operations.fix_tools.rejects_page",

@@ -17,6 +17,7 @@ from exchange.streams.jetstream.log_config import (
 )
 from exchange.streams.jetstream.log_reader import ApiError, LogInfo, LogMissingError, LogReader
 from exchange.streams.jetstream.publication import MESSAGE_BYTES
+from exchange.telemetry.reasons import reason_of
 
 ENVELOPE_BYTES = 4096
 """The room that a message needs beside its content, for stream names and headers."""
@@ -102,7 +103,7 @@ async def _configure(connection: Connection, action: str, log: LogReader, config
     try:
         error = await call_api(connection, f"STREAM.{action}.{log.name}", config, _TIMEOUT_S)
     except ConnectionError as unanswered:
-        raise ConnectionError(f"{failure}: {unanswered}") from unanswered
+        raise ConnectionError(f"{failure}: {reason_of(unanswered)}") from unanswered
     if error is None or error.err_code == _NAME_IN_USE:  # another indexer was faster
         return
     if error.err_code == _NOT_CLUSTERED:
