@@ -53,6 +53,8 @@ class _State(msgspec.Struct):
 class _Replica(msgspec.Struct):
     name: str
     current: bool
+    active: int = 0
+    """Nanoseconds since the leader last heard from this follower."""
 
 
 class _Cluster(msgspec.Struct):
@@ -67,6 +69,11 @@ class LogInfo(msgspec.Struct):
     state: _State = msgspec.field(default_factory=_State)
     cluster: _Cluster | None = None
     error: ApiError | None = None
+
+    def is_leader_isolated(self, silence_s: float) -> bool:
+        """Return whether the leader has heard from too few followers for a quorum in the last `silence_s`."""
+        followers = [] if self.cluster is None else self.cluster.replicas
+        return 2 * sum(follower.active < silence_s * 1e9 for follower in followers) < len(followers)
 
 
 def log_metadata(venue: str, partition: str) -> dict[str, str]:
@@ -88,10 +95,10 @@ class LogReader:
         self._connection = connection
         self._index_subject = connection.subjects.index(partition)
 
-    async def fetch_info(self) -> LogInfo:
+    async def fetch_info(self, timeout_s: float = _INFO_TIMEOUT_S) -> LogInfo:
         """Ask the leader for the log's state. Raises LogError if the JetStream stream is not this partition's log."""
         try:
-            reply = await self._connection.request(f"$JS.API.STREAM.INFO.{self.name}", b"", _INFO_TIMEOUT_S)
+            reply = await self._connection.request(f"$JS.API.STREAM.INFO.{self.name}", b"", timeout_s)
         except ConnectionError as error:
             raise ConnectionError(self._connection.reason or f"{self.partition} has no reachable leader") from error
         info = msgspec.json.decode(reply, type=LogInfo)

@@ -16,7 +16,7 @@ from nats.aio.msg import Msg
 
 from exchange.streams.api import ReadRun, StreamClientError
 from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.follower import PartitionFollower
+from exchange.streams.jetstream.follower import RETRY_S, PartitionFollower
 from exchange.streams.jetstream.messages import Attempt, Difference, encode_attempt
 from exchange.streams.jetstream.publication import JetStreamPublication
 from exchange.telemetry.log import logger
@@ -73,7 +73,8 @@ class Outbox:
     @property
     def reason(self) -> str:
         """The reason that records do not settle, or ""."""
-        if self._resends < _RESENDS_UNTIL_UNAVAILABLE:
+        is_overdue = self._rounds and time.monotonic() > self._progressed_at + _RESENDS_UNTIL_UNAVAILABLE * RESEND_S
+        if self._resends < _RESENDS_UNTIL_UNAVAILABLE and not is_overdue:
             return ""
         return f"{self._follower.log.partition} does not accept records: {self._rejection or 'no quorum'}"
 
@@ -186,8 +187,20 @@ class Outbox:
             if not self._rounds:
                 self._has_rounds.clear()
             elif time.monotonic() >= self._progressed_at + RESEND_S:
-                await self._check_for_gaps()
-                self._resend()
+                if await self._is_leader_isolated():
+                    await asyncio.sleep(RETRY_S)
+                elif time.monotonic() >= self._progressed_at + RESEND_S:
+                    await self._check_for_gaps()
+                    self._resend()
+
+    async def _is_leader_isolated(self) -> bool:
+        """Return whether a resend would go to a leader that has lost its quorum, but has not stepped down yet.
+
+        When it rejoins, that server discards its uncommitted messages at about one per second before it catches up.
+        """
+        with suppress(ConnectionError):
+            return (await self._follower.log.fetch_info(RETRY_S)).is_leader_isolated(RESEND_S)
+        return False
 
     async def _check_for_gaps(self) -> None:
         """Raise StreamClientError if a writer has staged a record beyond the end of its stream."""

@@ -332,3 +332,25 @@ async def test_reads_avoid_a_paused_server_and_its_clients_return_to_it(tmp_path
             await asyncio.wait_for(writer.wait_settled(), 60)
             cluster.kill(follower)
             await until(lambda: one._connection.generation == 4)
+
+
+async def test_writer_does_not_resend_to_a_leader_without_a_quorum(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(outbox, "RETRY_S", 0.5)  # the leader must answer in time on a busy machine too
+    with NatsCluster(tmp_path, 3, PROCESSES).running() as cluster:
+        venue = Venue(cluster)
+        await cluster.create_log("sym-1", venue.name)
+        leader = await cluster.find_leader("sym-1", venue.name)
+        followers = [name for name in cluster.names if name != leader]
+        async with venue.client("one", leader) as one:
+            writer = await one.claim("sym-1", "session")
+            for name in followers:
+                cluster.pause(name)
+            await asyncio.sleep(0.1)
+            writer.stage([b"0"])
+            await until(lambda: one.reason == "sym-1 does not accept records: no quorum")
+            assert one._partitions["sym-1"].outbox._resends == 0
+            for name in followers:
+                cluster.resume(name)
+            await asyncio.wait_for(writer.wait_settled(), 60)
