@@ -271,6 +271,9 @@ class Connection:
     async def _on_error(self, error: Exception) -> None:
         if isinstance(error, OSError):
             self._socket_error = error
+        elif f'publish to "{self.subjects.root}.inbox.'.lower() in reason_of(error).lower():
+            # A server permits a reply only on the connection that received the request, and for a limited time.
+            log.warning("reply rejected by the server", reason=reason_of(error))
         elif "permissions violation" in reason_of(error):
             violation, remedy = reason_of(error).removeprefix("nats: "), "generate the server's config again"
             self.fail(StreamClientError(f"NATS user {self.process}: {violation}; {remedy}"))

@@ -109,3 +109,14 @@ async def test_server_rejects_ledger_requests_of_other_users(
         assert (
             f'permissions violation for publish to "ordinal.cluster.ledger.ledger-1.{method.lower()}"' in relay.reason
         )
+
+
+async def test_reply_to_a_request_of_an_earlier_connection_is_not_fatal(venue: Venue, tmp_path: Path) -> None:
+    """The server has no record of such a request, so it treats the reply as a permissions violation."""
+    async with open_relay(peer_config(venue, tmp_path, OBSERVER).jetstream, OBSERVER) as relay:
+        with pytest.raises(ConnectionError, match="no responders"):
+            await relay.request(relay.subjects.status("n2"), b"node", 30)
+        relay._connection.publish(f"{relay.subjects.inbox('monitor-1')}.earlier.1", b"")
+        with pytest.raises(ConnectionError, match="no responders"):
+            await relay.request(relay.subjects.status("n2"), b"node", 30)
+        assert relay.reason == ""
