@@ -152,7 +152,7 @@ class _LocalCluster:
         """Stop the nodes with gateways first, so that decoders still answer the last orders, and the servers last."""
         nodes = self._venue.nodes
         with_gateways = {str(gateway.node) for gateway in self._venue.processes_in_family("gateway")}
-        for group in ((BOTS,), with_gateways, nodes.keys() - with_gateways, map(server_name, nodes)):
+        for group in ((BOTS,), sorted(with_gateways), nodes, map(server_name, nodes)):
             await self._stop_group(group)
 
     async def _stop_group(self, names: Iterable[str]) -> None:

@@ -107,6 +107,8 @@ class Connection:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self.reason = "closed"
+        if self.failed.done() and not self.failed.cancelled():
+            self.failed.exception()  # otherwise asyncio prints a traceback for a failure that no user awaited
 
     def fail(self, error: BaseException) -> None:
         """Complete `failed` with an error, and stop all work."""
