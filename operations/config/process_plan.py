@@ -110,10 +110,10 @@ def plan_processes(venue: Venue, data_dir: Path, node: str | None = None) -> dic
     return {config.name: config for config in sorted(configs, key=start_rank)}
 
 
-def peer_config(venue: Venue, data_dir: Path, peer: str) -> ProcessConfig:
-    """Return the config of a peer that is not a venue process: OPERATOR or OBSERVER."""
+def peer_config(venue: Venue, data_dir: Path, peer: str, node: str | None = None) -> ProcessConfig:
+    """Return the config of a peer that is not a venue process: OPERATOR or OBSERVER. It prefers `node`'s server."""
     data_dir = data_dir.resolve()
-    process = Process(peer, peer, (), {}, "unix")
+    process = Process(peer, peer, (), {}, "unix", node=node)
     return _process_config(venue, process, data_dir, access_table(venue))
 
 

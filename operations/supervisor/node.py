@@ -67,7 +67,7 @@ async def run_venue(
         for config in plan.values():
             write_process_config(config)
         supervisor = _Node(venue, data_dir, plan, bots)
-        async with relay_statuses(peer_config(venue, data_dir, OPERATOR), node, supervisor.process_names):
+        async with relay_statuses(peer_config(venue, data_dir, OPERATOR, node), node, supervisor.process_names):
             await supervisor.run(announce)
 
 
