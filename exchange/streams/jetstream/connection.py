@@ -7,6 +7,7 @@ Messages that are in flight during a failover are lost. Every user of the connec
 import asyncio
 import gc
 import itertools
+import logging
 import secrets
 import ssl
 from collections.abc import Awaitable, Callable, Coroutine
@@ -33,6 +34,8 @@ _FAIL_BACK_S = 2.0
 _PENDING_BYTES = 64 * 1024 * 1024
 """Received bytes that may wait for one subscription's handler. Further messages are dropped."""
 log = logger()
+# nats-py upgrades to TLS without telling its stream protocol, so asyncio would print this at every disconnect.
+logging.getLogger("asyncio").addFilter(lambda record: "eof_received() has no effect" not in record.getMessage())
 
 Headers = dict[str, str] | None
 MessageHandler = Callable[[Msg], Awaitable[None]]

@@ -154,10 +154,11 @@ async def test_server_rejects_a_partition_that_the_user_may_not_read(venue: Venu
         assert 'violation for subscription to "ordinal.cluster.live.session.>"' in await failure_of(connection)
 
 
-async def test_server_rejects_the_password_of_another_user(venue: Venue) -> None:
+async def test_server_rejects_the_password_of_another_user(venue: Venue, caplog: pytest.LogCaptureFixture) -> None:
     address = address_of(venue, OBSERVER)
     async with connect(address, OPERATOR) as connection:
         assert (await failure_of(connection)).startswith(f"{address.servers[0]} rejected this process: ")
+    assert caplog.messages == []
 
 
 async def test_client_rejects_a_certificate_of_another_authority(venue: Venue, tmp_path: Path) -> None:
