@@ -144,7 +144,7 @@ async def test_server_rejects_a_subject_that_the_user_may_not_write(venue: Venue
         connection.publish(subject, b"")
         assert await failure_of(connection) == (
             f'NATS user {user}: permissions violation for publish to "{subject.lower()}"; '
-            "generate the server's config from the venue's config"
+            "generate the server's config again"
         )
 
 
