@@ -60,7 +60,7 @@ from operations.inspection.tail import TailQuery, tail_partition
 from operations.inspection.trace import print_trace, trace_order
 from operations.order_flow.bots import launch
 from operations.supervisor.child_process import command_line
-from operations.supervisor.data_directory import claim_data_dir
+from operations.supervisor.data_directory import prepare_data_dir
 from operations.supervisor.node import write_process_config
 from operations.supervisor.supervision import pid_of
 
@@ -116,7 +116,7 @@ def process(
     Example: ordinal process config/demo.toml matcher-a --data /var/lib/ordinal
     """
     venue = load_venue(config, port_base, host, plain_tcp)
-    data_dir = claim_data_dir(venue, data, venue.processes[name].node if name in venue.processes else None)
+    data_dir = prepare_data_dir(venue, data, venue.processes[name].node if name in venue.processes else None)
     if name == OPERATOR:
         set_up_logging(OPERATOR)
         uvloop.run(publish_reference_data(venue, data_dir))

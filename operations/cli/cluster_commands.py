@@ -11,7 +11,7 @@ from operations.config.loader import load_venue
 from operations.config.process_plan import join_address
 from operations.errors import UsageError
 from operations.order_flow.bots import launch
-from operations.supervisor.data_directory import claim_data_dir
+from operations.supervisor.data_directory import prepare_data_dir
 from operations.supervisor.local_cluster import RESTART_DELAY_S, check_local_cluster, run_local_cluster, server_name
 from operations.supervisor.nats_server import find_server, write_server_config
 
@@ -26,7 +26,7 @@ def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, b
     venue = load_venue(config, port_base)
     check_local_cluster(venue)
     program = find_server()
-    data_dir = claim_data_dir(venue, data)
+    data_dir = prepare_data_dir(venue, data)
     bot_plan = launch.plan_bots(venue, data_dir) if bots else None
 
     def announce(pids: Mapping[str, int]) -> None:
@@ -66,4 +66,4 @@ def nats_config(
     elif node not in venue.server_nodes:
         problem = "--node: missing" if node is None else f"--node {node}: not a node with a nats_port"
         raise UsageError(f"{problem}; allowed: {', '.join(venue.server_nodes)}")
-    print(write_server_config(venue, node, claim_data_dir(venue, data, node)))
+    print(write_server_config(venue, node, prepare_data_dir(venue, data, node)))

@@ -17,7 +17,7 @@ from operations.config.venue import Venue
 from operations.errors import CommandError, UsageError
 from operations.history.record_text import printable
 from operations.order_flow.bots import launch
-from operations.supervisor.data_directory import check_node, claim_data_dir
+from operations.supervisor.data_directory import check_node, prepare_data_dir
 from operations.supervisor.node import run_venue
 
 
@@ -44,7 +44,7 @@ def run(
         venue = load_venue(config, port_base, host, plain_tcp)
         _check_echo(venue, echo)
         check_node(venue, node)
-        data_dir = claim_data_dir(venue, data, node)
+        data_dir = prepare_data_dir(venue, data, node)
         bot_plan = launch.plan_bots(venue, data_dir, node) if bots else None
         name = venue.name if node is None else f"node {node} of {venue.name}"
         lines = [*list_endpoints(venue, node, bots), f"  data             {data_dir.resolve()}"]

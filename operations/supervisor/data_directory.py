@@ -24,14 +24,14 @@ def check_node(venue: Venue, node: str | None) -> None:
         raise UsageError(f"{problem}; allowed: {', '.join(venue.nodes)} (ordinal run-cluster starts them all)")
 
 
-def claim_data_dir(venue: Venue, data: Path | None, node: str | None = None) -> Path:
+def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -> Path:
     """Return `data` or the default directory, which has a subdirectory per node, and mark it as the engine's.
 
     Raises UsageError if the directory belongs to the other engine, or is not writable.
     """
     if data is None:
-        default = claim_data_dir(venue, default_data_dir(venue.file))
-        return default if node is None else claim_data_dir(venue, default / node)
+        default = prepare_data_dir(venue, default_data_dir(venue.file))
+        return default if node is None else prepare_data_dir(venue, default / node)
     remedy = "a venue cannot change its engine, so choose another directory"
     if venue.jetstream is None:
         if os.path.exists(data / _MARKER):  # noqa: PTH110 - Path.exists raises for an unreadable directory

@@ -20,7 +20,7 @@ from operations.errors import CheckFailedError, ConfigErrors, UsageError
 from operations.order_flow.bots import launch
 from operations.order_flow.bots.plan import BotPlan
 from operations.supervisor.child_process import ChildProcess, command_line, describe_exit
-from operations.supervisor.data_directory import claim_data_dir
+from operations.supervisor.data_directory import prepare_data_dir
 from operations.supervisor.nats_server import ServerProgram, write_server_config
 from operations.supervisor.node import check_ports_free, lock_data_dir
 
@@ -66,7 +66,7 @@ async def run_local_cluster(
     with lock_data_dir(data_dir):
         with ExitStack() as unused:  # each node locks its directory again
             for node in venue.nodes:
-                unused.enter_context(lock_data_dir(claim_data_dir(venue, data_dir / node)))
+                unused.enter_context(lock_data_dir(prepare_data_dir(venue, data_dir / node)))
         check_ports_free(venue, servers=True)
         await _LocalCluster(venue, data_dir.resolve(), program, bots).run(announce)
 

@@ -17,7 +17,7 @@ from exchange.telemetry.status_socket import read_status
 from operations.config.loader import load_venue
 from operations.config.process_plan import peer_config
 from operations.config.venue import Venue
-from operations.supervisor.data_directory import claim_data_dir
+from operations.supervisor.data_directory import prepare_data_dir
 from operations.supervisor.nats_server import find_server, write_server_config
 from tests.cluster.network import Host, bridged_hosts
 from tests.operations.running_demo import ORDINAL
@@ -48,7 +48,7 @@ class Node:
         self.ports = {purpose: port for process in processes for purpose, port in process.ports.items()}
         self._gateways = [process.name for process in processes if process.family == "gateway"]
         self._command = host.wrap_command(ORDINAL, "run", str(venue.file), "--node", name, "--data", str(self.data))
-        server_config = write_server_config(venue, name, claim_data_dir(venue, self.data))
+        server_config = write_server_config(venue, name, prepare_data_dir(venue, self.data))
         self._server_command = host.wrap_command(str(find_server().path), "--config", str(server_config))
         self.start()
 

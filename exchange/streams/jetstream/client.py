@@ -21,13 +21,13 @@ from exchange.streams.api import (
 )
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.fold import EPOCH, StreamFold
-from exchange.streams.jetstream.follower import RETRY_S, PartitionFollower
 from exchange.streams.jetstream.messages import LogEntry, Release, Share
 from exchange.streams.jetstream.outbox import RESEND_S, Outbox
 from exchange.streams.jetstream.ownership import Ownership
 from exchange.streams.jetstream.publication import JetStreamPublication
 from exchange.streams.jetstream.stream_reader import StreamReader
 from exchange.streams.jetstream.subscription import JetStreamSubscription
+from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from exchange.streams.limits import StreamLimits
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
@@ -38,19 +38,19 @@ log = logger()
 
 
 class _Partition:
-    """A client's readers and writers of one partition, which share one follower."""
+    """A client's readers and writers of one partition, which share one tailer."""
 
     def __init__(self, connection: Connection, name: str, limits: StreamLimits) -> None:
         self.name = name
-        self.follower = PartitionFollower(connection, name, self)
-        self.outbox = Outbox(connection, self.follower, limits.record_bytes)
-        self.stream_reader = StreamReader(self.follower.log)
+        self.tailer = LogTailer(connection, name, self)
+        self.outbox = Outbox(connection, self.tailer, limits.record_bytes)
+        self.stream_reader = StreamReader(self.tailer.log)
         self.subscriptions: list[JetStreamSubscription] = []
 
     @property
     def reason(self) -> str:
         is_confirmed = all(subscription.is_confirmed for subscription in self.subscriptions)
-        return self.follower.reason or self.outbox.reason or ("" if is_confirmed else f"subscribing to {self.name}")
+        return self.tailer.reason or self.outbox.reason or ("" if is_confirmed else f"subscribing to {self.name}")
 
     def on_entry(self, entry: LogEntry, runs: Sequence[ReadRun]) -> None:
         if entry.attempt is not None:
@@ -108,13 +108,13 @@ class JetStreamClient:
         for publication in list(partition.outbox.publications.values()):
             publication.on_appended = publication.on_lost = publication.on_wanted = None
         while any(publication.retained_bytes for publication in partition.outbox.publications.values()):
-            await partition.follower.wait_for_change()
-        streams = partition.follower.fold.streams
+            await partition.tailer.wait_for_change()
+        streams = partition.tailer.fold.streams
         owned = {name: state for name, state in streams.items() if state.owner == self._ownership.identity}
         for name, state in owned.items():
             partition.outbox.send(Release(partition.name, name, state.fencing_token))
         while any(state.owner == self._ownership.identity for state in owned.values()):
-            await partition.follower.wait_for_change()
+            await partition.tailer.wait_for_change()
 
     def fail(self, error: Exception) -> None:
         """Report a fatal error and disconnect."""
@@ -154,13 +154,13 @@ class JetStreamClient:
         else:
             state = await self._share(partition, publication.name)
         publication.open(state)
-        partition.follower.wake_waiters()
+        partition.tailer.wake_waiters()
 
     async def _claim_when_free(self, partition: _Partition, stream: str) -> StreamFold:
         logged = ""
         while True:
             try:
-                return await self._ownership.claim(partition.follower, partition.outbox, stream, NEXT_TOKEN, True)
+                return await self._ownership.claim(partition.tailer, partition.outbox, stream, NEXT_TOKEN, True)
             except ClaimRejectedError as error:
                 if error.reject_reason == ClaimRejectReason.TAGGED:
                     raise StreamClientError(reason_of(error)) from error
@@ -172,14 +172,14 @@ class JetStreamClient:
             await asyncio.sleep(RETRY_S)
 
     async def _share(self, partition: _Partition, stream: str) -> StreamFold:
-        follower = partition.follower
-        if not follower.is_open:
-            await retry_until_connected(follower.sync)
-        while (state := follower.fold.streams.get(stream)) is None or not state.is_shared:
+        tailer = partition.tailer
+        if not tailer.is_open:
+            await retry_until_connected(tailer.sync)
+        while (state := tailer.fold.streams.get(stream)) is None or not state.is_shared:
             if state is not None and state.fencing_token:
                 raise StreamClientError(f"{partition.name} {stream} has a single writer and cannot have replicas")
             partition.outbox.send(Share(partition.name, stream))
-            await follower.wait_until(lambda: follower.fold.streams.get(stream, StreamFold()).is_shared, RESEND_S)
+            await tailer.wait_until(lambda: tailer.fold.streams.get(stream, StreamFold()).is_shared, RESEND_S)
         return state
 
     async def claim(
@@ -197,7 +197,7 @@ class JetStreamClient:
         if former is not None:
             await former.drain()
             former.on_lost = None  # its successor is not another owner
-        state = await self._ownership.claim(opened.follower, opened.outbox, stream, fencing_token, is_wanted)
+        state = await self._ownership.claim(opened.tailer, opened.outbox, stream, fencing_token, is_wanted)
         if (former := opened.outbox.publications.get(stream)) is not None:
             former.mark_lost()
         publication = JetStreamPublication(opened.outbox, partition, stream, None, from_end=True)
@@ -210,7 +210,7 @@ class JetStreamClient:
         return None if opened is None else opened.outbox.publications.get(stream)
 
     def _check_may_write(self, partition: _Partition, stream: str) -> None:
-        limits, streams = self._limits, partition.follower.fold.streams
+        limits, streams = self._limits, partition.tailer.fold.streams
         if not self.access.may_write(self._process, partition.name, stream):
             raise StreamClientError(f"{self._process} may not write {partition.name} {stream}")
         if len(stream.encode()) > limits.stream_name_bytes:
@@ -235,7 +235,7 @@ class JetStreamClient:
     ) -> JetStreamSubscription:
         """Subscribe to a partition. Every level delivers the committed records, and replicas are served alike."""
         opened = self._partition(partition)
-        subscription = JetStreamSubscription(opened.follower, handler, first, streams, wants, interval_ms)
+        subscription = JetStreamSubscription(opened.tailer, handler, first, streams, wants, interval_ms)
         try:
             self._check_may_read(partition, streams)
         except StreamClientError as error:
@@ -251,23 +251,23 @@ class JetStreamClient:
         """Return a batch of a stream's records, starting at `first`."""
         self._check_may_read(partition, (stream,))
         opened = self._partition(partition)
-        follower = opened.follower
-        if follower.reason or first >= follower.fold.end_of(stream):
-            await follower.sync()
-        if first >= follower.fold.end_of(stream):
+        tailer = opened.tailer
+        if tailer.reason or first >= tailer.fold.end_of(stream):
+            await tailer.sync()
+        if first >= tailer.fold.end_of(stream):
             return StreamBatch([], True)
         payloads = await opened.stream_reader.read(stream, first, max_records)
         # The server may be ahead of the fold, and a caller must not see records before its subscription does.
-        end = follower.fold.end_of(stream)
+        end = tailer.fold.end_of(stream)
         return StreamBatch(payloads[: end - first], first + len(payloads) >= end)
 
     async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
         """Return the ends of a partition and its streams, including every record committed before this call."""
         if not self.access.may_see_ends(self._process, partition, streams or ()):
             raise StreamClientError(f"{self._process} may not read {streams or 'the state'} of {partition}")
-        follower = self._partition(partition).follower
-        await follower.sync()
-        fold = follower.fold
+        tailer = self._partition(partition).tailer
+        await tailer.sync()
+        fold = tailer.fold
         if streams is None:
             streams = tuple(name for name in fold.streams if self.access.may_see_ends(self._process, partition, [name]))
         ends = {name: fold.end_of(name) for name in streams if name in fold.streams}

@@ -9,10 +9,10 @@ from exchange.streams.address import JETSTREAM, JetStreamAddress
 from exchange.streams.api import ReadRun
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.fold import EPOCH, encode_index_entry
-from exchange.streams.jetstream.follower import RETRY_S, PartitionFollower
 from exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, SuspectedLogError, check_server, prepare_logs
 from exchange.streams.jetstream.messages import Append, Difference, LogEntry
 from exchange.streams.jetstream.retainer import Retainer
+from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from exchange.streams.levels import COMMITTED_1, SEQUENCED, level_name
 from exchange.streams.limits import StreamLimits
 from exchange.streams.retention import Retention
@@ -33,10 +33,10 @@ log = logger()
 
 
 class _IndexedPartition:
-    """Follows one partition, counts its records and appends its index entries."""
+    """Tails one partition, counts its records and appends its index entries."""
 
     def __init__(self, connection: Connection, name: str) -> None:
-        self.follower = PartitionFollower(connection, name, self, _POLL_S)
+        self.tailer = LogTailer(connection, name, self, _POLL_S)
         self.appended: defaultdict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))
         self.absorbed: defaultdict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))
         self.differences: dict[str, int] = {}
@@ -56,7 +56,7 @@ class _IndexedPartition:
         if isinstance(attempt, Difference):
             self.differences.setdefault(attempt.stream, attempt.position)
         elif isinstance(attempt, Append):
-            state = self.follower.fold.streams[attempt.stream]
+            state = self.tailer.fold.streams[attempt.stream]
             appended = sum(len(run.payloads) for run in runs)
             if appended:
                 self.appended[attempt.stream][attempt.tag or ""] += appended
@@ -64,7 +64,7 @@ class _IndexedPartition:
                 self.absorbed[attempt.stream][attempt.tag or ""] += attempt.count - appended
 
     def on_batch_end(self) -> None:
-        fold, info = self.follower.fold, self.follower.info
+        fold, info = self.tailer.fold, self.tailer.info
         is_due = self._messages >= _INTERVAL_MESSAGES or self._bytes >= _INTERVAL_BYTES
         is_due = is_due and self._bytes >= self._entry_bytes * _LOG_BYTES_PER_ENTRY_BYTE
         # The rest of a backlog may contain another indexer's entry.
@@ -80,21 +80,21 @@ class _IndexedPartition:
 
     def check_end(self, now: float) -> None:
         """Raise LogError if the log has lost its last messages, as when an old backup has been restored."""
-        info, sequence = self.follower.info, self.follower.fold.sequence
+        info, sequence = self.tailer.info, self.tailer.fold.sequence
         if info is None or info.state.last_seq >= sequence:
             self._shortened_at = None
         elif self._shortened_at is None:
             self._shortened_at = now
         elif now > self._shortened_at + _SHORTENED_S:
-            raise self.follower.log.missing_error(info.state.last_seq + 1, sequence + 1)
+            raise self.tailer.log.missing_error(info.state.last_seq + 1, sequence + 1)
 
     def status(self) -> PartitionStatus:
-        fold = self.follower.fold
+        fold = self.tailer.fold
         levels: dict[str, int] = {level_name(SEQUENCED): fold.end, level_name(COMMITTED_1): fold.end}
         return PartitionStatus(fold.partition, EPOCH, levels, len(fold.streams), fold.sequencing_time)
 
     def replication(self) -> ReplicationStatus:
-        info = self.follower.info
+        info = self.tailer.info
         if info is None or not self._connection.connected:
             return ReplicationStatus(None, {}, 0)
         if info.cluster is None:
@@ -112,8 +112,8 @@ class Indexer:
         self._limits = limits
         self._connection = Connection(address, process)
         self._partitions: dict[str, _IndexedPartition] = {}
-        self._followers: dict[str, PartitionFollower] = {}
-        self.retainer = Retainer(self._connection, self._followers, retention)
+        self._tailers: dict[str, LogTailer] = {}
+        self.retainer = Retainer(self._connection, self._tailers, retention)
         self._reason = "the logs are not checked yet"
         self.failed = self._connection.failed
 
@@ -143,10 +143,10 @@ class Indexer:
         for name in partitions:
             if name not in self._partitions:
                 self._partitions[name] = _IndexedPartition(self._connection, name)
-                self._followers[name] = self._partitions[name].follower
+                self._tailers[name] = self._partitions[name].tailer
         for name in partitions:
-            while not self._followers[name].is_open:
-                await self._followers[name].wait_for_change()
+            while not self._tailers[name].is_open:
+                await self._tailers[name].wait_for_change()
 
     async def _prepare(self, partitions: Sequence[str]) -> None:
         loop, suspected_at = asyncio.get_running_loop(), None
@@ -167,9 +167,9 @@ class Indexer:
 
     def status(self) -> IndexerStatus:
         """Return the document for the status socket."""
-        reasons = (follower.reason for follower in self._followers.values())
+        reasons = (tailer.reason for tailer in self._tailers.values())
         reason = self._connection.reason or next(filter(None, reasons), "" if self.is_ready else self._reason)
-        opened = {name: partition for name, partition in self._partitions.items() if partition.follower.is_open}
+        opened = {name: partition for name, partition in self._partitions.items() if partition.tailer.is_open}
         return IndexerStatus(
             ready=self.is_ready,
             sequencers={JETSTREAM: LinkStatus(not reason, reason)},

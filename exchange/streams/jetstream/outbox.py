@@ -16,9 +16,9 @@ from nats.aio.msg import Msg
 
 from exchange.streams.api import ReadRun, StreamClientError
 from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.follower import RETRY_S, PartitionFollower
 from exchange.streams.jetstream.messages import Attempt, Difference, encode_attempt
 from exchange.streams.jetstream.publication import JetStreamPublication
+from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from exchange.telemetry.log import logger
 
 RESEND_S = 0.5
@@ -52,11 +52,11 @@ class _PublishReply(msgspec.Struct):
 class Outbox:
     """The `Sender` of one partition. `publications` has the current publication of each stream."""
 
-    def __init__(self, connection: Connection, follower: PartitionFollower, record_bytes: int) -> None:
+    def __init__(self, connection: Connection, tailer: LogTailer, record_bytes: int) -> None:
         self.record_bytes = record_bytes
         self.publications: dict[str, JetStreamPublication] = {}
         self._connection = connection
-        self._follower = follower
+        self._tailer = tailer
         self._loop = asyncio.get_running_loop()
         self._unsent: dict[JetStreamPublication, None] = {}
         self._progressed: dict[JetStreamPublication, None] = {}
@@ -66,7 +66,7 @@ class Outbox:
         self._rejection = ""
         self._is_flush_due = self._is_standby_timer_set = False
         self._has_rounds = asyncio.Event()
-        self._reply_subject = f"{connection.inbox}.published.{follower.log.partition}"
+        self._reply_subject = f"{connection.inbox}.published.{tailer.log.partition}"
         connection.subscribe(self._reply_subject, self._on_publish_reply)
         connection.spawn(self._resend_forever())
 
@@ -76,11 +76,11 @@ class Outbox:
         is_overdue = self._rounds and time.monotonic() > self._progressed_at + _RESENDS_UNTIL_UNAVAILABLE * RESEND_S
         if self._resends < _RESENDS_UNTIL_UNAVAILABLE and not is_overdue:
             return ""
-        return f"{self._follower.log.partition} does not accept records: {self._rejection or 'no quorum'}"
+        return f"{self._tailer.log.partition} does not accept records: {self._rejection or 'no quorum'}"
 
     def send(self, attempt: Attempt) -> None:
         """Publish an attempt once. It may be lost."""
-        self._connection.publish(self._follower.log.subject_of(attempt.stream), encode_attempt(attempt))
+        self._connection.publish(self._tailer.log.subject_of(attempt.stream), encode_attempt(attempt))
 
     # --- for publications
 
@@ -102,16 +102,16 @@ class Outbox:
 
     async def wait_for_progress(self) -> None:
         """Wait until the fold changes."""
-        await self._follower.wait_for_change()
+        await self._tailer.wait_for_change()
 
-    # --- for the follower
+    # --- for the tailer
 
     def on_attempt(self, stream: str, runs: Sequence[ReadRun]) -> None:
         """Update a stream's publication after the fold has applied an attempt to it."""
         publication = self.publications.get(stream)
         if publication is None or not publication.is_open:
             return
-        state = self._follower.fold.streams[stream]
+        state = self._tailer.fold.streams[stream]
         if state.fencing_token != publication.fencing_token:
             if state.owner == (self._connection.process, self._connection.instance):
                 publication.release()  # this client has claimed the stream again
@@ -160,7 +160,7 @@ class Outbox:
     def _send_round(self) -> _Round:
         ends, size = {}, 0
         for publication in self._unsent:
-            subject = self._follower.log.subject_of(publication.name)
+            subject = self._tailer.log.subject_of(publication.name)
             while size < _ROUND_BYTES and publication.unsent_since is not None:
                 message = publication.take_message()
                 data = encode_attempt(message)
@@ -199,7 +199,7 @@ class Outbox:
         When it rejoins, that server discards its uncommitted messages at about one per second before it catches up.
         """
         with suppress(ConnectionError):
-            return (await self._follower.log.fetch_info(RETRY_S)).is_leader_isolated(RESEND_S)
+            return (await self._tailer.log.fetch_info(RETRY_S)).is_leader_isolated(RESEND_S)
         return False
 
     async def _check_for_gaps(self) -> None:
@@ -208,7 +208,7 @@ class Outbox:
         if not gaps:
             return
         with suppress(ConnectionError):
-            await self._follower.sync()  # the writer may know of records that the fold has not received yet
+            await self._tailer.sync()  # the writer may know of records that the fold has not received yet
             for publication, first in gaps.items():
                 publication.rewind()
                 if publication.gap_at == first:
@@ -232,5 +232,5 @@ class Outbox:
         error = msgspec.json.decode(reply.data, type=_PublishReply).error if reply.data else None
         rejection = "" if error is None else error.description
         if rejection and rejection != self._rejection:
-            log.error("records rejected by the server", partition=self._follower.log.partition, reason=rejection)
+            log.error("records rejected by the server", partition=self._tailer.log.partition, reason=rejection)
         self._rejection = rejection

@@ -15,10 +15,10 @@ import msgspec
 from exchange.streams.api import NEXT_TOKEN, ClaimRejectedError, ClaimRejectReason, retry_until_connected
 from exchange.streams.jetstream.connection import Connection, NoRespondersError
 from exchange.streams.jetstream.fold import StreamFold
-from exchange.streams.jetstream.follower import RETRY_S, PartitionFollower
 from exchange.streams.jetstream.messages import Claim
 from exchange.streams.jetstream.outbox import RESEND_S, Outbox
 from exchange.streams.jetstream.publication import JetStreamPublication
+from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 
 _PROBE_TIMEOUT_S = 0.5
 _DRAIN_TIMEOUT_S = 0.25
@@ -59,30 +59,30 @@ class Ownership:
         connection.serve(connection.subjects.owner(*self.identity), self._answer_probe)
 
     async def claim(
-        self, follower: PartitionFollower, outbox: Outbox, stream: str, fencing_token: int, is_wanted: bool
+        self, tailer: LogTailer, outbox: Outbox, stream: str, fencing_token: int, is_wanted: bool
     ) -> StreamFold:
         """Make this client a stream's owner, and return the stream's state. Raises ClaimRejectedError.
 
         The caller must open its publication before it next awaits, or a probe would find the stream free.
         """
-        key = follower.log.partition, stream
+        key = tailer.log.partition, stream
         while key in self._claiming:  # noqa: ASYNC110 - concurrent claims of one stream are rare
             await asyncio.sleep(RETRY_S)
         self._claiming.add(key)
         try:
-            if not follower.is_open:
-                await retry_until_connected(follower.sync)
-            return await self._claim(follower, outbox, stream, fencing_token, is_wanted)
+            if not tailer.is_open:
+                await retry_until_connected(tailer.sync)
+            return await self._claim(tailer, outbox, stream, fencing_token, is_wanted)
         finally:
             self._claiming.discard(key)
 
     async def _claim(
-        self, follower: PartitionFollower, outbox: Outbox, stream: str, requested: int, is_wanted: bool
+        self, tailer: LogTailer, outbox: Outbox, stream: str, requested: int, is_wanted: bool
     ) -> StreamFold:
-        partition, token = follower.log.partition, requested
+        partition, token = tailer.log.partition, requested
 
         def current() -> StreamFold:
-            return follower.fold.streams.get(stream) or StreamFold()
+            return tailer.fold.streams.get(stream) or StreamFold()
 
         while (state := current()).owner != self.identity or state.fencing_token != token:
             if state.is_shared:
@@ -96,7 +96,7 @@ class Ownership:
                 reason = f"{partition} {stream} has been claimed with fencing token {state.fencing_token}"
                 raise ClaimRejectedError(ClaimRejectReason.FENCED, reason)
             outbox.send(Claim(partition, stream, token, *self.identity))
-            await follower.wait_until(lambda: current().fencing_token >= token or current().is_shared, RESEND_S)  # noqa: B023
+            await tailer.wait_until(lambda: current().fencing_token >= token or current().is_shared, RESEND_S)  # noqa: B023
         return state
 
     async def _check_owner_is_gone(self, owner: tuple[str, str], probe: _Probe) -> None:

@@ -14,10 +14,10 @@ from exchange.streams.api import HistoryRemovedError, LogError
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.floor import Floor, StreamCursor, encode_floor
 from exchange.streams.jetstream.fold import PartitionFold
-from exchange.streams.jetstream.follower import PartitionFollower
 from exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, call_api
 from exchange.streams.jetstream.log_reader import LogReader
 from exchange.streams.jetstream.stream_reader import StreamReader
+from exchange.streams.jetstream.tailer import LogTailer
 from exchange.streams.retention import REMOVE, Pin, Retention, find_journal_tail, find_pin, parse_checkpoint_stream
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
@@ -47,12 +47,10 @@ class _Needed:
 class Retainer:
     """The retention task of one indexer. Those of several indexers can run concurrently."""
 
-    def __init__(
-        self, connection: Connection, followers: Mapping[str, PartitionFollower], retention: Retention
-    ) -> None:
+    def __init__(self, connection: Connection, tailers: Mapping[str, LogTailer], retention: Retention) -> None:
         self.retention = retention
         self._connection = connection
-        self._followers = followers
+        self._tailers = tailers
         self._seen: dict[str, Floor] = {}
         """The floors as of the previous pass."""
         self._purged: dict[str, int] = {}
@@ -74,24 +72,24 @@ class Retainer:
         """Purge up to the floors of the previous pass, which every server has stored by now, and raise the floors."""
         for name, floor in self._seen.items():
             if floor.fold.sequence > self._purged.get(name, 0):
-                await self._purge(self._followers[name].log, floor)
+                await self._purge(self._tailers[name].log, floor)
                 self._purged[name] = floor.fold.sequence
                 log.info("history removed", partition=name, end=floor.fold.end)
-        followers = dict(self._followers)
-        if not all(follower.is_open for follower in followers.values()):
+        tailers = dict(self._tailers)
+        if not all(tailer.is_open for tailer in tailers.values()):
             return
         needed = await self._find_needed()
         # As in one shared log, a checkpoint also keeps the later records of other partitions, which an audit needs.
         cutoff = now_ns - self.retention.age_s * 1_000_000_000
-        for name in needed.keys() & followers.keys():
-            cutoff = await _lower_cutoff(followers[name], needed[name], cutoff)
-        for name in followers.keys() - {COMMAND}:
-            await self._raise_floor(followers[name], needed[name], cutoff)
-            self._seen[name] = await followers[name].log.fetch_floor()
+        for name in needed.keys() & tailers.keys():
+            cutoff = await _lower_cutoff(tailers[name], needed[name], cutoff)
+        for name in tailers.keys() - {COMMAND}:
+            await self._raise_floor(tailers[name], needed[name], cutoff)
+            self._seen[name] = await tailers[name].log.fetch_floor()
 
     async def _find_needed(self) -> defaultdict[str, _Needed]:
         """Return what the latest checkpoints of the replicas need, by partition."""
-        command = self._followers[COMMAND]
+        command = self._tailers[COMMAND]
         reader, needed = StreamReader(command.log), defaultdict[str, _Needed](_Needed)
         for name in self.retention.checkpoints:
             first, pin = command.fold.end_of(name) - CHECKPOINTS_KEPT, Pin()
@@ -106,8 +104,8 @@ class Retainer:
             needed[STATE].streams[snapshots] = pin.snapshot
         return needed
 
-    async def _raise_floor(self, follower: PartitionFollower, needed: _Needed, cutoff: int) -> None:
-        reader = follower.log
+    async def _raise_floor(self, tailer: LogTailer, needed: _Needed, cutoff: int) -> None:
+        reader = tailer.log
         current, current_at = await reader.fetch_floor(), reader.floor_sequence
         try:
             fold = await reader.find_fold(lambda fold: fold.stored_at < cutoff and needed.is_after(fold))
@@ -115,7 +113,7 @@ class Retainer:
             return
         if fold.sequence <= current.fold.sequence:
             return
-        tails = await _find_tails(follower, current, fold) if reader.partition == SESSION else {}
+        tails = await _find_tails(tailer, current, fold) if reader.partition == SESSION else {}
         data = encode_floor(Floor(fold, tails))
         if len(data) + ENVELOPE_BYTES > self._connection.max_payload:
             raise LogError(f"the floor of {reader.partition} has {len(data)} bytes; raise the servers' max_payload")
@@ -141,15 +139,15 @@ class Retainer:
                     raise LogError(f"cannot purge JetStream stream {reader.name}: {error.description}")
 
 
-async def _lower_cutoff(follower: PartitionFollower, needed: _Needed, cutoff: int) -> int:
+async def _lower_cutoff(tailer: LogTailer, needed: _Needed, cutoff: int) -> int:
     """Return the time at which a partition's first needed record was stored, if that is before `cutoff`."""
-    if needed.is_after(follower.fold):
+    if needed.is_after(tailer.fold):
         return cutoff
-    last = follower.fold.sequence
+    last = tailer.fold.sequence
     with suppress(HistoryRemovedError):
-        fold = await follower.log.find_fold(needed.is_after)
+        fold = await tailer.log.find_fold(needed.is_after)
         while fold.stored_at < cutoff:
-            for entry in await follower.log.fetch_next(fold.sequence, last):
+            for entry in await tailer.log.fetch_next(fold.sequence, last):
                 fold.apply(entry)
                 if not needed.is_after(fold):
                     return min(cutoff, entry.time)
@@ -157,11 +155,11 @@ async def _lower_cutoff(follower: PartitionFollower, needed: _Needed, cutoff: in
     return 0  # a replica needs records that are gone, so keep the rest
 
 
-async def _find_tails(follower: PartitionFollower, current: Floor, fold: PartitionFold) -> dict[str, StreamCursor]:
+async def _find_tails(tailer: LogTailer, current: Floor, fold: PartitionFold) -> dict[str, StreamCursor]:
     """Return a cursor for each session stream of which a failover needs records that precede `fold`."""
-    reader, tails = StreamReader(follower.log), {}
+    reader, tails = StreamReader(tailer.log), {}
     for name, state in fold.streams.items():
-        first = find_journal_tail(follower.fold.end_of(name))
+        first = find_journal_tail(tailer.fold.end_of(name))
         if first < current.fold.end_of(name):
             tails[name] = current.cursor_of(name)
         elif first < state.end:

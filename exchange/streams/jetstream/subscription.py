@@ -1,4 +1,4 @@
-"""A subscription: reads its backlog from the log, and then receives the records that the follower applies."""
+"""A subscription: reads its backlog from the log, and then receives the records that the tailer applies."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -7,8 +7,8 @@ from functools import partial
 from exchange.records.positions import End, Position
 from exchange.streams.api import ReadRun, StreamClientError, SubscriptionHandler, retry_until_connected
 from exchange.streams.jetstream.fold import trim_run
-from exchange.streams.jetstream.follower import PartitionFollower
 from exchange.streams.jetstream.subjects import PERMANENT_STREAMS
+from exchange.streams.jetstream.tailer import LogTailer
 
 _PENDING_BYTES, _ENTRY_BYTES = 4 * 1024 * 1024, 512
 """The limit on the messages that wait for delivery, and the overhead counted for each.
@@ -22,7 +22,7 @@ class JetStreamSubscription:
 
     def __init__(
         self,
-        follower: PartitionFollower,
+        tailer: LogTailer,
         handler: SubscriptionHandler,
         first: Position | None,
         streams: tuple[str, ...] | None,
@@ -31,7 +31,7 @@ class JetStreamSubscription:
     ) -> None:
         self.end = End(first or 0)
         self.is_confirmed = False
-        self._follower = follower
+        self._tailer = tailer
         self._handler = handler
         self._first = first
         self._streams = streams
@@ -46,8 +46,8 @@ class JetStreamSubscription:
 
     async def run(self) -> None:
         """Deliver the backlog and, if there is a delivery interval, each later batch."""
-        await retry_until_connected(self._follower.sync)
-        fold = self._follower.fold
+        await retry_until_connected(self._tailer.sync)
+        fold = self._tailer.fold
         if self._first is None:
             self.end = fold.end
         elif self._first > fold.end:
@@ -70,7 +70,7 @@ class JetStreamSubscription:
     async def _read_backlog(self) -> None:
         if self.end == self._pending_from[1]:
             return
-        log = self._follower.log
+        log = self._tailer.log
         fold = await retry_until_connected(partial(log.find_fold, lambda fold: fold.end <= self.end))
         while fold.sequence < self._pending_from[0]:
             entries = await retry_until_connected(partial(log.fetch_next, fold.sequence, self._pending_from[0]))
@@ -80,12 +80,12 @@ class JetStreamSubscription:
 
     async def _read_permanent_backlog(self) -> None:
         while self._streams and self.end < (end := self._pending_from[1]):
-            read = partial(self._follower.log.read_permanent, self._follower.fold.placements, Position(self.end))
+            read = partial(self._tailer.log.read_permanent, self._tailer.fold.placements, Position(self.end))
             runs = [run for run in await retry_until_connected(read) if run.position < end]
             self._deliver(runs, End(runs[-1].position + len(runs[-1].payloads)) if runs else end)
 
     def on_appended(self, runs: Sequence[ReadRun], size: int) -> None:
-        """Queue the records of a message of `size` bytes that the follower has applied."""
+        """Queue the records of a message of `size` bytes that the tailer has applied."""
         if self.is_confirmed and (self._streams is None or runs[0].stream in self._streams):
             self._pending += runs
             self._pending_bytes += size + _ENTRY_BYTES
@@ -96,20 +96,20 @@ class JetStreamSubscription:
         if self._has_backlog:
             if is_full:
                 self._discard_pending()
-        elif self._follower.fold.end > self.end:
+        elif self._tailer.fold.end > self.end:
             if is_full or not self._interval_s:
                 self._deliver_pending()
             else:
                 self._is_due.set()
 
     def _discard_pending(self) -> None:
-        fold = self._follower.fold
+        fold = self._tailer.fold
         self._pending, self._pending_bytes, self._pending_from = [], 0, (fold.sequence, fold.end)
 
     def _deliver_pending(self) -> None:
         runs, self._pending, self._pending_bytes = self._pending, [], 0
         self._is_due.clear()
-        self._deliver(runs, self._follower.fold.end)
+        self._deliver(runs, self._tailer.fold.end)
 
     def _deliver(self, runs: list[ReadRun], end: End) -> None:
         streams, wants, first = self._streams, self._wants, Position(self.end)

@@ -6,7 +6,7 @@ import pytest
 
 from operations.cli.app import run_command
 from operations.config.loader import load_venue
-from operations.supervisor.data_directory import claim_data_dir
+from operations.supervisor.data_directory import prepare_data_dir
 from tests.operations.running_demo import ordinal
 from tests.operations.venues import CLUSTER, DEMO, write_cluster, write_demo
 
@@ -33,7 +33,7 @@ def test_local_data_is_rejected_after_the_config_changes_to_jetstream(
 def test_jetstream_data_is_rejected_after_the_config_changes_to_local(
     command: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert claim_data_dir(load_venue(write_cluster(Path())), None, "n1") == Path("data/venue/n1")
+    assert prepare_data_dir(load_venue(write_cluster(Path())), None, "n1") == Path("data/venue/n1")
     name, *options = command.split()
     assert run_command([name, str(write_demo(Path())), *options]) == 2
     assert capsys.readouterr().err.endswith(f": belongs to the jetstream engine, but venue.toml uses local; {REMEDY}\n")

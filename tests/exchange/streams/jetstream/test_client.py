@@ -17,9 +17,9 @@ from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, LogError
 from exchange.streams.jetstream import connection, outbox, ownership, subscription
 from exchange.streams.jetstream.client import JetStreamClient
 from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.follower import PartitionFollower
 from exchange.streams.jetstream.log_reader import LogReader
 from exchange.streams.jetstream.messages import Append, Attempt, Difference, encode_attempt
+from exchange.streams.jetstream.tailer import LogTailer
 from exchange.streams.levels import SETTLED
 from exchange.streams.limits import StreamLimits
 from tests.exchange.streams.local.harness import Recorder, until
@@ -77,18 +77,18 @@ def crash(client: JetStreamClient) -> None:
 async def test_every_reader_gets_each_record_once_although_messages_are_lost(
     venue: Venue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    chance, publish, on_live_message = random.Random(1), Connection.publish, PartitionFollower._on_live_message
+    chance, publish, on_live_message = random.Random(1), Connection.publish, LogTailer._on_live_message
 
     def publish_unreliably(self: Connection, subject: str, payload: bytes, reply: str = "") -> None:
         for _ in range(chance.choice((0, 1, 1, 1, 2)) if ".log." in subject else 1):
             publish(self, subject, payload, reply)
 
-    async def receive_unreliably(self: PartitionFollower, message: Msg) -> None:
+    async def receive_unreliably(self: LogTailer, message: Msg) -> None:
         if chance.random() > 0.2:
             await on_live_message(self, message)
 
     monkeypatch.setattr(Connection, "publish", publish_unreliably)
-    monkeypatch.setattr(PartitionFollower, "_on_live_message", receive_unreliably)
+    monkeypatch.setattr(LogTailer, "_on_live_message", receive_unreliably)
     for module in (outbox, ownership):
         monkeypatch.setattr(module, "RESEND_S", 0.02)
     async with venue.client("one") as one, venue.client("two") as two, venue.client("three") as three:

@@ -12,11 +12,11 @@ from exchange.records.platform.checkpoints import Checkpoint
 from exchange.records.positions import Position, StreamPosition
 from exchange.streams.api import HistoryRemovedError, LogError
 from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.follower import PartitionFollower
 from exchange.streams.jetstream.history import JetStreamHistory
 from exchange.streams.jetstream.log_admin import call_api, prepare_logs
 from exchange.streams.jetstream.messages import LogEntry
 from exchange.streams.jetstream.retainer import Retainer
+from exchange.streams.jetstream.tailer import LogTailer
 from exchange.streams.levels import SETTLED
 from exchange.streams.retention import REMOVE, Retention
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
@@ -29,12 +29,12 @@ HOUR_NS = 3600 * 10**9
 
 
 class Venue:
-    """Logs, with a writer and a follower for each."""
+    """Logs, with a writer and a tailer for each."""
 
     def __init__(self, admin: Connection) -> None:
         self.admin = admin
         self.writers = {name: LogWriter(admin, name) for name in PARTITIONS}
-        self.followers = {name: PartitionFollower(admin, name, self, 60) for name in PARTITIONS}
+        self.tailers = {name: LogTailer(admin, name, self, 60) for name in PARTITIONS}
 
     def on_entry(self, entry: LogEntry, runs: object) -> None: ...
 
@@ -42,9 +42,9 @@ class Venue:
 
     async def retain(self, checkpoints: tuple[str, ...] = (), after_ns: int = HOUR_NS, passes: int = 2) -> None:
         """Apply a `history_s` of one hour, as of `after_ns` from now."""
-        for follower in self.followers.values():
-            await follower.sync()
-        retainer = Retainer(self.admin, self.followers, Retention(REMOVE, 3600, checkpoints))
+        for tailer in self.tailers.values():
+            await tailer.sync()
+        retainer = Retainer(self.admin, self.tailers, Retention(REMOVE, 3600, checkpoints))
         for _ in range(passes):
             await retainer.apply(time.time_ns() + after_ns)
 

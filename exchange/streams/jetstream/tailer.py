@@ -1,6 +1,6 @@
 """Keeps the fold of one partition up to date.
 
-The leader republishes each committed message on a core NATS subject, which guarantees no delivery. The follower detects
+The leader republishes each committed message on a core NATS subject, which guarantees no delivery. The tailer detects
 a loss from the sequence numbers, or by probing the leader after a silence, and fetches what it lacks (decision 70).
 """
 
@@ -28,7 +28,7 @@ log = logger()
 
 
 class FoldListener(Protocol):
-    """Receives what a follower applies. An exception fails the connection."""
+    """Receives what a tailer applies. An exception fails the connection."""
 
     def on_entry(self, entry: LogEntry, runs: Sequence[ReadRun]) -> None:
         """Handle an entry that the fold has just applied, and the records that it appended."""
@@ -37,8 +37,8 @@ class FoldListener(Protocol):
         """Handle the end of the entries that arrived together."""
 
 
-class PartitionFollower:
-    """Follows a log from its last index entry. `fold` is valid once `is_open`.
+class LogTailer:
+    """Tails a log from its last index entry. `fold` is valid once `is_open`.
 
     With `poll_s`, it fetches new messages at that interval instead of subscribing to them.
     """
