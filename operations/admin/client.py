@@ -79,8 +79,8 @@ def check_local_engine(venue: Venue, command: str) -> None:
     """Raise UsageError if a command that repairs log files is given for a JetStream venue."""
     if venue.jetstream is not None:
         raise UsageError(
-            f"{command}: applies only to the local engine, but {venue.file} uses JetStream; to repair a node, stop it, "
-            "delete its data directory and start it again: it copies the logs from the other nodes"
+            f"{command}: applies only to the local engine, but {venue.file} uses JetStream; "
+            "replace the node whose store is lost or damaged (docs/operators/cluster.md, Replacing a node)"
         )
 
 

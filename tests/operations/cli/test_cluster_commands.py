@@ -215,8 +215,8 @@ def test_commands_work_after_a_node_is_lost(run: Run, venue: RunningVenue) -> No
 def test_repairs_of_log_files_are_rejected(command: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     assert run_command(["admin", str(CLUSTER), *command, "--why", "test"]) == 2
     assert capsys.readouterr().err == (
-        f"{command[0]}: applies only to the local engine, but {CLUSTER} uses JetStream; to repair a node, stop it, "
-        "delete its data directory and start it again: it copies the logs from the other nodes\n"
+        f"{command[0]}: applies only to the local engine, but {CLUSTER} uses JetStream; "
+        "replace the node whose store is lost or damaged (docs/operators/cluster.md, Replacing a node)\n"
     )
 
 
