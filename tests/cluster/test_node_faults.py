@@ -108,9 +108,10 @@ class FaultInjector:
         others = [other for other in self._cluster.nodes.values() if other is not node]
         stale = await StaleConnection.open(node, number) if "order_entry" in node.ports else None
         clients = list(self._flow.clients)
+        # Its HeartBtInt outlasts the fault. Only the first round waits for a gateway in the minority to disconnect it.
+        if (is_paused or number >= len(ROUND)) and self._steady.comp_id in await node.fetch_sessions():
+            clients.remove(self._steady)
         if is_paused:
-            if self._steady.comp_id in await node.fetch_sessions():
-                clients.remove(self._steady)  # its HeartBtInt outlasts the pause, so it continues on the same socket
             node.host.signal_all(signal.SIGSTOP)
         else:
             node.host.partition()
