@@ -73,8 +73,8 @@ async def open_relay(address: JetStreamAddress, user: str, wait_s: float = _CONN
     connection.start()
     try:
         deadline = asyncio.get_running_loop().time() + wait_s
-        while not (connection.connected or connection.failed.done() or asyncio.get_running_loop().time() >= deadline):
-            if all(f"{server} " in connection.reason for server in address.servers):
+        while asyncio.get_running_loop().time() < deadline:
+            if connection.connected or connection.is_cluster_unreachable or connection.failed.done():
                 break
             await asyncio.sleep(_POLL_S)
         yield Relay(connection)

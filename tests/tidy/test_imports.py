@@ -66,6 +66,16 @@ def test_supervisor_imports_no_other_command() -> None:
     assert {"rich", "backoffice", "xml"} & packages_loaded_by("operations.cli.venue_command") == set()
 
 
+@pytest.mark.parametrize("entry", ["operations.cli.app", "exchange.hosting.run_decoders", "gateway.run_gateway"])
+def test_nats_is_imported_only_when_a_venue_uses_it(entry: str) -> None:
+    assert "nats" not in packages_loaded_by(entry)
+
+
+@pytest.mark.parametrize("module", ["client", "history", "indexer"])
+def test_jetstream_engine_does_not_import_aiohttp(module: str) -> None:
+    assert "aiohttp" not in packages_loaded_by(f"exchange.streams.jetstream.{module}")
+
+
 def test_only_the_log_module_imports_structlog() -> None:
     users = [name for name, path in modules().items() if any(within(i, "structlog") for i in imports(path))]
     assert users == ["exchange.telemetry.log"]

@@ -46,11 +46,22 @@ class _Partition:
         self.outbox = Outbox(connection, self.tailer, limits.record_bytes)
         self.stream_reader = StreamReader(self.tailer.log)
         self.subscriptions: list[JetStreamSubscription] = []
+        self._connection = connection
+        self._deliveries: list[asyncio.Task[None]] = []
 
     @property
     def reason(self) -> str:
         is_confirmed = all(subscription.is_confirmed for subscription in self.subscriptions)
         return self.tailer.reason or self.outbox.reason or ("" if is_confirmed else f"subscribing to {self.name}")
+
+    def add_subscription(self, subscription: JetStreamSubscription) -> None:
+        self.subscriptions.append(subscription)
+        self._deliveries.append(self._connection.spawn(subscription.run()))
+
+    def end_subscriptions(self) -> None:
+        self.subscriptions.clear()
+        for task in self._deliveries:
+            task.cancel()
 
     def on_entry(self, entry: LogEntry, runs: Sequence[ReadRun]) -> None:
         if entry.attempt is not None:
@@ -104,7 +115,7 @@ class JetStreamClient:
         await self._connection.close()
 
     async def _release_streams(self, partition: _Partition) -> None:
-        partition.subscriptions.clear()
+        partition.end_subscriptions()
         for publication in list(partition.outbox.publications.values()):
             publication.on_appended = publication.on_lost = publication.on_wanted = None
         while any(publication.retained_bytes for publication in partition.outbox.publications.values()):
@@ -196,7 +207,6 @@ class JetStreamClient:
         former = opened.outbox.publications.get(stream)
         if former is not None:
             await former.drain()
-            former.on_lost = None  # its successor is not another owner
         state = await self._ownership.claim(opened.tailer, opened.outbox, stream, fencing_token, is_wanted)
         if (former := opened.outbox.publications.get(stream)) is not None:
             former.mark_lost()
@@ -241,8 +251,7 @@ class JetStreamClient:
         except StreamClientError as error:
             self.fail(error)
         else:
-            opened.subscriptions.append(subscription)
-            self._connection.spawn(subscription.run())
+            opened.add_subscription(subscription)
         return subscription
 
     async def read_stream(

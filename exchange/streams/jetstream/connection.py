@@ -14,13 +14,9 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
-from nats.aio.client import Client
-from nats.aio.msg import Msg
-from nats.errors import Error as NatsError
-from nats.errors import NoServersError
-
 from exchange.streams.address import OLDEST_SERVER, JetStreamAddress
 from exchange.streams.api import StreamClientError
+from exchange.streams.jetstream.nats_library import Client, Msg, NatsError, NoServersError
 from exchange.streams.jetstream.subjects import Subjects
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
@@ -83,6 +79,8 @@ class Connection:
         self._has_work = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
         self._socket_error: OSError | None = None
+        self._failures: dict[str, str] = {}
+        """By URL, why each server that was tried since the last connection is unreachable."""
         self._closing = False
         self._connecting: asyncio.Task[None] | None = None
 
@@ -90,6 +88,11 @@ class Connection:
     def connected(self) -> bool:
         """Whether a server is connected. It may not have a quorum."""
         return not self.reason
+
+    @property
+    def is_cluster_unreachable(self) -> bool:
+        """Whether every server has been tried since the last connection."""
+        return self._failures.keys() == set(self.address.servers)
 
     @property
     def is_stopped(self) -> bool:
@@ -212,23 +215,22 @@ class Connection:
 
     async def _stay_connected(self) -> None:
         servers, logged = self.address.servers, ""
-        failures: dict[str, str] = {}
         urls = itertools.cycle(servers)
         while True:
             client, url = Client(), next(urls)
             try:
                 await self._connect(client, url)
-                failures, logged = {}, ""
+                self._failures, logged = {}, ""
                 if await self._use(client, url):
                     urls = itertools.cycle(servers)
             except (OSError, NatsError, TimeoutError) as error:
-                failures[url] = self._explain_failure(url, error)
-                self.reason = f"no NATS server is reachable: {', '.join(failures.values())}"
+                self._failures[url] = self._explain_failure(url, error)
+                self.reason = f"no NATS server is reachable: {', '.join(self._failures.values())}"
             finally:
                 await _disconnect(client)
             if self.is_stopped:
                 return
-            if len(failures) == len(servers) and url == servers[-1]:
+            if self.is_cluster_unreachable and url == servers[-1]:
                 if self.reason != logged:
                     log.warning("NATS unreachable", reason=self.reason)
                     logged = self.reason

@@ -15,7 +15,7 @@ from exchange.streams.jetstream.log_config import (
     deleted_log_error,
     list_created_partitions,
 )
-from exchange.streams.jetstream.log_reader import ApiError, LogInfo, LogMissingError, LogReader
+from exchange.streams.jetstream.log_reader import ApiError, LogInfo, LogMissingError, LogReader, decode_api_error
 from exchange.streams.jetstream.publication import MESSAGE_BYTES
 from exchange.telemetry.reasons import reason_of
 
@@ -30,14 +30,10 @@ class SuspectedLogError(LogError):
     """A failure that a starting cluster can also show for a moment. It is real if it persists."""
 
 
-class _Response(msgspec.Struct):
-    error: ApiError | None = None
-
-
 async def call_api(connection: Connection, action: str, request: object, timeout_s: float) -> ApiError | None:
     """Send a request to the JetStream API, and return its error, if any. Raises ConnectionError."""
     payload = b"" if request is None else msgspec.json.encode(request)
-    return msgspec.json.decode(await connection.request(f"$JS.API.{action}", payload, timeout_s), type=_Response).error
+    return decode_api_error(await connection.request(f"$JS.API.{action}", payload, timeout_s))
 
 
 async def check_server(connection: Connection, record_bytes: int) -> None:

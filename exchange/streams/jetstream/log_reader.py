@@ -9,7 +9,6 @@ from functools import lru_cache, partial
 from typing import Any
 
 import msgspec
-from nats.aio.msg import Msg
 
 from exchange.records.positions import Nanoseconds, Position
 from exchange.streams.api import HistoryRemovedError, LogError, ReadRun
@@ -17,6 +16,7 @@ from exchange.streams.jetstream.connection import Connection, status_of
 from exchange.streams.jetstream.floor import Floor, decode_floor
 from exchange.streams.jetstream.fold import PartitionFold, Placement, decode_index_entry, place_records
 from exchange.streams.jetstream.messages import FORMAT, Append, LogEntry, decode_attempt
+from exchange.streams.jetstream.nats_library import Msg
 from exchange.telemetry.reasons import reason_of
 
 BATCH_MESSAGES, _BATCH_BYTES = 1024, 1024 * 1024
@@ -41,6 +41,15 @@ class ApiError(msgspec.Struct):
     description: str = ""
     code: int = 0
     err_code: int = 0
+
+
+class _Response(msgspec.Struct):
+    error: ApiError | None = None
+
+
+def decode_api_error(response: bytes) -> ApiError | None:
+    """Return the error in a response of the JetStream API or in a publish acknowledgement, if there is one."""
+    return msgspec.json.decode(response, type=_Response).error
 
 
 class _State(msgspec.Struct):

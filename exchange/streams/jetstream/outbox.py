@@ -11,12 +11,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-import msgspec
-from nats.aio.msg import Msg
-
 from exchange.streams.api import ReadRun, StreamClientError
 from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.log_reader import decode_api_error
 from exchange.streams.jetstream.messages import Attempt, Difference, encode_attempt
+from exchange.streams.jetstream.nats_library import Msg
 from exchange.streams.jetstream.publication import JetStreamPublication
 from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from exchange.telemetry.log import logger
@@ -39,14 +38,6 @@ class _Round(NamedTuple):
     @property
     def is_settled(self) -> bool:
         return all(publication.is_settled_below(end) for publication, end in self.ends.items())
-
-
-class _PublishError(msgspec.Struct):
-    description: str = ""
-
-
-class _PublishReply(msgspec.Struct):
-    error: _PublishError | None = None
 
 
 class Outbox:
@@ -115,6 +106,7 @@ class Outbox:
         if state.fencing_token != publication.fencing_token:
             if state.owner == (self._connection.process, self._connection.instance):
                 publication.release()  # this client has claimed the stream again
+                publication.on_lost = None
             publication.mark_lost()
         elif runs:
             publication.advance(state, runs)
@@ -229,7 +221,7 @@ class Outbox:
             self._resends = 0
 
     async def _on_publish_reply(self, reply: Msg) -> None:
-        error = msgspec.json.decode(reply.data, type=_PublishReply).error if reply.data else None
+        error = decode_api_error(reply.data) if reply.data else None
         rejection = "" if error is None else error.description
         if rejection and rejection != self._rejection:
             log.error("records rejected by the server", partition=self._tailer.log.partition, reason=rejection)

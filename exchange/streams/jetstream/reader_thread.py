@@ -60,8 +60,7 @@ class _Session:
                 return await read(self._logs[partition])
             except ConnectionError as error:
                 # A cluster in which no server accepts the first connection is stopped, so waiting would not help.
-                is_stopped = all(f"{url} (" in connection.reason for url in connection.address.servers)
-                if (is_stopped and not connection.generation) or self.loop.time() > deadline:
+                if (connection.is_cluster_unreachable and not connection.generation) or self.loop.time() > deadline:
                     raise LogError(connection.reason or reason_of(error), retryable=True) from None
             await asyncio.sleep(_RETRY_S if connection.generation else _CONNECTING_S)
         raise LogError(str(connection.failed.exception()))

@@ -15,7 +15,7 @@ from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.floor import Floor, StreamCursor, encode_floor
 from exchange.streams.jetstream.fold import PartitionFold
 from exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, call_api
-from exchange.streams.jetstream.log_reader import LogReader
+from exchange.streams.jetstream.log_reader import LogReader, decode_api_error
 from exchange.streams.jetstream.stream_reader import StreamReader
 from exchange.streams.jetstream.tailer import LogTailer
 from exchange.streams.retention import REMOVE, Pin, Retention, find_journal_tail, find_pin, parse_checkpoint_stream
@@ -27,6 +27,7 @@ _MIN_POLL_S, _MAX_POLL_S = 2, 60
 _PURGE_MESSAGES = 2000
 """The range of sequence numbers in one purge request. A server stores no new message while it purges."""
 _TIMEOUT_S = 10.0
+_WRONG_LAST_SEQUENCE = (10071, 10164)
 log = logger()
 
 
@@ -119,7 +120,10 @@ class Retainer:
             raise LogError(f"the floor of {reader.partition} has {len(data)} bytes; raise the servers' max_payload")
         # The server rejects the floor if another indexer has published one meanwhile, so a floor never falls.
         expected = {"Nats-Expected-Last-Subject-Sequence": str(current_at)}
-        await self._connection.request(self._connection.subjects.floor(reader.partition), data, _TIMEOUT_S, expected)
+        subject = self._connection.subjects.floor(reader.partition)
+        error = decode_api_error(await self._connection.request(subject, data, _TIMEOUT_S, expected))
+        if error is not None and error.err_code not in _WRONG_LAST_SEQUENCE:
+            raise LogError(f"cannot store the floor of {reader.partition}: {error.description}")
 
     async def _purge(self, reader: LogReader, floor: Floor) -> None:
         """Remove the messages below a floor. The message at the floor stays, because `LogReader.verify` reads it."""

@@ -9,13 +9,12 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from nats.aio.msg import Msg
-
 from exchange.streams.api import ReadRun
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.fold import PartitionFold
 from exchange.streams.jetstream.log_reader import LogInfo, LogReader
 from exchange.streams.jetstream.messages import LogEntry
+from exchange.streams.jetstream.nats_library import Msg
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 

@@ -14,6 +14,7 @@ from nats.aio.msg import Msg
 from exchange.records.positions import Position, StreamPosition
 from exchange.streams.access import Access
 from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, LogError, StreamClientError
+from exchange.streams.jetstream import client as jetstream_client
 from exchange.streams.jetstream import connection, outbox, ownership, subscription
 from exchange.streams.jetstream.client import JetStreamClient
 from exchange.streams.jetstream.connection import Connection
@@ -224,6 +225,36 @@ async def test_fenced_owner_does_not_count_the_records_of_its_successor(venue: V
         assert (await one.state("sym-1")).stream_ends == {"session": 1}
         await until(lambda: events)
         assert (events, first.appended, first.settled) == (["lost"], 0, 0)
+
+
+async def test_owner_is_notified_of_a_loss_only_if_another_client_claims_the_stream(venue: Venue) -> None:
+    async with venue.client("one") as one, venue.client("two") as two:
+        first, events = await one.claim("sym-1", "session"), []
+        first.on_lost = lambda: events.append("first")
+        second = await one.claim("sym-1", "session")
+        second.on_lost = lambda: events.append("second")
+        with pytest.raises(ClaimRejectedError):
+            await one.claim("sym-1", "session", 1)
+        await two.claim("sym-1", "session", 3)
+        await until(lambda: events)
+        assert (events, first.lost) == (["second"], True)
+
+
+async def test_closing_client_does_not_pass_records_that_it_no_longer_delivers(
+    venue: Venue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(jetstream_client, "_LINGER_S", 0.5)
+    async with venue.client("one") as one, venue.client("two") as two:
+        reader = Recorder(SETTLED, Position(0)).subscribe(two, interval_ms=200)
+        writer = await one.claim("sym-1", "orders")
+        two.publication("sym-1", "orders", None).stage([b"0", b"1", b"2"])  # never opens, so `close` waits
+        await until(lambda: two.connected)
+        writer.stage([b"0"])
+        await writer.wait_settled()
+        await two.state("sym-1")
+        writer.stage([b"1"])
+        await two.close()
+        assert reader.subscription.end == len(reader.records)
 
 
 async def test_single_writer_fails_when_its_stream_is_taken_over(venue: Venue) -> None:

@@ -199,3 +199,12 @@ async def test_floor_of_a_slow_indexer_is_rejected(venue: Venue, monkeypatch: py
     monkeypatch.setattr(venue.admin, "request", overtake)
     await venue.retain(passes=1)
     assert await venue.floors() == {"sym-1": 20}
+
+
+async def test_floor_that_a_full_log_rejects_is_reported(venue: Venue) -> None:
+    await venue.write_blocks("sym-1", "tape", 2)
+    log = venue.writers["sym-1"].log
+    info = await log.fetch_info()
+    await call_api(venue.admin, f"STREAM.UPDATE.{log.name}", info.config | {"max_bytes": info.state.bytes}, 30)
+    with pytest.raises(LogError, match=r"^cannot store the floor of sym-1: maximum bytes exceeded$"):
+        await venue.retain()
