@@ -17,7 +17,7 @@ from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, LogError
 from exchange.streams.jetstream import client as jetstream_client
 from exchange.streams.jetstream import connection, outbox, ownership, subscription
 from exchange.streams.jetstream.client import JetStreamClient
-from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.connection import Connection, Headers
 from exchange.streams.jetstream.log_reader import LogReader
 from exchange.streams.jetstream.messages import Append, Attempt, Difference, encode_attempt
 from exchange.streams.jetstream.tailer import LogTailer
@@ -80,9 +80,11 @@ async def test_every_reader_gets_each_record_once_although_messages_are_lost(
 ) -> None:
     chance, publish, on_live_message = random.Random(1), Connection.publish, LogTailer._on_live_message
 
-    def publish_unreliably(self: Connection, subject: str, payload: bytes, reply: str = "") -> None:
+    def publish_unreliably(
+        self: Connection, subject: str, payload: bytes, reply: str = "", headers: Headers = None
+    ) -> None:
         for _ in range(chance.choice((0, 1, 1, 1, 2)) if ".log." in subject else 1):
-            publish(self, subject, payload, reply)
+            publish(self, subject, payload, reply, headers)
 
     async def receive_unreliably(self: LogTailer, message: Msg) -> None:
         if chance.random() > 0.2:
