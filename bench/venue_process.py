@@ -118,17 +118,20 @@ def ordinal_command(tree: Path | None, site: Path | None = None) -> list[str]:
     return ["env", python_path, sys.executable, "-P", "-c", f"import {module}; {module}.{main}()"]
 
 
+def start_supervisor(command: list[str], data: Path, port_base: int, log: Path) -> subprocess.Popen[bytes]:
+    """Start `ordinal run` or `ordinal run-cluster` in a process group of its own, with its output in `log`."""
+    command = [*command, "--data", str(data), "--port-base", str(port_base)]
+    with log.open("ab") as output:
+        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
+
+
 @contextmanager
 def venue_on(
     data: Path, log: Path, config: Path = CONFIG, tree: Path | None = None, site: Path | None = None
 ) -> Iterator[VenueProcess]:
     """Start a venue on a data directory, and stop it on exit. See `ordinal_command` for `tree` and `site`."""
     port_base = free_port_base(PORT_OFFSETS)
-    command = [*ordinal_command(tree, site), "run", str(config), "--data", str(data), "--port-base", str(port_base)]
-    with log.open("ab") as output:
-        supervisor = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
-        )
+    supervisor = start_supervisor([*ordinal_command(tree, site), "run", str(config)], data, port_base, log)
     venue = VenueProcess(supervisor, data, port_base, log)
     try:
         yield venue

@@ -130,6 +130,11 @@ def check_out(commit: str, directory: Path) -> Path:
     return directory
 
 
+def read_limits(tree: Path) -> dict[str, int]:
+    """Return a source tree's limits for benchmarks. They differ by commit, but a `cpus_awake_ms` of 1 is always off."""
+    return tomllib.loads((tree / "bench" / "bench.toml").read_text())["limits"] | {"cpus_awake_ms": 1}
+
+
 async def start_target(stack: AsyncExitStack, name: str, tree: Path, sessions: int, directory: Path) -> Target:
     """Start a target with the demo's partitions. Each participant has two order-entry sessions and a drop copy."""
     directory.mkdir()
@@ -138,16 +143,15 @@ async def start_target(stack: AsyncExitStack, name: str, tree: Path, sessions: i
     if name == QUICKFIX:
         port = free_port_base((1,)) + 1
         pid = await _start_quickfix(stack, port, layout, directory)
-        return Target(name, directory, {name: pid}, *await _log_on(stack, layout, port, port))
+        return Target(name, directory, {name: pid}, *await log_on(stack, layout, port, port))
     config = replace(layout, market_data_count=int(name == DEMO)).write(directory)
-    # Commits differ in their limits. A `cpus_awake_ms` of 1 means off in all of them.
-    limits = tomllib.loads((tree / "bench" / "bench.toml").read_text())["limits"] | {"cpus_awake_ms": 1}
+    limits = read_limits(tree)
     tables = config.read_text().partition("[limits]")[0] + (read_clearing_section() if name == DEMO else "")
     config.write_text(f"{tables}[limits]\n" + "".join(f"{key} = {value}\n" for key, value in limits.items()))
     shutil.copy(Path(__file__).with_name("call_counter.py"), directory / "sitecustomize.py")
     venue = stack.enter_context(venue_on(directory / "data", directory / "venue.log", config, tree, directory))
     await venue.wait_until_open()
-    connected = await _log_on(stack, layout, venue.order_entry_port, venue.drop_copy_port)
+    connected = await log_on(stack, layout, venue.order_entry_port, venue.drop_copy_port)
     log = LogCursor(venue.data)
     stack.callback(log.close)
     return Target(name, directory, await venue.processes(), *connected, venue, tree, log)
@@ -164,9 +168,10 @@ async def _start_quickfix(stack: AsyncExitStack, port: int, layout: VenueLayout,
     return process.pid
 
 
-async def _log_on(
+async def log_on(
     stack: AsyncExitStack, layout: VenueLayout, order_entry_port: int, drop_copy_port: int
 ) -> tuple[LoadClient, list[CountingSession]]:
+    """Log on all sessions of a layout, until `stack` is closed."""
     drop_copies = []
     for comp_id in layout.drop_copies:
         drop_copies.append(session := await connect(CountingSession(comp_id), HOST, drop_copy_port))

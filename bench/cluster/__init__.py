@@ -1,0 +1,1 @@
+"""Part `cluster`: the JetStream engine on three nodes, compared with the local engine."""

@@ -1,0 +1,103 @@
+"""Starts and controls a three-node venue with `ordinal run-cluster`."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+from bench.loopback_ports import HOST, free_port_base
+from bench.network_config import PORT_BASE, VenueLayout
+from bench.venue_process import OPEN_DEADLINE_S, POLL_S, VenueError, VenueProcess, ordinal_command, start_supervisor
+from exchange.telemetry.status import ReplicationStatus
+from exchange.telemetry.status_socket import fetch_status
+
+NODES = ("n1", "n2", "n3")
+GATEWAY_OFFSETS = {"n1": 1, "n2": 11}
+"""The order-entry port of each node that has a gateway. The drop-copy port follows it."""
+_NATS_OFFSET, _ROUTE_OFFSET, _HTTP_OFFSET = 41, 51, 80
+
+
+class ClusterLayout(VenueLayout):
+    """Places the gateways, decoders and monitors as config/cluster.toml does."""
+
+    def write(self, directory: Path) -> Path:
+        """See VenueLayout."""
+        config = super().write(directory)
+        with (directory / "credentials.toml").open("a") as credentials:
+            credentials.write('[secrets]\njetstream = "the-public-secret-of-the-benchmark"\n')
+        return config
+
+    def _tables(self) -> Iterator[str]:
+        for table in super()._tables():
+            if table.startswith("[venue]"):
+                yield table.replace(f'host = "{HOST}"', 'engine = "jetstream"')
+            elif not table.startswith("[durability]"):
+                yield table.replace('home = "sequencer"\n', "")
+
+    def _processes(self, symbol_partitions: list[str]) -> Iterator[str]:
+        for number, node in enumerate(NODES):
+            nats, route, http = (PORT_BASE + offset + number for offset in (_NATS_OFFSET, _ROUTE_OFFSET, _HTTP_OFFSET))
+            yield f'[node.{node}]\nhost = "{HOST}"\nnats_port = {nats}\nroute_port = {route}\n'
+            yield f'[process.monitor-{node}]\nnode = "{node}"\nruns = ["monitor"]\nhttp_port = {http}\n'
+        for node, offset in GATEWAY_OFFSETS.items():
+            ports = f"order_entry_port = {PORT_BASE + offset}\ndrop_copy_port = {PORT_BASE + offset + 1}\n"
+            yield f'[process.gateway-{node}]\nnode = "{node}"\nruns = ["gateway"]\n{ports}'
+        for node, tag in (("n1", "a"), ("n3", "b")):
+            kinds = ("matcher", "partitioner", "clock")
+            roles = ", ".join(f'"{kind}:{partition}:{tag}"' for kind in kinds for partition in symbol_partitions)
+            yield f'[process.decoders-{tag}]\nnode = "{node}"\nruns = [{roles}]\n'
+
+
+class ClusterProcess(VenueProcess):
+    """A running cluster. `run-cluster` restarts a killed node or server after a delay."""
+
+    def find_gateway_port(self, node: str) -> int:
+        """Return the order-entry port of a node's gateway."""
+        return self.order_entry_port - GATEWAY_OFFSETS["n1"] + GATEWAY_OFFSETS[node]
+
+    def find_server(self, node: str) -> int:
+        """Return the pid of a node's NATS server."""
+        children = Path(f"/proc/{self.supervisor_pid}/task/{self.supervisor_pid}/children").read_text().split()
+        return next(int(pid) for pid in children if f"/{node}/nats.conf" in Path(f"/proc/{pid}/cmdline").read_text())
+
+    async def list_node_processes(self, node: str) -> dict[str, int]:
+        """Return a node's pids by process name: its supervisor, its NATS server and the supervised processes."""
+        status = await fetch_status(self.data / node / "run" / "node.sock")
+        supervised = {child.name: child.pid for child in status.processes}
+        return {f"node-{node}": status.pid, f"nats-{node}": self.find_server(node)} | supervised
+
+    async def processes(self) -> dict[str, int]:
+        """Return the pids of all nodes by process name."""
+        return {name: pid for node in NODES for name, pid in (await self.list_node_processes(node)).items()}
+
+    async def fetch_replication(self) -> dict[str, ReplicationStatus]:
+        """Return the leader, followers and size of each partition."""
+        return (await fetch_status(self.data / "n1" / "run" / "indexer-n1.sock")).replication
+
+    async def wait_until_open(self, without: str = "") -> None:
+        """Wait until every node is open, and every partition has a leader and two current followers."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(OPEN_DEADLINE_S):
+                while self._supervisor.poll() is None:
+                    await asyncio.sleep(POLL_S)
+                    with suppress(OSError, ValueError):
+                        nodes = [await fetch_status(self.data / node / "run" / "node.sock") for node in NODES]
+                        current = {sum(each.followers.values()) for each in (await self.fetch_replication()).values()}
+                        if all(node.open for node in nodes) and current == {2}:
+                            return
+        raise VenueError(f"the cluster is not open:\n{self.log_tail()}")
+
+
+@asynccontextmanager
+async def running_cluster(layout: ClusterLayout, directory: Path) -> AsyncIterator[ClusterProcess]:
+    """Start a cluster in a new directory, wait until it is open, and stop it on exit."""
+    directory.mkdir()
+    data, log = directory / "data", directory / "venue.log"
+    port_base = free_port_base(tuple(range(1, _HTTP_OFFSET + len(NODES))))
+    command = [*ordinal_command(None), "run-cluster", str(layout.write(directory))]
+    cluster = ClusterProcess(start_supervisor(command, data, port_base, log), data, port_base, log)
+    try:
+        await cluster.wait_until_open()
+        yield cluster
+    finally:
+        cluster.stop()
