@@ -14,17 +14,17 @@ from rich.table import Table
 
 from bench.cluster.failover import measure_failovers
 from bench.cluster.process import ClusterLayout, ClusterProcess, running_cluster
-from bench.latency.options import CLIENT, LOG, SATURATED
+from bench.latency.options import CLIENT, LOG, LONE, SATURATED
 from bench.latency.rounds import SATURATED_IN_FLIGHT, Point
 from bench.latency.targets import ROOT, Target, log_on, read_limits, start_target
-from bench.order_program import seeded_program
+from bench.order_program import alternating_program, seeded_program
 from bench.process_usage import cpu_of, read_steal_ticks, resident_mib
 from bench.tables import table
 from bench.venue_config import WARM_UP_ORDERS
 
 LOCAL, CLUSTER, SERVERS = "local", "cluster", "nats"
 SESSIONS, RATE, IDLE_S = 8, 500, 5.0
-ORDERS = {RATE: 1_500, SATURATED: 40_000}
+ORDERS = {LONE: 200, RATE: 1_500, SATURATED: 40_000}
 """The requests in one round of each load."""
 INDEXING_S = 0.6
 """The indexers poll the logs, so their work for a round can follow its last report."""
@@ -75,8 +75,11 @@ async def _start_cluster(stack: AsyncExitStack, directory: Path) -> Target:
 
 
 async def _run_round(target: Target, load: int | str, seed: int, point: Point) -> None:
-    rate, window = (0, SATURATED_IN_FLIGHT // SESSIONS) if load == SATURATED else (load, 0)
-    program = seeded_program(ORDERS[load], SESSIONS, seed, f"{seed}.{rate}-")
+    rate, window = {LONE: (0, 1), SATURATED: (0, SATURATED_IN_FLIGHT // SESSIONS)}.get(load, (load, 0))
+    if load == LONE:
+        program = alternating_program(ORDERS[load] // 2, 0, SESSIONS, f"{seed}l")
+    else:
+        program = seeded_program(ORDERS[load], SESSIONS, seed, f"{seed}.{rate}-")
     stored, before, steal = await _fetch_log_bytes(target), target.sample(), read_steal_ticks()
     reports, usage = await target.run(program, rate, window)
     stolen, total = (now - then for now, then in zip(read_steal_ticks(), steal, strict=True))
@@ -114,18 +117,19 @@ def tables(result: Figures) -> list[Table]:
         for name, value in local.items()
     ]
     return [
-        table("Cost by process", ["process", f"CPU µs at {RATE}/s", "saturated", "idle, %", "RSS, MiB"], costs),
+        table("CPU µs per order by load", ["process", *map(str, ORDERS), "idle CPU, %", "RSS, MiB"], costs),
         table("From kill -9 to an accepted order", ["killed", "node", "its server led", "seconds"], kills),
         table(f"Comparison, {SESSIONS} sessions with drop copies", ["measure", LOCAL, CLUSTER, "ratio"], rows),
     ]
 
 
 def _list_measures(figures: Figures) -> dict[str, float]:
-    paced, saturated = (figures["loads"][load] for load in ORDERS)
+    lone, paced, saturated = (figures["loads"][load] for load in ORDERS)
     measures = {
         "saturated throughput, orders/s": saturated["orders_per_second"],
         "  slowest round": min(saturated["round_orders_per_second"]),
         "  fastest round": max(saturated["round_orders_per_second"]),
+        "p50 one at a time, ms": lone["ms"]["p50"],
         **{f"{key} at {RATE} orders/s, ms": paced["ms"][key] for key in ("p50", "p99")},
     }
     for label, point in ((f"at {RATE} orders/s", paced), ("saturated", saturated)):
