@@ -1,7 +1,6 @@
 """Measures the time from a kill -9 until the cluster accepts a new order, with the default limits."""
 
 import asyncio
-import re
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -66,12 +65,12 @@ async def _send_until_accepted(client: LoadClient, prefix: str) -> int:
     for _ in range(int(DEADLINE_S / ORDER_INTERVAL_S)):
         program.add_order(0, _SYMBOL, BUY, 1, MIDDLE_TICKS, DAY)
     session.load(program.bodies[0], program.kinds[0], 0)
-    accepted = re.compile(rf"\x0111={prefix}(?:(?!\x0110=).)*\x01150=0\x01".encode())
+    accepted = f"\x01150=0\x0139=0\x0111={prefix}".encode()
     while session.unsent and not session.failure:
         session.send_some(1, time.perf_counter_ns())
         await asyncio.sleep(ORDER_INTERVAL_S)
         arrivals, session.arrivals = session.arrivals, []
         for arrived_at, reports in arrivals:
-            if accepted.search(reports):
+            if accepted in reports:
                 return arrived_at
     raise LoadError(session.failure or f"no order was accepted within {DEADLINE_S} s")
