@@ -24,8 +24,11 @@ RESEND_S = 0.5
 """The time without progress after which a message counts as lost."""
 _WINDOW_ROUNDS, _ROUND_BYTES = 2, 1024 * 1024
 """The rounds in flight, and the size at which a round ends."""
-_STANDBY_DELAY_S = 0.1
-"""How long a standby replica waits for the lead to append a record before it sends its own copy."""
+_STANDBY_DELAY_S = 0.25
+"""How long a standby replica waits for the lead to append a record before it sends its own copy.
+
+A shorter delay elapses under saturation too, and the duplicates then add to the load.
+"""
 _RESENDS_UNTIL_UNAVAILABLE = 4
 log = logger()
 
