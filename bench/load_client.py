@@ -36,8 +36,9 @@ class LoadError(RuntimeError):
 class LoadSession(asyncio.Protocol):
     """One FIX session: sends prerendered requests while fewer than `window` are unanswered."""
 
-    def __init__(self, comp_id: str) -> None:
+    def __init__(self, comp_id: str, allows_news: bool = False) -> None:
         self.comp_id = comp_id
+        self._ignored = (b"0", b"B") if allows_news else (b"0",)
         self.next_out = 1
         self.logged_on: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.failure: str | None = None
@@ -167,7 +168,7 @@ class LoadSession(asyncio.Protocol):
                 request = TEST_REQUEST_ID.search(data, match.start())
                 assert request is not None
                 self._write_administrative("0", f"112={request[1].decode()}\x01")
-            elif kind != b"0" and not self._closing:
+            elif kind not in self._ignored and not self._closing:
                 text = TEXT.search(data, match.start())
                 self._fail(f"MsgType {kind.decode()}: {text[1].decode() if text else 'no text'}")
 
@@ -185,14 +186,17 @@ class LoadClient:
         self._keep_alive = keep_alive
 
     @classmethod
-    async def connect(cls, host: str, port: int, comp_ids: Sequence[str]) -> "LoadClient":
-        """Log on all sessions. Raise LoadError if a Logon is rejected or times out."""
+    async def connect(cls, host: str, port: int, comp_ids: Sequence[str], allows_news: bool = False) -> "LoadClient":
+        """Log on all sessions. Raise LoadError if a Logon is rejected or times out.
+
+        A News(B) message, which announces a stalled partition, fails the run unless `allows_news` is set.
+        """
         loop = asyncio.get_running_loop()
         sessions: list[LoadSession] = []
         try:
             async with asyncio.timeout(LOGON_DEADLINE_S):
                 for comp_id in comp_ids:
-                    session = LoadSession(comp_id)
+                    session = LoadSession(comp_id, allows_news)
                     await loop.create_connection(partial(_identity, session), host, port)
                     sessions.append(session)
                     await session.logged_on

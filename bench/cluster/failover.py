@@ -52,10 +52,11 @@ async def _kill(cluster: ClusterProcess, kind: str, gateways: list[str], prefix:
 
 
 async def _log_on(cluster: ClusterProcess, node: str) -> LoadClient:
+    port = cluster.find_gateway_port(node)
     async with asyncio.timeout(DEADLINE_S):
         while True:
             with suppress(LoadError):
-                return await LoadClient.connect(cluster.host, cluster.find_gateway_port(node), [_SESSION])
+                return await LoadClient.connect(cluster.host, port, [_SESSION], allows_news=True)
             await asyncio.sleep(LOGON_RETRY_S)
 
 
