@@ -36,9 +36,9 @@ class LoadError(RuntimeError):
 class LoadSession(asyncio.Protocol):
     """One FIX session: sends prerendered requests while fewer than `window` are unanswered."""
 
-    def __init__(self, comp_id: str, allows_news: bool = False) -> None:
+    def __init__(self, comp_id: str, allows_stalls: bool = False) -> None:
         self.comp_id = comp_id
-        self._ignored = (b"0", b"B") if allows_news else (b"0",)
+        self._ignored = (b"0", b"B", b"j") if allows_stalls else (b"0",)
         self.next_out = 1
         self.logged_on: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.failure: str | None = None
@@ -186,17 +186,17 @@ class LoadClient:
         self._keep_alive = keep_alive
 
     @classmethod
-    async def connect(cls, host: str, port: int, comp_ids: Sequence[str], allows_news: bool = False) -> "LoadClient":
+    async def connect(cls, host: str, port: int, comp_ids: Sequence[str], allows_stalls: bool = False) -> "LoadClient":
         """Log on all sessions. Raise LoadError if a Logon is rejected or times out.
 
-        A News(B) message, which announces a stalled partition, fails the run unless `allows_news` is set.
+        Without `allows_stalls`, the News(B) and BusinessMessageReject(j) of a stalled partition fail the run.
         """
         loop = asyncio.get_running_loop()
         sessions: list[LoadSession] = []
         try:
             async with asyncio.timeout(LOGON_DEADLINE_S):
                 for comp_id in comp_ids:
-                    session = LoadSession(comp_id, allows_news)
+                    session = LoadSession(comp_id, allows_stalls)
                     await loop.create_connection(partial(_identity, session), host, port)
                     sessions.append(session)
                     await session.logged_on

@@ -56,7 +56,7 @@ async def _log_on(cluster: ClusterProcess, node: str) -> LoadClient:
     async with asyncio.timeout(DEADLINE_S):
         while True:
             with suppress(LoadError):
-                return await LoadClient.connect(cluster.host, port, [_SESSION], allows_news=True)
+                return await LoadClient.connect(cluster.host, port, [_SESSION], allows_stalls=True)
             await asyncio.sleep(LOGON_RETRY_S)
 
 
