@@ -53,8 +53,8 @@ class StatusClient:
             subject = self._relay.subjects.status(node)
             reply = await self._relay.request(subject, socket_name.encode(), TIMEOUT_S + _NETWORK_S)
         except ConnectionError as error:
-            subject = "" if socket_name == NODE else f"is on node {node}, which "
-            raise NodeUnreachableError(f"{subject}does not respond") from error
+            prefix = "" if socket_name == NODE else f"is on node {node}, which "
+            raise NodeUnreachableError(f"{prefix}does not respond") from error
         if reply in (_TIMED_OUT, _NOT_RUNNING):
             raise TimeoutError if reply == _TIMED_OUT else ConnectionRefusedError
         return decode_status(reply)

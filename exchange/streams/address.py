@@ -19,7 +19,7 @@ class SequencerAddress:
 JETSTREAM = "jetstream"
 """The JetStream engine's name in the config. It also stands in for the sequencer's name in status documents."""
 OLDEST_SERVER = (2, 12)
-"""The oldest supported NATS server release. Replicas of 2.9 diverged permanently after their leader was paused."""
+"""The oldest supported NATS server release. With 2.9, followers diverged permanently after their leader was paused."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -83,7 +83,7 @@ class OperatorPeer:
     def __init__(self, venue: Venue, config: ProcessConfig, statuses: StatusClient) -> None:
         self.statuses = statuses
         self.engine = "the sequencer" if venue.jetstream is None else "the NATS cluster"
-        """The subject of error messages."""
+        """What error messages call the stream engine."""
         self._venue = venue
         self._clients = stream_clients(config)
         self._writers: dict[tuple[str, str], Publication] = {}

@@ -12,7 +12,12 @@ from operations.config.process_plan import join_address
 from operations.errors import UsageError
 from operations.order_flow.bots import launch
 from operations.supervisor.data_directory import prepare_data_dir
-from operations.supervisor.local_cluster import RESTART_DELAY_S, check_local_cluster, run_local_cluster, server_name
+from operations.supervisor.local_cluster import (
+    RESTART_DELAY_S,
+    check_local_cluster,
+    run_local_cluster,
+    server_process_name,
+)
 from operations.supervisor.nats_server import find_server, write_server_config
 
 
@@ -34,7 +39,9 @@ def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, b
         for name, node in venue.nodes.items():
             lines.append(f"  {'node ' + name:<16} pid {pids[name]}")
             if node.nats_port is not None:
-                lines[-1] += f", NATS server pid {pids[server_name(name)]} on {join_address(node.host, node.nats_port)}"
+                lines[-1] += (
+                    f", NATS server pid {pids[server_process_name(name)]} on {join_address(node.host, node.nats_port)}"
+                )
         lines += [f"  NATS             {program}", f"  data             {data_dir.resolve()}"]
         lines += [f"To watch a failover, kill -9 a node, its server or both. They restart after {RESTART_DELAY_S} s."]
         print_banner(venue.name, lines)

@@ -28,7 +28,7 @@ RESTART_DELAY_S = 20
 """How long a killed node or server stays down, so that the user can watch the others take over."""
 _POLL_S = 0.1
 _STOP_GRACES = 6
-"""A node may use `stop_grace_ms` for each rank in its stop order, so its own limit is this multiple."""
+"""The multiple of `stop_grace_ms` that a node gets to stop, because it stops its processes in several groups."""
 _RUN_PROGRAM = (sys.executable, "-P", "-m", "operations.supervisor.run_program")
 _ORDINAL = (sys.executable, "-P", "-m", "operations.cli.console_script")
 
@@ -38,7 +38,7 @@ Announcer = Callable[[Mapping[str, int]], None]
 """Receives the pids by name: `NODE` for a node's supervisor, and `nats-NODE` for its server."""
 
 
-def server_name(node: str) -> str:
+def server_process_name(node: str) -> str:
     """Return the name of a node's server in logs and in the pids passed to an Announcer."""
     return f"nats-{node}"
 
@@ -81,7 +81,7 @@ class _LocalCluster:
         for node in venue.server_nodes:
             config = write_server_config(venue, node, data_dir / node)
             options = ("--config", str(config), "--log", str(config.with_suffix(".log")))
-            self._commands[server_name(node)] = [*_RUN_PROGRAM, str(program.path), *options]
+            self._commands[server_process_name(node)] = [*_RUN_PROGRAM, str(program.path), *options]
         for node in venue.nodes:
             options = ("--data", str(data_dir / node), "--port-base", str(venue.port_base))
             self._commands[node] = [*_RUN_PROGRAM, *_ORDINAL, "run", str(venue.file), "--node", node, *options]
@@ -135,7 +135,7 @@ class _LocalCluster:
         return False
 
     def _check_started(self) -> None:
-        logs = {server_name(node): self._data_dir / node / "nats.log" for node in self._venue.server_nodes}
+        logs = {server_process_name(node): self._data_dir / node / "nats.log" for node in self._venue.server_nodes}
         for name, exited in self._exits.items():
             if exited.done():
                 message = f"{name}: {describe_exit(exited.result())} before the venue was open"
@@ -152,7 +152,7 @@ class _LocalCluster:
         """Stop the nodes with gateways first, so that decoders still answer the last orders, and the servers last."""
         nodes = self._venue.nodes
         with_gateways = {str(gateway.node) for gateway in self._venue.processes_in_family("gateway")}
-        for group in ((BOTS,), sorted(with_gateways), nodes, map(server_name, nodes)):
+        for group in ((BOTS,), sorted(with_gateways), nodes, map(server_process_name, nodes)):
             await self._stop_group(group)
 
     async def _stop_group(self, names: Iterable[str]) -> None:

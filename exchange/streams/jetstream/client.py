@@ -243,7 +243,7 @@ class JetStreamClient:
         interval_ms: int = 0,
         replica_group: str = "",
     ) -> JetStreamSubscription:
-        """Subscribe to a partition. Every level delivers the committed records, and replicas are served alike."""
+        """Subscribe to a partition. `level` and `replica_group` make no difference on this engine."""
         opened = self._partition(partition)
         subscription = JetStreamSubscription(opened.tailer, handler, first, streams, wants, interval_ms)
         try:

@@ -47,7 +47,7 @@ class _Request:
     def __init__(self, is_last: Callable[[Msg], bool]) -> None:
         self.is_last = is_last
         self.replies: list[Msg] = []
-        """The replies to the copy of the request that was answered first."""
+        """If the request was sent more than once, the replies to only the send that was answered first."""
         self.complete: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         """False if the connection was lost."""
 
@@ -91,7 +91,7 @@ class Connection:
 
     @property
     def is_cluster_unreachable(self) -> bool:
-        """Whether every server has been tried since the last connection."""
+        """Whether an attempt to connect has failed at every server since the last connection."""
         return self._failures.keys() == set(self.address.servers)
 
     @property
@@ -172,23 +172,23 @@ class Connection:
         payload: bytes,
         timeout_s: float,
         is_last: Callable[[Msg], bool],
-        copies: int = 1,
+        max_sends: int = 1,
         headers: Headers = None,
     ) -> list[Msg]:
         """Return the replies to a request up to the last one. Raises ConnectionError if that is not in time.
 
-        Until a reply arrives, the request is repeated at even intervals, up to `copies` times in all.
+        Until a reply arrives, the request is repeated at even intervals, up to `max_sends` times in all.
         """
         if self.reason:
             raise ConnectionError(self.reason)
         request, inboxes = _Request(is_last), []
         try:
-            for _ in range(copies):
+            for _ in range(max_sends):
                 if not request.replies:
                     inboxes.append(inbox := f"{self.inbox}.{next(self._request_ids)}")
                     self._requests[inbox] = request
                     self.publish(subject, payload, inbox, headers)
-                await asyncio.wait((request.complete,), timeout=timeout_s / copies)
+                await asyncio.wait((request.complete,), timeout=timeout_s / max_sends)
                 if request.complete.done():
                     break
         finally:

@@ -22,15 +22,15 @@ EPOCH = Epoch(1)
 class StreamFold(msgspec.Struct, array_like=True, gc=False):
     """The state of one stream. It depends only on that stream's attempts.
 
-    `owner` is the (process, instance) that holds `fencing_token`, or None after a release. `lead` is the tag of the
-    replica that appended last.
+    `owner` is the (process, instance) that holds `fencing_token`, or None after a release. `lead_tag` is the tag of
+    the lead replica: the one that appended last.
     """
 
     end: StreamEnd = StreamEnd(0)
     fencing_token: int = 0
     owner: tuple[str, str] | None = None
     is_shared: bool = False
-    lead: str | None = None
+    lead_tag: str | None = None
 
     def apply(self, attempt: Attempt) -> int:
         """Apply an attempt, and return the number of its trailing records that are appended.
@@ -44,7 +44,7 @@ class StreamFold(msgspec.Struct, array_like=True, gc=False):
             absorbed = absorbed_count(self.end, attempt.first, count)
             if absorbed is None or absorbed == count:
                 return 0
-            self.end, self.lead = StreamEnd(attempt.first + count), attempt.tag
+            self.end, self.lead_tag = StreamEnd(attempt.first + count), attempt.tag
             return count - absorbed
         if isinstance(attempt, Claim):
             if attempt.fencing_token > self.fencing_token and not self.is_shared:
@@ -121,13 +121,10 @@ def place_records(attempt: Append, count: int, position: Position, sequencing_ti
     return runs
 
 
-def trim_run(run: ReadRun, first: Position) -> ReadRun:
-    """Return the part of a run from partition position `first` on. It may have no payloads."""
-    skip = first - run.position
-    if skip <= 0:
-        return run
-    stream_position = StreamPosition(run.first + skip)
-    return ReadRun(run.stream, first, stream_position, run.event_time, run.sequencing_time, run.payloads[skip:])
+def slice_run(run: ReadRun, start: int, stop: int | None = None) -> ReadRun:
+    """Return the part of a run that has `run.payloads[start:stop]`."""
+    position, first = Position(run.position + start), StreamPosition(run.first + start)
+    return ReadRun(run.stream, position, first, run.event_time, run.sequencing_time, run.payloads[start:stop])
 
 
 def encode_index_entry(fold: PartitionFold) -> bytes:

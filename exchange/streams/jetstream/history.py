@@ -9,7 +9,7 @@ from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.streams.address import JetStreamAddress
 from exchange.streams.api import LogNotFoundError, ReadRun, StoredPartition
-from exchange.streams.jetstream.fold import EPOCH, PartitionFold
+from exchange.streams.jetstream.fold import EPOCH, PartitionFold, slice_run
 from exchange.streams.jetstream.log_config import deleted_log_error, list_created_partitions
 from exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogInfo, LogMissingError, LogReader
 from exchange.streams.jetstream.messages import LogEntry
@@ -97,7 +97,7 @@ class JetStreamHistory:
                 for run in fold.apply(entry):
                     start, stop = max(0, first - run.position), min(len(run.payloads), end - run.position)
                     if start < stop:
-                        yield run if stop - start == len(run.payloads) else _slice_run(run, start, stop)
+                        yield run if stop - start == len(run.payloads) else slice_run(run, start, stop)
                 if fold.end >= end:
                     cursors.append(fold)
                     return
@@ -172,11 +172,6 @@ def _is_before(stream: str, first: int, fold: PartitionFold) -> bool:
 
 def _contains_any(data: bytes, patterns: Collection[bytes]) -> bool:
     return any(pattern in data for pattern in patterns)
-
-
-def _slice_run(run: ReadRun, start: int, stop: int) -> ReadRun:
-    position, first = Position(run.position + start), StreamPosition(run.first + start)
-    return ReadRun(run.stream, position, first, run.event_time, run.sequencing_time, run.payloads[start:stop])
 
 
 def _split_runs(runs: Iterable[ReadRun]) -> Iterator[Record]:

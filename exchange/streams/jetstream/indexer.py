@@ -24,11 +24,11 @@ _POLL_S = 0.5
 _CHECK_S, _SUSPECT_S = 5.0, 3.0
 """The interval between checks of the logs, and how long a suspected failure must persist."""
 _SHORTENED_S = 30.0
-"""How long a log must appear shorter than it was. A deposed leader reports an old end until it steps down."""
+"""How long a truncated end must persist to be an error. A deposed leader reports an old end until it steps down."""
 _INTERVAL_MESSAGES, _INTERVAL_BYTES = 1000, 8 * 1024 * 1024
 """An index entry is due after either amount. A reader folds about this much before its first record."""
-_LOG_BYTES_PER_ENTRY_BYTE, _STORED_OVERHEAD_BYTES = 10, 80
-"""Large entries are spaced out to a tenth of the log. The server stores each message with its subject and a header."""
+_LOG_BYTES_PER_INDEX_BYTE, _STORED_OVERHEAD_BYTES = 10, 80
+"""Index entries take at most a tenth of the log. The server stores each message with its subject and a header."""
 log = logger()
 
 
@@ -43,12 +43,12 @@ class _IndexedPartition:
         """The first position at which replicas differed, by stream."""
         self._connection = connection
         self._shortened_at: float | None = None
-        self._messages = self._bytes = self._entry_bytes = 0
+        self._messages = self._bytes = self._index_bytes = 0
         """The amount of log since the last index entry, and that entry's size."""
 
     def on_entry(self, entry: LogEntry, runs: Sequence[ReadRun]) -> None:
         if entry.is_index:
-            self._messages, self._bytes, self._entry_bytes = 0, 0, entry.size
+            self._messages, self._bytes, self._index_bytes = 0, 0, entry.size
             return
         self._messages += 1
         self._bytes += entry.size + _STORED_OVERHEAD_BYTES
@@ -66,12 +66,12 @@ class _IndexedPartition:
     def on_batch_end(self) -> None:
         fold, info = self.tailer.fold, self.tailer.info
         is_due = self._messages >= _INTERVAL_MESSAGES or self._bytes >= _INTERVAL_BYTES
-        is_due = is_due and self._bytes >= self._entry_bytes * _LOG_BYTES_PER_ENTRY_BYTE
+        is_due = is_due and self._bytes >= self._index_bytes * _LOG_BYTES_PER_INDEX_BYTE
         # The rest of a backlog may contain another indexer's entry.
         if not is_due or info is None or fold.sequence < info.state.last_seq:
             return
         entry = encode_index_entry(fold)
-        self._messages, self._bytes, self._entry_bytes = 0, 0, len(entry)
+        self._messages, self._bytes, self._index_bytes = 0, 0, len(entry)
         if len(entry) + ENVELOPE_BYTES <= self._connection.max_payload:
             self._connection.publish(self._connection.subjects.index(fold.partition), entry)
         else:
@@ -99,7 +99,7 @@ class _IndexedPartition:
             return ReplicationStatus(None, {}, 0)
         if info.cluster is None:
             return ReplicationStatus(JETSTREAM, {}, info.state.bytes)
-        followers = {replica.name: replica.current for replica in info.cluster.replicas}
+        followers = {follower.name: follower.current for follower in info.cluster.followers}
         return ReplicationStatus(info.cluster.leader, followers, info.state.bytes)
 
 

@@ -22,8 +22,8 @@ from exchange.telemetry.reasons import reason_of
 BATCH_MESSAGES, _BATCH_BYTES = 1024, 1024 * 1024
 """A batch ends with the message that reaches either limit."""
 _INFO_TIMEOUT_S, _READ_TIMEOUT_S = 1.0, 3.0
-_READ_COPIES = 12
-"""A direct get goes to a random replica, which may be on a host whose failure the servers have not noticed yet."""
+_READ_SENDS = 12
+"""A direct get goes to a random server, which may be on a host whose failure the others have not noticed yet."""
 _LAG_RETRY_S, _LAG_RETRIES = 0.01, 100
 """A follower applies a message shortly after the leader has announced it."""
 _FLOOR_RETRIES = 20
@@ -59,7 +59,7 @@ class _State(msgspec.Struct):
     bytes: int = 0
 
 
-class _Replica(msgspec.Struct):
+class _Follower(msgspec.Struct):
     name: str
     current: bool
     active: int = 0
@@ -68,7 +68,7 @@ class _Replica(msgspec.Struct):
 
 class _Cluster(msgspec.Struct):
     leader: str | None = None
-    replicas: list[_Replica] = []
+    followers: list[_Follower] = msgspec.field(default=[], name="replicas")
 
 
 class LogInfo(msgspec.Struct):
@@ -81,7 +81,7 @@ class LogInfo(msgspec.Struct):
 
     def is_leader_isolated(self, silence_s: float) -> bool:
         """Return whether the leader has heard from too few followers for a quorum in the last `silence_s`."""
-        followers = [] if self.cluster is None else self.cluster.replicas
+        followers = [] if self.cluster is None else self.cluster.followers
         return 2 * sum(follower.active < silence_s * 1e9 for follower in followers) < len(followers)
 
 
@@ -142,7 +142,7 @@ class LogReader:
         is_last = (lambda reply: bool(status_of(reply))) if "batch" in request else (lambda _: True)
         subject, payload = f"$JS.API.DIRECT.GET.{self.name}", msgspec.json.encode(request)
         try:
-            replies = await self._connection.request_many(subject, payload, _READ_TIMEOUT_S, is_last, _READ_COPIES)
+            replies = await self._connection.request_many(subject, payload, _READ_TIMEOUT_S, is_last, _READ_SENDS)
         except ConnectionError as error:
             raise ConnectionError(f"{self.partition} cannot be read: {reason_of(error)}") from error
         status = status_of(replies[-1])
@@ -198,7 +198,7 @@ class LogReader:
         return self._floor
 
     async def _fetch_floor_above(self, sequence: int) -> Floor:
-        """Return the floor. Ask again while it is not above `sequence`, because the replica that answers may lag."""
+        """Return the floor. Ask again while it is not above `sequence`, because the server that answers may lag."""
         for _ in range(_FLOOR_RETRIES):
             if (await self.fetch_floor()).fold.sequence > sequence:
                 break

@@ -34,7 +34,7 @@ log = logger()
 
 
 class _Round(NamedTuple):
-    """The end that each publication had sent, once the round was sent."""
+    """The messages that were sent together. `ends` has the stream position up to which each publication was sent."""
 
     ends: dict[JetStreamPublication, int]
 

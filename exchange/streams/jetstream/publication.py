@@ -47,7 +47,7 @@ class Sender(Protocol):
 
 
 class JetStreamPublication:
-    """The JetStream engine's `Publication` and `ExclusivePublication`. Its three ends are always equal.
+    """The JetStream engine's `Publication` and `ExclusivePublication`. `end`, `appended` and `settled` are equal.
 
     An untagged publication always owns its stream, and `fencing_token` is that of its claim.
     """
@@ -154,9 +154,9 @@ class JetStreamPublication:
         self._sender.schedule(self)
 
     def advance(self, state: StreamFold, appended: Sequence[ReadRun]) -> None:
-        """Release the records that the stream now has. `appended` are its newest ones."""
+        """Discard the retained records that the stream now has. `appended` are the stream's newest records."""
         self.end = self.appended = self.settled = end = state.end
-        self.is_standby = state.lead is not None and state.lead != self.tag
+        self.is_standby = state.lead_tag not in (None, self.tag)
         if self.is_standby:
             for run in appended:
                 self._compare_appended(run)

@@ -21,8 +21,8 @@ _RETRY_S, _CONNECTING_S = 0.1, 0.002
 _Result = TypeVar("_Result")
 
 
-class _Session:
-    """One run of the thread."""
+class _Worker:
+    """A running thread, with its event loop and connection."""
 
     def __init__(self, address: JetStreamAddress, process: str) -> None:
         self.loop = asyncio.SelectorEventLoop()
@@ -91,30 +91,30 @@ class ReaderThread:
     def __init__(self, address: JetStreamAddress, process: str) -> None:
         self._address = address
         self._process = process
-        self._sessions: list[_Session] = []
-        """The running session, if any. The finalizer shares this list."""
-        weakref.finalize(self, _stop_sessions, self._sessions)
+        self._workers: list[_Worker] = []
+        """The running worker, if any. The finalizer shares this list."""
+        weakref.finalize(self, _stop_workers, self._workers)
         _readers.add(self)
 
     def submit(self, partition: str, read: Callable[[LogReader], Awaitable[_Result]]) -> PendingRead[_Result]:
         """Start a read of a partition's log. It is repeated after a ConnectionError, for a limited time."""
 
         def start() -> Future[_Result]:
-            if not self._sessions:
-                self._sessions.append(_Session(self._address, self._process))
-            (session,) = self._sessions
-            return asyncio.run_coroutine_threadsafe(session.read(partition, read), session.loop)
+            if not self._workers:
+                self._workers.append(_Worker(self._address, self._process))
+            (worker,) = self._workers
+            return asyncio.run_coroutine_threadsafe(worker.read(partition, read), worker.loop)
 
         return PendingRead(start)
 
     def stop(self) -> None:
         """Disconnect and end the thread, until the next read."""
-        _stop_sessions(self._sessions)
+        _stop_workers(self._workers)
 
 
-def _stop_sessions(sessions: list[_Session]) -> None:
-    while sessions:
-        sessions.pop().stop()
+def _stop_workers(workers: list[_Worker]) -> None:
+    while workers:
+        workers.pop().stop()
 
 
 def _stop_readers() -> None:

@@ -33,7 +33,7 @@ log = logger()
 
 @dataclass(slots=True)
 class _Needed:
-    """The first position that is needed in a partition, if any, and in some of its streams."""
+    """The first needed position of a partition, if any, and the first needed stream position of some streams."""
 
     position: int | None = None
     streams: dict[str, int] = field(default_factory=dict)

@@ -6,7 +6,7 @@ from functools import partial
 
 from exchange.records.positions import End, Position
 from exchange.streams.api import ReadRun, StreamClientError, SubscriptionHandler, retry_until_connected
-from exchange.streams.jetstream.fold import trim_run
+from exchange.streams.jetstream.fold import slice_run
 from exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 from exchange.streams.jetstream.tailer import LogTailer
 
@@ -118,6 +118,6 @@ class JetStreamSubscription:
                 if run.position >= first:
                     self._handler.on_records(run)
                 elif run.position + len(run.payloads) > first:
-                    self._handler.on_records(trim_run(run, first))
+                    self._handler.on_records(slice_run(run, first - run.position))
         self.end = end
         self._handler.on_level(end)

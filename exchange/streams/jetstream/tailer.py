@@ -57,7 +57,7 @@ class LogTailer:
         self._target = 0
         """The highest sequence number that is known to exist."""
         self._verified_on = 0
-        """The generation of the connection on which the fold was last checked against the log, or 0 if one is due."""
+        """The generation of the connection on which the fold was last verified against the log, or 0 if that is due."""
         self._is_behind = asyncio.Event()
         self._early: deque[LogEntry] = deque()
         self._early_bytes = 0

@@ -50,7 +50,7 @@ def test_overlap_is_absorbed_and_a_gap_is_skipped() -> None:
         (4, "tape", 3, 1, b"d"),
         (5, "tape", 4, 2, b"e"),
     ]
-    assert (fold.sequence, fold.end, fold.end_of("tape"), fold.streams["tape"].lead) == (6, 6, 5, "b")
+    assert (fold.sequence, fold.end, fold.end_of("tape"), fold.streams["tape"].lead_tag) == (6, 6, 5, "b")
 
 
 def test_only_the_highest_fencing_token_appends() -> None:
