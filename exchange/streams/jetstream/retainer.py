@@ -24,7 +24,7 @@ from exchange.telemetry.reasons import reason_of
 
 _MIN_POLL_S, _MAX_POLL_S = 2, 60
 """The bounds of the interval between passes, which is otherwise `history_s`."""
-_PURGE_MESSAGES = 2000
+_PURGE_MESSAGES = 10_000
 """The range of sequence numbers in one purge request. A server stores no new message while it purges."""
 _TIMEOUT_S = 10.0
 _WRONG_LAST_SEQUENCE = (10071, 10164)

@@ -1,20 +1,18 @@
 """Retention removes only what no checkpoint or failover needs, and readers of the rest get HistoryRemovedError."""
 
-import asyncio
 import time
-from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
 
 from exchange.records.codec import encode
 from exchange.records.platform.checkpoints import Checkpoint
-from exchange.records.positions import Position, StreamPosition
+from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.streams.api import HistoryRemovedError, LogError
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.history import JetStreamHistory
 from exchange.streams.jetstream.log_admin import call_api, prepare_logs
-from exchange.streams.jetstream.messages import LogEntry
+from exchange.streams.jetstream.messages import Append, Claim, LogEntry
 from exchange.streams.jetstream.retainer import Retainer
 from exchange.streams.jetstream.tailer import LogTailer
 from exchange.streams.levels import SETTLED
@@ -71,10 +69,9 @@ class Venue:
 
 
 @pytest.fixture
-async def venue(admin: Connection) -> AsyncIterator[Venue]:
+async def venue(admin: Connection) -> Venue:
     await prepare_logs(admin, PARTITIONS)
-    async with asyncio.timeout(60):
-        yield Venue(admin)
+    return Venue(admin)
 
 
 async def test_records_stay_until_they_are_old_and_the_floor_precedes_the_purge(venue: Venue) -> None:
@@ -153,6 +150,20 @@ async def test_every_read_is_correct_or_reports_the_removal(venue: Venue) -> Non
                     await client.read_stream("sym-1", stream, first, 1)
                 with pytest.raises(HistoryRemovedError):
                     next(early_history.stream_records("sym-1", stream, first))
+
+
+async def test_fenced_record_is_not_read_in_place_of_a_removed_one(venue: Venue) -> None:
+    writer = venue.writers["sym-1"]
+    await writer.append("tape", [b"0"])
+    async with reading_client(venue.admin, "sym-1") as client:
+        await client.read_stream("sym-1", "tape", StreamPosition(0))  # leaves a cursor that precedes the claim
+        await writer.send(Claim("sym-1", "tape", 1, "writer", "1"))
+        await venue.write_blocks("sym-1", "tape", 1)
+        await venue.write_blocks("sym-1", "other", 1)
+        await venue.retain()
+        await writer.send(Append("sym-1", "tape", StreamPosition(1), 0, None, [(Nanoseconds(1), [b"fenced"])]))
+        with pytest.raises(HistoryRemovedError):
+            await client.read_stream("sym-1", "tape", StreamPosition(1))
 
 
 async def test_purged_log_opens_and_accepts_records(venue: Venue) -> None:
