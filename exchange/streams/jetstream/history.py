@@ -156,6 +156,7 @@ async def _capture(fold: PartitionFold | None, log: LogReader) -> tuple[LogInfo,
         info = await log.fetch_info()
     except LogMissingError:
         return None
+    log.check_current(info)
     last = info.state.last_seq
     floor = await log.fetch_floor()
     if fold is None or fold.sequence < max(floor.fold.sequence, last - 2 * BATCH_MESSAGES):

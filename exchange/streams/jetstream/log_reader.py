@@ -26,6 +26,8 @@ _READ_SENDS = 12
 """A direct get goes to a random server, which may be on a host whose failure the others have not noticed yet."""
 _LAG_RETRY_S, _LAG_RETRIES = 0.01, 100
 """A follower applies a message shortly after the leader has announced it."""
+_LEASE_S = 3.0
+"""How long a leader may hear from no quorum and still be the only one. Followers call an election after 4 s or more."""
 _FLOOR_RETRIES = 20
 _STREAM_NOT_FOUND = 10059
 _CACHED_SUBJECTS = 4096
@@ -69,6 +71,11 @@ class _Follower(msgspec.Struct):
 class _Cluster(msgspec.Struct):
     leader: str | None = None
     followers: list[_Follower] = msgspec.field(default=[], name="replicas")
+    """The servers other than the one that answers."""
+
+    @property
+    def is_from_leader(self) -> bool:
+        return bool(self.leader) and all(follower.name != self.leader for follower in self.followers)
 
 
 class LogInfo(msgspec.Struct):
@@ -113,8 +120,8 @@ class LogReader:
         info = msgspec.json.decode(reply, type=LogInfo)
         if info.error is not None and info.error.err_code == _STREAM_NOT_FOUND:
             raise LogMissingError(f"JetStream stream {self.name} does not exist")
-        # A follower answers if it knows of no leader.
-        if info.error is not None or (info.cluster is not None and not info.cluster.leader):
+        # A follower answers, with its own state, if it knows of no leader or has only just learned of one.
+        if info.error is not None or (info.cluster is not None and not info.cluster.is_from_leader):
             raise ConnectionError(f"{self.partition} has no reachable leader")
         for key, expected in log_metadata(self._connection.address.venue, self.partition).items():
             if (found := info.config.get("metadata", {}).get(key)) != expected:
@@ -123,6 +130,11 @@ class LogReader:
                     f"{found!r}, not {expected!r}; use another venue.name or another cluster"
                 )
         return info
+
+    def check_current(self, info: LogInfo) -> None:
+        """Raise ConnectionError if another leader may have committed messages beyond the end in `info`."""
+        if info.is_leader_isolated(_LEASE_S):
+            raise ConnectionError(f"{self.partition} has no reachable leader")
 
     def parse(self, message: Msg) -> LogEntry:
         """Convert a republished message, or the reply to a direct get, to an entry."""

@@ -76,8 +76,9 @@ class LogTailer:
 
     async def sync(self) -> None:
         """Wait until the fold has every message committed before this call. Raises ConnectionError or LogError."""
-        last = await self._probe()
-        while not self.is_open or self.fold.sequence < last:
+        info = await self._probe()
+        self.log.check_current(info)
+        while not self.is_open or self.fold.sequence < info.state.last_seq:
             await self.wait_for_change()
             if self._read_error:
                 raise ConnectionError(self._read_error)
@@ -119,8 +120,8 @@ class LogTailer:
             log.warning("partition unavailable", partition=self.log.partition, reason=reason)
         self.info, self._leader_error = None, reason
 
-    async def _probe(self) -> int:
-        """Return the leader's last sequence number, and start to catch up with it."""
+    async def _probe(self) -> LogInfo:
+        """Return the leader's state, and start to catch up with it."""
         applied = self.fold.sequence
         self.info = info = await self.log.fetch_info()
         self._on_leader_heard(info.state.last_seq)
@@ -128,7 +129,7 @@ class LogTailer:
             self._verified_on = 0
         if self._needs_verifying or self.fold.sequence < self._target:
             self._is_behind.set()
-        return info.state.last_seq
+        return info
 
     def _on_leader_heard(self, sequence: int) -> None:
         if self._leader_error and self.is_open:

@@ -1,5 +1,6 @@
 """Reads that start from index entries equal a fold from the first message, in any thread or process."""
 
+import json
 import multiprocessing
 import threading
 from itertools import islice
@@ -124,3 +125,34 @@ def test_stopped_cluster_is_one_retryable_error(tmp_path: Path) -> None:
     ) as raised:
         JetStreamHistory(NatsCluster(tmp_path, 3).address(), ADMIN, PARTITIONS)
     assert raised.value.retryable
+
+
+@pytest.mark.parametrize(
+    "replicas",
+    [
+        pytest.param({"n1": 0, "n2": 0}, id="follower"),
+        pytest.param({"n0": 5_000_000_000, "n2": 5_000_000_000}, id="deposed leader"),
+    ],
+)
+async def test_the_end_of_a_log_is_not_taken_from_a_stale_server(
+    admin: Connection, monkeypatch: pytest.MonkeyPatch, replicas: dict[str, int]
+) -> None:
+    """A server gives these answers after a restart or a pause, but only for a moment."""
+    writer = await write_log(admin, 0)
+    await writer.append("tape", [b"first"])
+    subject, request = f"$JS.API.STREAM.INFO.{writer.log.name}", Connection.request
+    members = [{"name": name, "current": False, "active": active} for name, active in replicas.items()]
+    stale = json.loads(await admin.request(subject, b"", 30)) | {"cluster": {"leader": "n1", "replicas": members}}
+    await writer.append("tape", [b"second"])
+    answers = [json.dumps(stale).encode()]
+
+    async def answer(connection: Connection, asked: str, payload: bytes, timeout_s: float) -> bytes:
+        reply = await request(connection, asked, payload, timeout_s)
+        return answers.pop() if asked == subject and answers else reply
+
+    monkeypatch.setattr(Connection, "request", answer)
+    assert JetStreamHistory(admin.address, ADMIN, PARTITIONS).partitions["sym-1"].end == 2
+    async with reading_client(admin, "sym-1") as client:
+        answers += [json.dumps(stale).encode()] * 2  # a background probe may take one
+        with pytest.raises(ConnectionError, match="sym-1 has no reachable leader"):
+            await client.state("sym-1")
