@@ -67,7 +67,7 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
         for pair in _pairs(venue):
             active = decisions_about(*pair, decision_records).version
             if active != pair.installed_version(venue) and (active is None or not only_new):
-                replicas = await fetch_replica_status(venue, peer.statuses, *pair)
+                replicas = await fetch_replica_status(venue, peer.statuses, *pair, needs_all_nodes=active is not None)
                 running = [
                     role for role, replica in replicas.items() if replica is not None and not replica.status.stopped
                 ]
@@ -160,7 +160,7 @@ async def activate(
 
     Each replica first writes a checkpoint and exits. The new version is activated once all have exited; if that fails,
     the previous version resumes. Pairs that share a process with `pair` are switched too, because a process runs one
-    installation. Raises UsageError before anything is published, and CheckFailedError afterwards.
+    installation. Raises UsageError or UnreachableError before anything is published, and CheckFailedError afterwards.
     """
     pairs = _affected_pairs(venue, pair, version)
     await peer.open(COMMAND, STREAM)  # locks out other operators
@@ -218,7 +218,7 @@ async def _replica_start_times(venue: Venue, client: StatusClient, pairs: list[R
     return {
         role: replica.started
         for pair in pairs
-        for role, replica in (await fetch_replica_status(venue, client, *pair)).items()
+        for role, replica in (await fetch_replica_status(venue, client, *pair, needs_all_nodes=True)).items()
         if replica is not None
         and (replica.status.version != pair.installed_version(venue) or not replica.status.stopped)
     }

@@ -90,6 +90,8 @@ async def _check_replicas_paused(venue: Venue, client: StatusClient, target: Qua
     No replica may be past the position, or reach it without having read the quarantine.
     """
     replicas = await fetch_replica_status(venue, client, target.kind, target.partition)
+    if not any(replicas.values()):  # otherwise a paused replica shows that one on a lost node cannot pass either
+        replicas = await fetch_replica_status(venue, client, target.kind, target.partition, needs_all_nodes=True)
     running = {role: replica for role, replica in replicas.items() if replica is not None}
     for role, replica in running.items():
         if replica.status.position != target.position or not replica.status.stopped:

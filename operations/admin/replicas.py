@@ -4,7 +4,8 @@ from typing import NamedTuple
 
 from msgspec import ValidationError
 
-from exchange.hosting.status_client import StatusClient
+from exchange.hosting.status_client import NodeUnreachableError, StatusClient
+from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import DecoderStatus
 from operations.config.venue import Venue
 from operations.errors import UnreachableError
@@ -19,11 +20,12 @@ class RunningReplica(NamedTuple):
 
 
 async def fetch_replica_status(
-    venue: Venue, client: StatusClient, kind: str, partition: str
+    venue: Venue, client: StatusClient, kind: str, partition: str, needs_all_nodes: bool = False
 ) -> dict[str, RunningReplica | None]:
-    """Return each replica's status by role, or None if it is not running.
+    """Return each replica's status by role, or None if it is not running or its node does not respond.
 
-    Raises UnreachableError if a process exists but gives no valid status, because its state is then unknown.
+    Raises UnreachableError if a process exists but gives no valid status, because its state is then unknown. With
+    `needs_all_nodes`, it also does so if a node does not respond: that node may only be cut off, and still run.
     """
     replicas: dict[str, RunningReplica | None] = {}
     for process in venue.processes_in_family("decoders"):
@@ -36,7 +38,10 @@ async def fetch_replica_status(
                 raise UnreachableError(f"{process.name} is not responding; stop it first") from error
             except ValidationError as error:
                 raise UnreachableError(f"{process.name} sent a malformed status ({error}); stop it first") from error
-            except (OSError, ValueError):
+            except (OSError, ValueError) as error:
+                if needs_all_nodes and isinstance(error, NodeUnreachableError):
+                    reason = f"{process.name} {reason_of(error)}, so it may still be running"
+                    raise UnreachableError(f"{reason}; start or replace that node first") from error
                 replicas[str(role)] = None
             else:
                 replica = find_decoder_status(status, role)

@@ -13,7 +13,7 @@ from pathlib import Path
 from exchange.hosting.hangup import handle_hangup
 from exchange.hosting.limits import SupervisionLimits
 from exchange.hosting.process_config import ProcessConfig, load_process_config
-from exchange.hosting.status_client import NODE, relay_statuses
+from exchange.hosting.status_client import NODE, name_supervisor, open_status_client, relay_statuses
 from exchange.streams.api import ForeignRecordsError
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import system_reason_of
@@ -56,19 +56,31 @@ async def run_venue(
 ) -> None:
     """Run the venue until SIGTERM, SIGINT or SIGHUP. Once every process is ready, start `bots` and call `announce`.
 
-    On JetStream, run only the processes of `node`. Raises UsageError if `data_dir` or a port is in use or the reference
-    data was changed, CheckFailedError if a process fails during start-up, and UnreachableError if the NATS cluster is
-    unavailable for `cluster_wait_s`. In every case, all started processes are stopped first.
+    On JetStream, run only the processes of `node`. Raises UsageError if `data_dir`, a port or `node` is in use or the
+    reference data was changed, CheckFailedError if a process fails during start-up, and UnreachableError if the NATS
+    cluster is unavailable for `cluster_wait_s`. In every case, all started processes are stopped first.
     """
     plan = plan_processes(venue, data_dir, node)
     with lock_data_dir(data_dir):
         check_ports_free(venue, node=node)
+        if node is not None:
+            await check_node_stopped(peer_config(venue, data_dir, OPERATOR), node)
         (run_dir(data_dir) / _ADDED_FILE).unlink(missing_ok=True)
         for config in plan.values():
             write_process_config(config)
         supervisor = _Node(venue, data_dir, plan, bots)
         async with relay_statuses(peer_config(venue, data_dir, OPERATOR, node), node, supervisor.process_names):
             await supervisor.run(announce)
+
+
+async def check_node_stopped(operator: ProcessConfig, node: str) -> None:
+    """Raise UsageError if a supervisor of `node` responds. Status requests would reach either of two at random."""
+    async with open_status_client(operator) as client:
+        try:
+            await client.fetch(name_supervisor(node))
+        except (OSError, ValueError):
+            return
+    raise UsageError(f"--node {node}: is already running; stop it, or choose another node")
 
 
 @contextmanager

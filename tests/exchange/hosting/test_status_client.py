@@ -16,11 +16,15 @@ from exchange.hosting.status_client import StatusClient, open_status_client, rel
 from exchange.telemetry.status import CommitterStatus, FollowerStatus, ProcessStatus
 from exchange.telemetry.status_socket import serve_status
 from exchange.unix_sockets import listen_unix
+from operations.admin.activation import ReplicaPair, _replica_start_times
+from operations.admin.quarantine import QuarantineTarget, _check_replicas_paused
 from operations.config.loader import load_venue
 from operations.config.process_plan import OBSERVER, OPERATOR, peer_config, plan_processes
 from operations.config.venue import Venue
+from operations.errors import UnreachableError, UsageError
 from operations.monitoring.status_poller import StatusPoller
 from operations.supervisor.nats_server import find_server, write_server_config
+from operations.supervisor.node import check_node_stopped
 from tests.operations.venues import CONFIGS
 
 
@@ -120,3 +124,18 @@ async def test_reply_to_a_request_of_an_earlier_connection_is_not_fatal(venue: V
         with pytest.raises(ConnectionError, match="no responders"):
             await relay.request(relay.subjects.status("n2"), b"node", 30)
         assert relay.reason == ""
+
+
+async def test_replica_on_a_silent_node_is_not_taken_for_stopped(venue: Venue, client: StatusClient) -> None:
+    reason = "^clearing-a is on node n2, which does not respond, so it may still be running; start or replace that node"
+    with pytest.raises(UnreachableError, match=reason):
+        await _replica_start_times(venue, client, [ReplicaPair("clearer", "sym-1")])
+    with pytest.raises(UnreachableError, match=reason):
+        await _check_replicas_paused(venue, client, QuarantineTarget("clearer", "sym-1", 7))
+
+
+@pytest.mark.usefixtures("client")
+async def test_node_does_not_start_while_it_runs_elsewhere(venue: Venue, tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=r"^--node n3: is already running; stop it, or choose another node$"):
+        await check_node_stopped(peer_config(venue, tmp_path / "second", OPERATOR), "n3")
+    await check_node_stopped(peer_config(venue, tmp_path / "second", OPERATOR), "n2")
