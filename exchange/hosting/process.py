@@ -10,7 +10,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any
 
 import msgspec
 import uvloop
@@ -19,8 +19,6 @@ from msgspec.structs import replace
 from exchange.hosting.hangup import handle_hangup
 from exchange.hosting.parent_death import exit_with_supervisor
 from exchange.hosting.process_config import ProcessConfig, load_process_config
-from exchange.streams.access import AccessTable
-from exchange.streams.address import JETSTREAM
 from exchange.streams.api import LogError, StreamClient
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.client import LocalClient
@@ -29,9 +27,6 @@ from exchange.telemetry.log import last_error, logger, set_up_logging
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import LinkStatus, ProcessStatus
 from exchange.telemetry.status_socket import serve_status
-
-if TYPE_CHECKING:
-    from exchange.streams.jetstream.client import JetStreamClient
 
 log = logger()
 _libc = ctypes.CDLL(None)
@@ -212,8 +207,6 @@ def add_partitions(clients: dict[str, StreamClient], config: ProcessConfig) -> N
     by_sequencer = {home.sequencer: clients[home.name] for home in config.partitions if home.name in clients}
     for home in config.partitions:
         clients.setdefault(home.name, by_sequencer[home.sequencer])
-    if config.jetstream is not None:
-        cast("JetStreamClient", by_sequencer[JETSTREAM]).access = AccessTable(config.access)
 
 
 ReloadHandler = Callable[[ProcessConfig], Awaitable[None]]

@@ -16,14 +16,9 @@ async def run_indexer(config: ProcessConfig, stop: Stop) -> int:
     """Create, check and index the logs until shutdown. Return the exit code."""
     assert config.jetstream is not None
     indexer = Indexer(config.jetstream, config.name, config.limits.select(StreamLimits), build_retention(config))
-
-    async def reload(updated: ProcessConfig) -> None:
-        indexer.retainer.retention = build_retention(updated)
-        await indexer.open([home.name for home in updated.partitions])
-
     freeze_memory()
     indexer.start([home.name for home in config.partitions])
-    status_server = await serve(config, indexer.status, stop, reload)
+    status_server = await serve(config, indexer.status)
     try:
         await stop.wait([indexer.failed])
     except LogError as error:
@@ -32,7 +27,7 @@ async def run_indexer(config: ProcessConfig, stop: Stop) -> int:
         return 1 if isinstance(error, HistoryRemovedError) else exit_code_for(error)
     except StreamClientError as error:
         log.error("NATS cannot be used", reason=reason_of(error))
-        # During a reload, a server may reject a subject until its own config has been reloaded.
+        # While the servers' configs are being changed, only some of them may reject this process.
         return 1 if indexer.is_ready else EXIT_NO_RESTART
     finally:
         status_server.close()

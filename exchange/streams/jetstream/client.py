@@ -84,7 +84,7 @@ class JetStreamClient:
     """
 
     def __init__(self, address: JetStreamAddress, process: str, access: Iterable[Access], limits: StreamLimits) -> None:
-        self.access = AccessTable(access)
+        self._access = AccessTable(access)
         self._process = process
         self._limits = limits
         self._connection = Connection(address, process)
@@ -221,7 +221,7 @@ class JetStreamClient:
 
     def _check_may_write(self, partition: _Partition, stream: str) -> None:
         limits, streams = self._limits, partition.tailer.fold.streams
-        if not self.access.may_write(self._process, partition.name, stream):
+        if not self._access.may_write(self._process, partition.name, stream):
             raise StreamClientError(f"{self._process} may not write {partition.name} {stream}")
         if len(stream.encode()) > limits.stream_name_bytes:
             raise StreamClientError(f"{stream!r} is longer than limits.stream_name_bytes = {limits.stream_name_bytes}")
@@ -272,18 +272,20 @@ class JetStreamClient:
 
     async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
         """Return the ends of a partition and its streams, including every record committed before this call."""
-        if not self.access.may_see_ends(self._process, partition, streams or ()):
+        if not self._access.may_see_ends(self._process, partition, streams or ()):
             raise StreamClientError(f"{self._process} may not read {streams or 'the state'} of {partition}")
         tailer = self._partition(partition).tailer
         await tailer.sync()
         fold = tailer.fold
         if streams is None:
-            streams = tuple(name for name in fold.streams if self.access.may_see_ends(self._process, partition, [name]))
+            streams = tuple(
+                name for name in fold.streams if self._access.may_see_ends(self._process, partition, [name])
+            )
         ends = {name: fold.end_of(name) for name in streams if name in fold.streams}
         return PartitionState(EPOCH, fold.end, fold.end, ends, ends)
 
     def _check_may_read(self, partition: str, streams: tuple[str, ...] | None) -> None:
-        if not self.access.may_read(self._process, partition, streams):
+        if not self._access.may_read(self._process, partition, streams):
             raise StreamClientError(
                 f"{self._process} may not read {'all' if streams is None else streams} of {partition}"
             )

@@ -108,12 +108,12 @@ class Indexer:
 
     def __init__(self, address: JetStreamAddress, process: str, limits: StreamLimits, retention: Retention) -> None:
         self.is_ready = False
-        """Whether the logs of the first `open` exist, and have been checked and read."""
+        """Whether the logs exist, and have been checked and read."""
         self._limits = limits
         self._connection = Connection(address, process)
         self._partitions: dict[str, _IndexedPartition] = {}
         self._tailers: dict[str, LogTailer] = {}
-        self.retainer = Retainer(self._connection, self._tailers, retention)
+        self._retainer = Retainer(self._connection, self._tailers, retention)
         self._reason = "the logs are not checked yet"
         self.failed = self._connection.failed
 
@@ -127,23 +127,22 @@ class Indexer:
         await self._connection.close()
 
     async def _run(self, partitions: Sequence[str]) -> None:
-        await self.open(partitions)
+        await self._open(partitions)
         self.is_ready = True
         log.info("logs ready", partitions=len(partitions))
-        self._connection.spawn(self.retainer.run())
+        self._connection.spawn(self._retainer.run())
         while True:
             await asyncio.sleep(_CHECK_S)
             await self._prepare(tuple(self._partitions))
             for partition in self._partitions.values():
                 partition.check_end(time.monotonic())
 
-    async def open(self, partitions: Sequence[str]) -> None:
+    async def _open(self, partitions: Sequence[str]) -> None:
         """Create the logs of new partitions, and wait until each has been read to its end. Raises LogError."""
         await self._prepare(partitions)
         for name in partitions:
-            if name not in self._partitions:
-                self._partitions[name] = _IndexedPartition(self._connection, name)
-                self._tailers[name] = self._partitions[name].tailer
+            self._partitions[name] = _IndexedPartition(self._connection, name)
+            self._tailers[name] = self._partitions[name].tailer
         for name in partitions:
             while not self._tailers[name].is_open:
                 await self._tailers[name].wait_for_change()

@@ -16,7 +16,7 @@ def escape_token(text: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Subjects:
-    """The subjects of one venue, which all start with `ordinal.<venue>`. Several venues can share a cluster."""
+    """The subjects of one venue, which all start with `ordinal.<venue>`."""
 
     venue: str
 

@@ -101,21 +101,20 @@ async def test_three_indexers_create_the_logs_together_and_add_partitions(
 ) -> None:
     monkeypatch.setattr("exchange.streams.jetstream.indexer._SUSPECT_S", 30)
     with NatsCluster(tmp_path, 3).running() as cluster:
-        configs = [configure(tmp_path / f"r{name}", cluster.address(first=name)) for name in cluster.names]
-        async with running(configs[0]) as first, running(configs[1]) as second, running(configs[2]) as third:
+        for partitions in (PARTITIONS, (*PARTITIONS, "sym-2")):
+            configs = [
+                configure(tmp_path / f"r{name}", cluster.address(first=name), partitions) for name in cluster.names
+            ]
+            async with running(configs[0]) as first, running(configs[1]) as second, running(configs[2]) as third:
+                for config in configs:
+                    status = await wait_for_status(
+                        config, lambda it: it.ready and all(each.leader for each in it.replication.values())
+                    )
+                    servers = {name: {each.leader, *each.followers} for name, each in status.replication.items()}
+                    assert servers == {name: {"n0", "n1", "n2"} for name in partitions}
+            assert (first.result(), second.result(), third.result()) == (0, 0, 0)
             for config in configs:
-                await wait_for_status(config, lambda status: status.ready)
-            for config in configs:
-                write_process_config(
-                    replace(config, partitions=(*config.partitions, PartitionHome("sym-2", JETSTREAM)))
-                )
-            for config in configs:
-                status = await wait_for_status(
-                    config, lambda it: "sym-2" in it.replication and it.replication["sym-2"].leader
-                )
-                replication = status.replication["sym-2"]
-                assert {replication.leader, *replication.followers} == {"n0", "n1", "n2"}
-        assert (first.result(), second.result(), third.result()) == (0, 0, 0)
+                config.status_path.unlink(missing_ok=True)
 
 
 async def test_status_counts_records_by_tag_and_reports_differences(admin: Connection, tmp_path: Path) -> None:
