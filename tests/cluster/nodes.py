@@ -120,7 +120,7 @@ class Cluster:
             await node.wait_for_health("ok")
 
     async def find_leader(self, partition: str) -> Node:
-        """Return the node whose NATS server leads a partition."""
+        """Return the node whose NATS server leads a partition, once both followers have caught up."""
         address = self.observer.jetstream
         assert address is not None
         subjects = Subjects(address.venue)
@@ -132,7 +132,9 @@ class Cluster:
                 while True:
                     with suppress(nats.errors.TimeoutError, KeyError):  # an election is in progress
                         reply = await connection.request(f"$JS.API.STREAM.INFO.{subjects.log_name(partition)}")
-                        return self.nodes[json.loads(reply.data)["cluster"]["leader"]]
+                        group = json.loads(reply.data)["cluster"]
+                        if all(follower["current"] for follower in group["replicas"]):
+                            return self.nodes[group["leader"]]
                     await asyncio.sleep(0.1)
         finally:
             await connection.close()

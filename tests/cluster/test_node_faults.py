@@ -97,6 +97,7 @@ class FaultInjector:
             await asyncio.to_thread(node.server.wait)
             await self._flow.wait_until_trading(self._flow.clients)
             node.start_server()
+            await self._cluster.find_leader(partition)  # health does not report a follower that is only briefly behind
 
     async def _kill(self, node: Node) -> None:
         node.kill()

@@ -65,7 +65,7 @@ class _Follower(msgspec.Struct):
     name: str
     current: bool
     active: int = 0
-    """Nanoseconds since the leader last heard from this follower."""
+    """Nanoseconds since the leader last heard from this follower, or 0 if it never has."""
 
 
 class _Cluster(msgspec.Struct):
@@ -89,7 +89,7 @@ class LogInfo(msgspec.Struct):
     def is_leader_isolated(self, silence_s: float) -> bool:
         """Return whether the leader has heard from too few followers for a quorum in the last `silence_s`."""
         followers = [] if self.cluster is None else self.cluster.followers
-        return 2 * sum(follower.active < silence_s * 1e9 for follower in followers) < len(followers)
+        return 2 * sum(0 < follower.active < silence_s * 1e9 for follower in followers) < len(followers)
 
 
 def log_metadata(venue: str, partition: str) -> dict[str, str]:
