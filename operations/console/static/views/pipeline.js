@@ -196,7 +196,7 @@ function nodeTable({ nodes, leaders = {} }) {
   const columns = [
     ["Node", (node) => el("span", { title: node.processes.join(", ") }, node.name)],
     ["State", (node) => (node.running ? status("ok", "Running") : status("error", "Down"))],
-    ["Leader of", (node) => led(node).join(", "), "muted"],
+    ["Leader of", (node) => led(node).join(", "), "muted.wraps"],
   ];
   return table(columns, nodes, "dense");
 }
