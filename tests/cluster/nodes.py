@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
-import nats
 
-from exchange.streams.jetstream.subjects import Subjects
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.log_reader import LogReader
 from exchange.telemetry.status_socket import read_status
 from operations.config.loader import load_venue
 from operations.config.process_plan import peer_config
@@ -123,18 +123,15 @@ class Cluster:
         """Return the node whose NATS server leads a partition, once both followers have caught up."""
         address = self.observer.jetstream
         assert address is not None
-        subjects = Subjects(address.venue)
-        connection = await nats.connect(
-            list(address.servers), user="observer", password=address.password, inbox_prefix=subjects.inbox("observer")
-        )
+        connection = Connection(address, self.observer.name)
+        connection.start()
         try:
             async with asyncio.timeout(DEADLINE_S):
                 while True:
-                    with suppress(nats.errors.TimeoutError, KeyError):  # an election is in progress
-                        reply = await connection.request(f"$JS.API.STREAM.INFO.{subjects.log_name(partition)}")
-                        group = json.loads(reply.data)["cluster"]
-                        if all(follower["current"] for follower in group["replicas"]):
-                            return self.nodes[group["leader"]]
+                    with suppress(ConnectionError):  # an election is in progress
+                        group = (await LogReader(connection, partition).fetch_info()).cluster
+                        if all(follower.current for follower in group.followers):
+                            return self.nodes[group.leader]
                     await asyncio.sleep(0.1)
         finally:
             await connection.close()
