@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Literal
 
 from msgspec import Struct
 from msgspec.structs import asdict, astuple
@@ -47,7 +48,8 @@ class UnsupervisedProcess(Struct):
 
     name: str
     pid: int | None
-    state: ProcessState
+    state: ProcessState | Literal["unknown"]
+    """Unknown if its node does not answer: a node that is only cut off still runs its processes."""
 
 
 class DecoderRow(Struct):
@@ -223,13 +225,13 @@ def _processes(venue: Venue, polled: Mapping[str, PollResult]) -> Sequence[Child
         if isinstance(supervisor, NodeStatus):
             rows += supervisor.processes
         else:
-            rows += [_unsupervised(it.name, polled[it.name].status) for it in processes if it.node == node]
+            rows += [_unsupervised(it.name, polled[it.name].status, node) for it in processes if it.node == node]
     return rows
 
 
-def _unsupervised(name: str, status: ProcessStatus | None) -> UnsupervisedProcess:
+def _unsupervised(name: str, status: ProcessStatus | None, node: str | None) -> UnsupervisedProcess:
     if status is None:
-        return UnsupervisedProcess(name, None, ProcessState.STOPPED)
+        return UnsupervisedProcess(name, None, ProcessState.STOPPED if node is None else "unknown")
     return UnsupervisedProcess(name, status.pid, ProcessState.RUNNING if status.ready else ProcessState.STARTING)
 
 

@@ -61,7 +61,8 @@ class _Worker:
             except ConnectionError as error:
                 # A cluster in which no server accepts the first connection is stopped, so waiting would not help.
                 if (connection.is_cluster_unreachable and not connection.generation) or self.loop.time() > deadline:
-                    raise LogError(connection.reason or reason_of(error), retryable=True) from None
+                    reason = connection.reason or f"{reason_of(error)}; check that a quorum of NATS servers is running"
+                    raise LogError(reason, retryable=True) from None
             await asyncio.sleep(_RETRY_S if connection.generation else _CONNECTING_S)
         raise LogError(str(connection.failed.exception()))
 

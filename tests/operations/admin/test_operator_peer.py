@@ -5,6 +5,7 @@ import os
 import re
 import signal
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from msgspec import structs
@@ -91,11 +92,13 @@ async def test_second_operator_waits_for_the_first_or_times_out(
             assert re.fullmatch(r"BETA halted: sym-1 position \d+", await waiting)
 
 
-async def test_command_waits_for_a_restarting_gateway(
-    running: RunningVenue,
-) -> None:
-    gateway = running.data / "run" / "gateway-1.sock"
-    aside = gateway.rename(gateway.with_suffix(".aside"))
+async def test_command_waits_for_a_restarting_gateway(running: RunningVenue, tmp_path: Path) -> None:
+    # The command gets a run directory of its own, so that the venue's monitor does not poll the substitute gateway.
+    gateway = tmp_path / "run" / "gateway-1.sock"
+    gateway.parent.mkdir()
+    for file in (running.data / "run").iterdir():
+        if file.name != gateway.name:
+            gateway.with_name(file.name).symlink_to(file)
     ends = iter([None, None, 1_000])  # one poll for the sessions, then two for the applied commands
     sessions = [ACME_SESSION]
     starting = await serve_status(
@@ -104,12 +107,10 @@ async def test_command_waits_for_a_restarting_gateway(
         lambda: structs.replace(process_status("gateway-1", 0), sessions=sessions, operator={"sym-1": next(ends)}),
     )
     try:
-        async with connect_admin(demo_venue(), running.data, ANA) as admin_client:
+        async with connect_admin(demo_venue(), tmp_path, ANA) as admin_client:
             assert re.fullmatch(
                 r"ACME-1 sequence numbers reset to 1: sym-1 position \d+", await admin_client.reset_session("ACME-1")
             )
     finally:
         starting.close()
-        aside.rename(gateway)
-        await asyncio.sleep(0.05)  # the monitor polls this socket too, and its last connection must close
     assert list(ends) == []

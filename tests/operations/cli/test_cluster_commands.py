@@ -206,6 +206,8 @@ def test_commands_work_after_a_node_is_lost(run: Run, venue: RunningVenue) -> No
 
     wait_for(read_health, ("degraded", "follower n1 has not caught up"))
     assert run("status").splitlines()[:2] == ["health: degraded", "  node n1: does not respond"]
+    states = {row["name"]: row["state"] for row in json.loads(run("status --json"))["processes"]}
+    assert (states["matcher-a"], states["matcher-b"]) == ("unknown", "running")
     assert json.loads(run("book BETA --json"))["asks"] == [{"price": "10.10", "quantity": "70", "orders": 1}]
     assert mask(run("admin instrument halt GAMA --why test")) == "GAMA halted: sym-2 position N\n"
     assert re.fullmatch(r"transaction \d+: ok\n", run("ledger deposit BOLT 1 USD"))
