@@ -10,6 +10,7 @@ import itertools
 import logging
 import secrets
 import ssl
+import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any
@@ -109,9 +110,10 @@ class Connection:
         self._has_work.set()
         if self._connecting is not None and self.connected:
             await asyncio.wait((self._connecting,), timeout=2 * _CLOSE_TIMEOUT_S)
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        while self._tasks:  # nats-py swallows a cancellation in several places
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.wait(self._tasks, timeout=_RETRY_S)
         self.reason = "closed"
         if self.failed.done() and not self.failed.cancelled():
             self.failed.exception()  # otherwise asyncio prints a traceback for a failure that no user awaited
@@ -235,7 +237,7 @@ class Connection:
                     log.warning("NATS unreachable", reason=self.reason)
                     logged = self.reason
                 del client
-                gc.collect(0)  # each failed client is a reference cycle, and processes disable the collector
+                _collect_clients()
                 await asyncio.sleep(_RETRY_S)
 
     def _explain_failure(self, url: str, error: Exception) -> str:
@@ -315,7 +317,7 @@ class Connection:
         A process that stayed on another node's server would also be interrupted by the loss of that node.
         """
         subject = self.subjects.owner(self.process, f"{self.instance}-route")
-        while True:
+        while not _is_cancelled():
             await asyncio.sleep(_FAIL_BACK_S)
             client = Client()
             try:
@@ -329,7 +331,7 @@ class Connection:
             finally:
                 await _disconnect(client)
             del client
-            gc.collect(0)
+            _collect_clients()
 
     async def _send(self, client: Client) -> None:
         subscribed: set[str] = set()
@@ -347,10 +349,22 @@ class Connection:
             except (OSError, NatsError):
                 if client.is_connected:
                     raise
-            # nats-py swallows a cancellation that arrives while it flushes.
-            if (self._closing and not self._outgoing) or self.failed.done():
+            if (self._closing and not self._outgoing) or _is_cancelled():
                 return
             await self._has_work.wait()
+
+
+def _is_cancelled() -> bool:
+    """Return whether the current task has been cancelled. nats-py swallows the exception in several places."""
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0
+
+
+def _collect_clients() -> None:
+    """Free discarded clients, which are reference cycles, in a process that has disabled the garbage collector."""
+    # On another thread, the collector could finalize objects of the main event loop.
+    if not gc.isenabled() and threading.current_thread() is threading.main_thread():
+        gc.collect(0)
 
 
 def status_of(message: Msg) -> str:

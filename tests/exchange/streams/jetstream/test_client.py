@@ -5,6 +5,7 @@ import json
 import random
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 
@@ -309,6 +310,19 @@ async def test_replaced_log_stops_a_running_client(venue: Venue) -> None:
         with pytest.raises(LogError, match="has been replaced: message 1 has changed"):
             await asyncio.wait_for(one.failed, 30)
         assert writer.settled == 0
+
+
+async def test_connection_closes_while_it_tries_to_fail_back(venue: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connection, "_FAIL_BACK_S", 0)
+    await venue.cluster.create_log("sym-1", venue.name)
+    address = venue.cluster.address(venue.name)
+    for _ in range(10):
+        failed_over = Connection(replace(address, servers=("nats://127.0.0.1:1", *address.servers)), "one")
+        failed_over.start()
+        await until(lambda: failed_over.connected)  # noqa: B023
+        await asyncio.sleep(0.005)
+        closing = asyncio.ensure_future(failed_over.close())
+        await until(closing.done)
 
 
 async def test_old_server_is_rejected(venue: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
