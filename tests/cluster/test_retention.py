@@ -1,0 +1,61 @@
+"""A cluster from which retention has removed history restarts with its books and sessions, and keeps trading."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from tests.gateway.fix_client import FixClient, values
+from tests.operations.members import logged_on, logged_on_again
+from tests.operations.running_demo import RunningVenue, ordinal, running_demo, wait_until_healthy
+from tests.operations.venues import write_cluster
+
+SETTINGS = '[durability]\nhistory = "remove"\n[limits]\nhistory_s = 1\ncheckpoint_s = 1\n'
+
+
+def list_purged(venue: RunningVenue) -> set[str]:
+    return {event["partition"] for event in venue.events() if event["event"] == "history removed"}
+
+
+async def trade_until_purged(venue: RunningVenue) -> FixClient:
+    """Leave a bid of 100 BETA at 9.90, and then enter and cancel orders until retention has removed its records."""
+    acme = await logged_on(venue, "ACME-1")
+    await acme.order("resting", "buy 100 BETA 9.90")
+    await acme.until("|150=0|")
+    async with asyncio.timeout(300):
+        while not list_purged(venue) >= {"sym-1", "user-1", "session"}:
+            # A clearer takes checkpoints only while its tape grows, and retention waits for every replica.
+            for symbol in ("GAMA", *["BETA"] * 20):
+                await acme.order(name := f"o{acme.number}", f"buy 1 {symbol} 9.80")
+                await acme.until("|150=0|")
+                await acme.cancel(f"c{name}", name, symbol=symbol)
+                await acme.until("|150=4|")
+    await acme.log_off()
+    return acme
+
+
+async def hit_the_bid(venue: RunningVenue, before: FixClient) -> list[str]:
+    acme, bolt = await logged_on_again(venue, before), await logged_on(venue, "BOLT-1")
+    await bolt.order("sell", "sell 40 BETA 9.90")
+    fills = await acme.until("|150=F|")
+    await bolt.until("|150=F|")
+    for member in (acme, bolt):
+        await member.log_off()
+    return fills[-1:]
+
+
+@pytest.mark.long
+@pytest.mark.soak
+def test_purged_cluster_restarts_and_trades(tmp_path: Path) -> None:
+    config, data = write_cluster(tmp_path, append=SETTINGS), tmp_path / "data"
+    with running_demo(data, config) as venue:
+        wait_until_healthy(venue.port_base + 80)
+        acme = asyncio.run(trade_until_purged(venue))
+    with running_demo(data, config) as venue:
+        wait_until_healthy(venue.port_base + 80)
+        fill = asyncio.run(hit_the_bid(venue, acme))
+        assert [values(fill, tag) for tag in (11, 32, 151)] == [["resting"], ["40"], ["60"]]
+        audit = ("audit", str(config), "--data", str(data), "--port-base", str(venue.port_base))
+        recent, whole = ordinal(*audit, "--from-checkpoint"), ordinal(*audit)
+        assert recent.returncode == 0, recent.stderr
+        assert (whole.returncode, "retention has removed the records before" in whole.stderr) == (1, True), whole.stderr
