@@ -106,25 +106,25 @@ class Outbox:
         if publication is None or not publication.is_open:
             return
         state = self._tailer.fold.streams[stream]
-        if state.fencing_token != publication.fencing_token:
-            if state.owner == (self._connection.process, self._connection.instance):
-                publication.release()  # this client has claimed the stream again
-                publication.on_lost = None
-            publication.mark_lost()
-        elif runs:
-            publication.advance(state, runs)
-        else:
+        if state.fencing_token == publication.fencing_token:
+            if runs:
+                publication.advance(state, runs)
+                self._progressed[publication] = None
             return
-        self._progressed[publication] = None
+        publication.mark_lost()
+        if state.owner != (self._connection.process, self._connection.instance):  # not claimed again by this client
+            if not publication.is_released:
+                log.warning("stream lost to another owner", partition=publication.partition, stream=stream)
+            # At once, so that the owner never finds `lost` set before it has been notified.
+            if publication.on_lost is not None:
+                publication.on_lost()
 
     def on_batch_end(self) -> None:
         """Notify the writers of the records that have settled, and send what has waited for them."""
         progressed, self._progressed = self._progressed, {}
         for publication in progressed:
-            if publication.lost and not publication.is_released:
-                log.warning("stream lost to another owner", partition=publication.partition, stream=publication.name)
-            if (notify := publication.on_lost if publication.lost else publication.on_appended) is not None:
-                notify()
+            if publication.on_appended is not None and not publication.lost:
+                publication.on_appended()
         while self._rounds and self._rounds[0].is_settled:
             self._rounds.popleft()
             self._progressed_at, self._resends = time.monotonic(), 0

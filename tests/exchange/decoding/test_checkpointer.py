@@ -92,8 +92,9 @@ async def test_corrupt_snapshot_is_skipped(tmp_path: Path) -> None:
             await venue.publish(25, bytes(INDEX_GRAIN))
             await until(lambda: len(venue.checkpoints()) == 2)
         other = venue.operator.publication("state", "other", None, from_end=True)
-        await other.wait_open()  # from here on the snapshot is read from the disk
-        await other.wait_settled()
+        await other.wait_open()
+        other.stage([b"later"])
+        await other.wait_settled()  # the sequencer has now evicted the snapshot from its cache
         log = venue.sequencer.log.reader
         state = log.partitions["state"]
         stream = state.stream("echo/sym-1/a")
@@ -103,7 +104,7 @@ async def test_corrupt_snapshot_is_skipped(tmp_path: Path) -> None:
         (segment,) = log.segments
         written = segment.path.read_bytes()
         offset = written.index(block) + len(block) - 1
-        segment.path.write_bytes(written[:offset] + b"?" + written[offset + 1 :])
+        segment.path.write_bytes(written[:offset] + bytes([written[offset] ^ 1]) + written[offset + 1 :])
         async with echo_replica(venue) as driver:
             assert driver.status().checkpoint.end == 10
 
