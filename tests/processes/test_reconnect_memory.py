@@ -23,6 +23,7 @@ from tests.operations.running_demo import DEADLINE_S, RunningVenue, running_demo
 from tests.operations.venues import write_demo
 
 ROUNDS = 30
+MAX_GROWTH, MAX_SAMPLES = 10 * ROUNDS, 20
 ORDER_ENTRY, DROP_COPY, STREAMS, HTTP = 1, 2, 3, 80
 OTHER_ROLES = """
 [process.committer-2]
@@ -72,6 +73,11 @@ def measure(venue: RunningVenue) -> dict[str, Any]:
         usage[name] = json.loads(report.read_text())
         report.unlink()
     return usage
+
+
+def count_growth(name: str, before: dict[str, Any], samples: list[dict[str, Any]]) -> int:
+    """Return the number of objects that a process has gained, in the sample in which it had the fewest."""
+    return int(min(sample[name]["objects"] for sample in samples) - before[name]["objects"])
 
 
 def send(port: int, tls: ssl.SSLContext | None, request: bytes, waits: bool = True) -> bytes:
@@ -142,7 +148,10 @@ def test_no_process_grows_over_reconnects(tmp_path: Path, has_tls: bool) -> None
             reconnect(venue, tls)
         # The minimum of several samples excludes work in progress, such as a poll by the monitor.
         samples = [measure(venue) for _ in range(3)]
+        while len(samples) < MAX_SAMPLES and any(count_growth(name, before, samples) >= MAX_GROWTH for name in before):
+            time.sleep(0.13)  # so that the samples fall at different points of the monitor's polling interval
+            samples.append(measure(venue))
     for name, usage in before.items():
         assert samples[-1][name]["leaked"] == {}, name
-        assert min(sample[name]["objects"] for sample in samples) - usage["objects"] < 10 * ROUNDS, name
+        assert count_growth(name, before, samples) < MAX_GROWTH, name
         assert min(sample[name]["descriptors"] for sample in samples) - usage["descriptors"] < ROUNDS // 2, name
