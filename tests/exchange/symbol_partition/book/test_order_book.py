@@ -148,6 +148,7 @@ def test_book_side_matches_a_sorted_list_model(program: list[tuple[str, int, int
 def test_removed_orders_leave_no_reference_cycle() -> None:
     gc.collect()
     gc.disable()
+    gc.set_debug(gc.DEBUG_SAVEALL)
     try:
         book = Book()
         for number in range(1_000):
@@ -160,8 +161,12 @@ def test_removed_orders_leave_no_reference_cycle() -> None:
         book.bids.match(None, 10**9)
         book.asks.match(None, 10**9)
         assert (book.bids.best(), book.asks.best()) == (None, None)
-        assert gc.collect() == 0
+        gc.collect()
+        # Threads and finalizers of earlier tests also produce garbage, so count only the book's classes.
+        assert [found for found in gc.garbage if type(found).__module__ == Book.__module__] == []
     finally:
+        gc.set_debug(0)
+        gc.garbage.clear()
         gc.enable()
 
 
