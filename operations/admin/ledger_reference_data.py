@@ -17,7 +17,7 @@ from exchange.records.clearing.operations import DefineAsset, LedgerRefdata, dec
 from exchange.records.codec import encode, try_decode
 from exchange.records.partitions import CLEARING
 from exchange.records.positions import Position
-from exchange.records.trading.reference_data import STREAM, InstrumentAdded, LimitSet, RefdataRecord
+from exchange.records.trading.reference_data import STREAM, LimitSet, Listing, RefdataRecord
 from operations.admin.operator_peer import OperatorPeer
 from operations.config.assets import resolve_scales
 from operations.config.venue import Venue
@@ -50,11 +50,12 @@ async def find_missing_assets(
 ) -> list[DefineAsset]:
     """Return the definitions that the stream lacks, for the config and for the instruments among the `market` records.
 
-    Raises ConfigError as `resolve_assets` does, and CheckFailedError if the ledger is unreadable.
+    The last listing of each symbol counts. Call this before publishing a listing or a change: it raises ConfigError if
+    the lot is finer than its asset's scale (see `resolve_assets`), and CheckFailedError if the ledger is unreadable.
     """
     if not venue.has_clearing:
         return []
-    listed = [entry for entry in market if isinstance(entry, InstrumentAdded)]
+    listed = [entry for entry in market if isinstance(entry, Listing)]
     defined = {record.asset: record.scale for record in published if isinstance(record, DefineAsset)}
     scales = resolve_assets(venue, defined, listed)
     missing = [name for name in scales if name not in defined]
@@ -74,7 +75,7 @@ def _read_scales(venue: Venue, data_dir: Path) -> Mapping[str, int]:
         raise CheckFailedError(f"{error}; nothing was published") from error
 
 
-def resolve_assets(venue: Venue, defined: Mapping[str, int], listed: Iterable[InstrumentAdded]) -> dict[str, int]:
+def resolve_assets(venue: Venue, defined: Mapping[str, int], listed: Iterable[Listing]) -> dict[str, int]:
     """Return the scales of the `defined` assets, and of those that the config and the `listed` instruments need.
 
     Raises ConfigError if a scale was changed, or if an instrument does not fit its assets.
@@ -84,7 +85,7 @@ def resolve_assets(venue: Venue, defined: Mapping[str, int], listed: Iterable[In
     for name, scale in declared.items():
         if defined.get(name, scale) != scale:
             errors.add(f"asset[{name}].scale", f"changed to {scale}; must keep the published value {defined[name]}")
-    instruments = {table.symbol: table.to_record() for table in venue.instruments}
+    instruments: dict[str, Listing] = {table.symbol: table.to_record() for table in venue.instruments}
     instruments |= {entry.symbol: entry for entry in listed}
     scales = resolve_scales({**declared, **defined}, list(instruments.values()), errors)
     if len(scales) > (limit := venue.limits.select(LedgerLimits).ledger_assets):

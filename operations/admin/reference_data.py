@@ -26,6 +26,7 @@ from exchange.records.trading.reference_data import (
     DropCopyScopeSet,
     InstrumentAdded,
     LimitSet,
+    ListingUpdate,
     ParticipantAdded,
     RefdataRecord,
     ReferenceData,
@@ -127,7 +128,7 @@ def _find_conflicts(
 
 def config_key(entry: RefdataRecord) -> str:
     """Return an entry's config key: `instrument[ALFA]`, `participant[ACME]`, `limits.remembered_orders`."""
-    if isinstance(entry, InstrumentAdded):
+    if isinstance(entry, InstrumentAdded | ListingUpdate):
         return f"instrument[{entry.symbol}]"
     if isinstance(entry, ParticipantAdded):
         return f"participant[{entry.participant}]"
@@ -206,7 +207,7 @@ def read_entries(venue: Venue, partition: str, payloads: Sequence[bytes]) -> lis
             sessions[entry.session] = entry
         elif isinstance(entry, SessionRemoved):
             sessions.pop(entry.session, None)
-        elif not isinstance(entry, DropCopyScopeSet | ResetScheduleSet) and not _is_changeable(entry):
+        elif not isinstance(entry, DropCopyScopeSet | ResetScheduleSet | ListingUpdate) and not _is_changeable(entry):
             entries.append(entry)
     return [*entries, *sessions.values()]
 

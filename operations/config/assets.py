@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from exchange.records.clearing.trades import DEFAULT_QUOTE_SCALE
-from exchange.records.trading.reference_data import InstrumentAdded
+from exchange.records.trading.reference_data import Listing
 from operations.config.venue import Venue
 from operations.errors import ConfigErrors
 
@@ -17,9 +17,7 @@ def check_assets(venue: Venue, errors: ConfigErrors) -> None:
         errors.add("asset", "unused; applies only to a venue with [partition.clearing]")
 
 
-def resolve_scales(
-    declared: Mapping[str, int], instruments: Sequence[InstrumentAdded], errors: ConfigErrors
-) -> dict[str, int]:
+def resolve_scales(declared: Mapping[str, int], instruments: Sequence[Listing], errors: ConfigErrors) -> dict[str, int]:
     """Return the scale of each declared asset and each asset of `instruments`, by name.
 
     An undeclared asset gets the decimals of its finest lot, and at least 2 if it is a quote asset. An instrument that

@@ -40,7 +40,7 @@ class InstrumentOptions(Options, frozen=True):
     """The optional settings of an instrument.
 
     - `price_band_bps`: the maximum distance of a limit price from the last trade price, in basis points (1,000 is 10%).
-    - `base`, `quote`: the assets of its trades. None selects the default; see InstrumentAdded.
+    - `base`, `quote`: the assets of its trades. None selects the default; see Listing.
     """
 
     price_band_bps: _Positive | None = None
@@ -48,8 +48,8 @@ class InstrumentOptions(Options, frozen=True):
     quote: _Text | None = None
 
 
-class InstrumentAdded(Payload, frozen=True, tag=Kind.INSTRUMENT_ADDED.value):
-    """Lists an instrument in this partition. `units` is a `Units`, and `max_order_qty` is in lots."""
+class Listing(Payload, frozen=True):
+    """The base of the records with all settings of an instrument. `units` is a `Units`; `max_order_qty` is in lots."""
 
     symbol: _Text
     units: tuple[_Positive, _Decimals, _Positive, _Decimals]
@@ -67,6 +67,30 @@ class InstrumentAdded(Payload, frozen=True, tag=Kind.INSTRUMENT_ADDED.value):
     def quote_asset(self) -> str:
         """The asset that the buyer pays, in which prices are quoted."""
         return self.options.quote or DEFAULT_QUOTE_ASSET
+
+
+class InstrumentAdded(Listing, frozen=True, tag=Kind.INSTRUMENT_ADDED.value):
+    """Lists an instrument in this partition, open for trading. A symbol that was delisted here is listed halted."""
+
+
+class InstrumentRelisted(Listing, frozen=True, tag=Kind.INSTRUMENT_RELISTED.value):
+    """Lists an instrument halted, after it was delisted in this partition or another one."""
+
+
+class InstrumentChanged(Listing, frozen=True, tag=Kind.INSTRUMENT_CHANGED.value):
+    """Replaces the settings of a listed instrument. New units or assets halt it and cancel its orders."""
+
+
+class InstrumentDelisted(Payload, frozen=True, tag=Kind.INSTRUMENT_DELISTED.value):
+    """Ends trading in a listed instrument in this partition, and cancels its orders.
+
+    `moved_to` is the partition that will list the instrument next, or None if this is not part of a move.
+    """
+
+    symbol: _Text
+    who: str = CONFIG
+    why: str = ""
+    moved_to: _Text | None = None
 
 
 class ParticipantOptions(Options, frozen=True):
@@ -231,7 +255,10 @@ class ResetScheduleSet(Payload, frozen=True, tag=Kind.RESET_SCHEDULE_SET.value):
 ReferenceData = InstrumentAdded | ParticipantAdded | LimitSet | DayEndSet | SessionAdded | AccountAdded
 """Records that add reference data."""
 
-RefdataRecord = ReferenceData | SessionRemoved | DropCopyScopeSet | ResetScheduleSet
+ListingUpdate = InstrumentRelisted | InstrumentChanged | InstrumentDelisted
+"""Records that supersede an instrument's listing; see exchange.records.trading.listings."""
+
+RefdataRecord = ReferenceData | ListingUpdate | SessionRemoved | DropCopyScopeSet | ResetScheduleSet
 """Any record of the stream, including those that supersede an earlier one."""
 
 _decode: Callable[[bytes], RefdataRecord] = msgspec.msgpack.Decoder(RefdataRecord).decode
