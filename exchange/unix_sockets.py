@@ -1,7 +1,7 @@
 """Unix sockets at paths of any length.
 
-A socket address holds 107 bytes (unix(7)). A longer path is addressed through a descriptor of its directory, as
-`/proc/self/fd/N/NAME`, so the socket file keeps its place and its permissions.
+A socket address holds 107 bytes on Linux and 103 on macOS (unix(7)). A longer path is addressed through an alias of its
+directory, so the socket file keeps its place and its permissions.
 """
 
 import asyncio
@@ -11,7 +11,9 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-_MAX_ADDRESS_BYTES = 107
+from exchange.operating_system import alias_directory
+
+_MAX_ADDRESS_BYTES = 103
 
 
 @contextmanager
@@ -20,11 +22,8 @@ def unix_address(path: Path | str) -> Iterator[str]:
     if len(os.fsencode(path)) <= _MAX_ADDRESS_BYTES:
         yield str(path)
         return
-    directory = os.open(Path(path).parent, os.O_PATH | os.O_DIRECTORY)
-    try:
-        yield f"/proc/self/fd/{directory}/{Path(path).name}"
-    finally:
-        os.close(directory)
+    with alias_directory(Path(path).parent) as directory:
+        yield f"{directory}/{Path(path).name}"
 
 
 async def listen_unix(protocol_factory: Callable[[], asyncio.Protocol], path: Path) -> asyncio.Server:

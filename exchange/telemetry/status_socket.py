@@ -6,7 +6,6 @@ as disconnected.
 """
 
 import asyncio
-import io
 import os
 import resource
 import socket
@@ -18,6 +17,7 @@ from typing import cast
 
 import msgspec
 
+from exchange.operating_system import read_resident_bytes
 from exchange.telemetry.status import ProcessStatus, StatusDocument
 from exchange.unix_sockets import listen_unix, unix_address
 
@@ -49,7 +49,7 @@ async def serve_status(path: Path, name: str, status: Callable[[], ProcessStatus
             pid=os.getpid(),
             started=started,
             now=time.time_ns(),
-            rss_bytes=_resident_bytes(),
+            rss_bytes=read_resident_bytes(),
             cpu_us=int((usage.ru_utime + usage.ru_stime) * 1_000_000),
         )
 
@@ -68,11 +68,6 @@ def read_progress_mark(path: Path) -> int:
         return path.stat().st_mtime_ns
     except OSError:
         return 0
-
-
-def _resident_bytes() -> int:
-    with io.FileIO("/proc/self/statm") as statm:
-        return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
 async def fetch_status(path: Path, timeout_s: float = 2.0) -> StatusDocument:

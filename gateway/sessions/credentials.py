@@ -2,9 +2,7 @@
 
 import asyncio
 import hmac
-import os
 import secrets
-import threading
 from collections import Counter
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -16,6 +14,7 @@ from argon2 import PasswordHasher
 from argon2.exceptions import InvalidHashError, VerificationError
 
 from exchange.hosting.process_config import SessionEntry
+from exchange.operating_system import set_thread_niceness
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.transport.pending_connections import site_of
 
@@ -162,7 +161,7 @@ class Authenticator:
 
 def _lower_thread_priority() -> None:
     """Lower this thread's priority, so that a burst of logons does not delay trading."""
-    os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _NICE)
+    set_thread_niceness(_NICE)
 
 
 def _verify(password_hash: str, password: bytes) -> bool:

@@ -13,6 +13,7 @@ import msgspec
 import typer
 import uvloop
 
+from exchange.operating_system import count_usable_cpus
 from exchange.records.positions import End
 from exchange.records.record import Record
 from exchange.telemetry.log import set_up_logging
@@ -279,7 +280,7 @@ def audit(
             if follow:
                 audited, proved = follow_audit(venue, data_dir, partition, progress)
             else:
-                jobs = jobs or len(os.sched_getaffinity(0))
+                jobs = jobs or count_usable_cpus()
                 audited, unproved = audit_venue(venue, data_dir, partition, progress, from_checkpoint, jobs)
     except DifferenceError as error:
         if as_json:

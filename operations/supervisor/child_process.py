@@ -1,7 +1,5 @@
-"""A child process that can be awaited without polling."""
+"""A child process that can be awaited."""
 
-import asyncio
-import ctypes
 import os
 import signal
 import subprocess
@@ -9,10 +7,7 @@ import sys
 from pathlib import Path
 
 from exchange.hosting.parent_death import SUPERVISOR_PID
-
-_PIDFD_OPEN = 434
-"""The system call number on x86-64, ARM and RISC-V."""
-_libc = ctypes.CDLL(None, use_errno=True)
+from exchange.operating_system import wait_for_exit
 
 
 def command_line(module: str, config: Path) -> list[str]:
@@ -36,18 +31,7 @@ class ChildProcess:
 
     async def exited(self) -> int:
         """Wait for the process to exit. Return its exit code, or the negated number of the signal that killed it."""
-        loop, over = asyncio.get_running_loop(), asyncio.Event()
-        try:
-            watched = pidfd_open(self.pid)
-        except ProcessLookupError:  # already reaped, for example by terminate()
-            return self._process.wait()
-        loop.add_reader(watched, over.set)
-        try:
-            await over.wait()
-        finally:
-            loop.remove_reader(watched)
-            os.close(watched)
-        return self._process.wait()
+        return await wait_for_exit(self._process)
 
     def terminate(self) -> None:
         """Request a graceful shutdown (SIGTERM)."""
@@ -56,18 +40,6 @@ class ChildProcess:
     def kill(self) -> None:
         """Kill the process (SIGKILL)."""
         self._process.kill()
-
-
-def pidfd_open(pid: int) -> int:
-    """Open a descriptor that becomes readable when the process exits. Raise ProcessLookupError for an unknown pid.
-
-    Python builds that also target old systems, such as conda's, lack os.pidfd_open.
-    """
-    descriptor = int(_libc.syscall(_PIDFD_OPEN, pid, 0))
-    if descriptor < 0:
-        error = ctypes.get_errno()
-        raise OSError(error, os.strerror(error))
-    return descriptor
 
 
 def describe_exit(code: int) -> str:

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
+from exchange.operating_system import read_activity
 from exchange.telemetry.status_socket import read_progress_mark, read_status
 
 _CHECKS = 5
@@ -16,7 +17,7 @@ async def wait_until_hung(pid: int, status_path: Path, timeout_s: float, is_star
     Counts consecutive failed checks rather than elapsed time, so a pause of the supervisor or of the machine costs at
     most one check. A status request stays open across checks, so a slow reply also resets the count.
     """
-    failed_checks = previous_cpu_ticks = 0
+    failed_checks, previous_cpu_s = 0, 0.0
     previous_mark = read_progress_mark(status_path)
     request = asyncio.ensure_future(_request_fails(status_path))
     try:
@@ -25,13 +26,13 @@ async def wait_until_hung(pid: int, status_path: Path, timeout_s: float, is_star
                 request = asyncio.ensure_future(_request_fails(status_path))
             await asyncio.sleep(timeout_s / _CHECKS)
             unanswered = not request.done() or request.result()
-            suspended, cpu_ticks = _read_process_state(pid)
-            idle = cpu_ticks == previous_cpu_ticks
+            suspended, cpu_s = read_activity(pid)
+            idle = cpu_s == previous_cpu_s
             restoring = is_starting() and not idle  # restoring a snapshot blocks the event loop
             mark = read_progress_mark(status_path)
             failed = (suspended and idle) or (unanswered and not restoring and mark == previous_mark)
             failed_checks = failed_checks + 1 if failed else 0
-            previous_cpu_ticks, previous_mark = cpu_ticks, mark
+            previous_cpu_s, previous_mark = cpu_s, mark
     finally:
         request.cancel()
 
@@ -44,13 +45,3 @@ async def _request_fails(status_path: Path) -> bool:
     except OSError:
         return True  # the listen backlog is full
     return False
-
-
-def _read_process_state(pid: int) -> tuple[bool, int]:
-    """Return whether a signal or debugger has suspended the process, and its CPU time in clock ticks (proc(5))."""
-    try:
-        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-    except OSError:  # the process has just exited
-        return False, 0
-    state, user_ticks, system_ticks = fields[0], fields[11], fields[12]
-    return state in (b"T", b"t"), int(user_ticks) + int(system_ticks)

@@ -5,7 +5,7 @@ import select
 import signal
 from pathlib import Path
 
-from operations.supervisor.child_process import pidfd_open
+from exchange.operating_system import open_pidfd
 from tests.gateway.fix_client import FixClient, framed, numbers, values
 from tests.operations.running_demo import DEADLINE_S, RunningVenue, running_demo
 from tests.operations.venues import write_demo
@@ -50,7 +50,7 @@ def kill(venue: RunningVenue, gateway: str) -> None:
     pid = venue.pids()[gateway]
     for file in (venue.data / "run").glob(f"{gateway}.*"):
         file.unlink()
-    gone = pidfd_open(pid)
+    gone = open_pidfd(pid)
     os.kill(pid, signal.SIGKILL)
     assert select.select([gone], [], [], DEADLINE_S)[0] == [gone]
     os.close(gone)

@@ -1,7 +1,6 @@
 """The sequencer's side of one client connection: handshake, access checks, open streams and subscriptions."""
 
 import asyncio
-import os
 import secrets
 import socket
 import struct
@@ -9,6 +8,7 @@ from collections.abc import Callable, Iterator
 from hmac import compare_digest
 from typing import cast
 
+from exchange.operating_system import is_trusted_peer
 from exchange.records.positions import Position, StreamEnd, StreamPosition
 from exchange.streams.api import (
     NEXT_TOKEN,
@@ -52,7 +52,6 @@ _READ_SCAN_BYTES = 4 * _READ_BYTES
 """Bytes that one READ may scan, about 1 ms of work. A member that is catching up causes hundreds per second."""
 _READ_SCAN_BLOCKS = 100
 """Blocks that one READ may return. Small, scattered blocks each need their own disk read."""
-_CREDENTIALS = struct.Struct("3i")
 log = logger()
 
 
@@ -159,8 +158,7 @@ class Peer(asyncio.Protocol):
         assert self._transport is not None
         peer = self._transport.get_extra_info("socket")
         if peer.family == socket.AF_UNIX:
-            credentials = peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-            return int(_CREDENTIALS.unpack(credentials)[1]) in (os.getuid(), 0)
+            return is_trusted_peer(peer)
         secret = self._sequencer.secret
         if secret is None or not isinstance(proof, bytes):
             return False

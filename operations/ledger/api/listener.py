@@ -13,6 +13,7 @@ from typing import NamedTuple
 import msgspec
 from aiohttp import web
 
+from exchange.operating_system import set_send_timeout
 from operations.ledger.api.errors import ApiError
 from operations.ledger.api.responses import Error
 
@@ -39,7 +40,7 @@ def bind_tcp(host: str, port: int, limits: ListenerLimits) -> socket.socket:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     listening = socket.create_server((host, port), family=family, backlog=BACKLOG)
     # Otherwise a closing connection would wait forever for a client that does not read.
-    listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, min(limits.timeout_ms, 2**31 - 1))
+    set_send_timeout(listening, limits.timeout_ms)
     return listening
 
 

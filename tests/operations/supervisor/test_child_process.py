@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from operations.supervisor.child_process import ChildProcess, command_line, describe_exit, pidfd_open
+from exchange.operating_system import open_pidfd
+from operations.supervisor.child_process import ChildProcess, command_line, describe_exit
 
 
 async def test_the_exit_of_a_child_is_awaited() -> None:
@@ -63,11 +64,14 @@ time.sleep(60)
 
 
 @pytest.mark.parametrize("started", [True, False], ids=["running", "starting"])
-def test_a_child_dies_with_a_parent_that_is_killed(started: bool) -> None:
+@pytest.mark.parametrize("portable", ["0", "1"], ids=["linux", "portable"])
+def test_a_child_dies_with_a_parent_that_is_killed(started: bool, portable: str) -> None:
     command = [sys.executable, "-c", PARENT, CHILD.format(started=started)]
-    parent = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+    parent = subprocess.Popen(
+        command, stdout=subprocess.PIPE, text=True, env=os.environ | {"ORDINAL_PORTABLE": portable}
+    )
     assert parent.stdout is not None
-    child = pidfd_open(int(parent.stdout.readline()))
+    child = open_pidfd(int(parent.stdout.readline()))
     parent.kill()
     parent.wait()
     parent.stdout.close()

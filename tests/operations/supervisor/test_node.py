@@ -13,9 +13,9 @@ import pytest
 
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
+from exchange.operating_system import open_pidfd
 from exchange.records.partitions import VENUE_PARTITIONS
 from exchange.streams.local.storage.log_reader import open_log
-from operations.supervisor.child_process import pidfd_open
 from tests.operations.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo, wait_until_healthy
 from tests.operations.venues import DEMO, write_demo
 
@@ -121,7 +121,7 @@ def test_a_data_path_longer_than_a_socket_address_works(tmp_path: Path) -> None:
 
 def test_every_process_dies_with_a_supervisor_that_is_killed(tmp_path: Path) -> None:
     with running_demo(tmp_path / "data") as venue:
-        watched = {pidfd_open(pid) for pid in venue.pids().values()}
+        watched = {open_pidfd(pid) for pid in venue.pids().values()}
         assert len(watched) == 9
         venue.process.kill()
         venue.process.wait()
@@ -190,3 +190,19 @@ def test_sockets_and_configs_are_owner_only(venue: RunningVenue) -> None:
     assert stat.S_IMODE(run.stat().st_mode) == 0o700
     assert [path.name for path in run.iterdir() if stat.S_IMODE(path.stat().st_mode) != 0o600] == []
     assert sorted(path.name for path in run.glob("*.json")) == sorted(f"{name}.json" for name in venue.pids())
+
+
+def test_a_venue_runs_without_linux_only_calls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ORDINAL_PORTABLE", "1")
+    config = write_demo(tmp_path)
+    with running_demo(tmp_path / ("d" * 200), config) as venue:
+        killed = venue.pids()["sequencer"]
+        os.kill(killed, signal.SIGKILL)
+        deadline = time.monotonic() + DEADLINE_S
+        while (process := venue.processes()["sequencer"])["state"] != "running" or process["pid"] == killed:
+            assert time.monotonic() < deadline, process
+            time.sleep(0.05)
+        wait_until_healthy(venue.port_base + 80)
+        assert venue.stop() == 0
+    audit = ordinal("audit", str(config), "--data", str(venue.data))
+    assert (audit.returncode, audit.stderr) == (0, "")

@@ -11,6 +11,8 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from exchange.operating_system import sync_data
+
 
 class Worker:
     """A thread that runs jobs sequentially, off the event loop."""
@@ -93,7 +95,7 @@ class Disk:
 
     def sync(self, descriptor: int) -> None:
         """Block until the written data is durable."""
-        os.fdatasync(descriptor)
+        sync_data(descriptor)
 
     def close(self, descriptor: int) -> None:
         """Close a descriptor."""

@@ -1,0 +1,180 @@
+"""The system calls that only Linux has, each with a fallback for other POSIX systems (decision 86).
+
+`ORDINAL_PORTABLE=1` in the environment forces the fallbacks, so that they can be tested on Linux.
+"""
+
+import asyncio
+import ctypes
+import fcntl
+import io
+import os
+import signal
+import socket
+import struct
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+USES_LINUX_CALLS = sys.platform == "linux" and os.environ.get("ORDINAL_PORTABLE") != "1"
+
+_POLL_S = 0.05
+"""How often a fallback checks whether a process has exited."""
+_PR_SET_PDEATHSIG = 1
+_PIDFD_OPEN = 434
+"""The system call number on x86-64, ARM and RISC-V."""
+_PEER_CREDENTIALS = struct.Struct("3i")
+"""`struct ucred`: process ID, user ID and group ID."""
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+# --- files and sockets
+
+
+def sync_data(descriptor: int) -> None:
+    """Block until the data written to a file is durable. Raise OSError on failure."""
+    if USES_LINUX_CALLS:
+        os.fdatasync(descriptor)
+    elif hasattr(fcntl, "F_FULLFSYNC"):  # on macOS, fsync(2) leaves the data in the drive's cache
+        fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+    else:
+        os.fsync(descriptor)
+
+
+@contextmanager
+def alias_directory(directory: Path) -> Iterator[str]:
+    """Yield a short path to `directory` that is valid inside the block. May raise OSError if it does not exist."""
+    if USES_LINUX_CALLS:
+        descriptor = os.open(directory, os.O_PATH | os.O_DIRECTORY)
+        try:
+            yield f"/proc/self/fd/{descriptor}"
+        finally:
+            os.close(descriptor)
+    else:
+        link = Path(f"/tmp/ordinal-{os.urandom(8).hex()}")  # TMPDIR can itself be too long
+        link.symlink_to(directory.absolute())
+        try:
+            yield str(link)
+        finally:
+            link.unlink(missing_ok=True)
+
+
+def is_trusted_peer(connection: socket.socket) -> bool:
+    """Return whether the peer of a Unix socket runs as this user or as root.
+
+    The fallback trusts every peer, and so relies on the mode of the socket and its directory.
+    """
+    if not USES_LINUX_CALLS:
+        return True
+    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
+    return _PEER_CREDENTIALS.unpack(credentials)[1] in (os.getuid(), 0)
+
+
+def set_send_timeout(listener: socket.socket, timeout_ms: int) -> None:
+    """Abort accepted connections whose sent data stays unacknowledged for `timeout_ms`. The fallback does nothing."""
+    if USES_LINUX_CALLS:
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, min(timeout_ms, 2**31 - 1))
+
+
+# --- processes
+
+
+def die_with_parent(parent: int) -> None:
+    """Have this process killed when its parent, with process ID `parent`, exits.
+
+    The fallback is a polling thread. Unlike the kernel's mechanism, it does not survive exec(2).
+    """
+    if USES_LINUX_CALLS:
+        _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    else:
+        threading.Thread(target=_watch_parent, args=(parent,), name="parent", daemon=True).start()
+
+
+def _watch_parent(parent: int) -> None:
+    pause = threading.Event()
+    while os.getppid() == parent:
+        pause.wait(_POLL_S)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+async def wait_for_exit(child: "subprocess.Popen[bytes]") -> int:
+    """Wait for a child to exit. Return its exit code, or the negated number of the signal that killed it."""
+    try:
+        watched = open_pidfd(child.pid) if USES_LINUX_CALLS else None
+    except OSError:  # the child is already reaped, the kernel is older than 5.3, or a sandbox forbids the call
+        watched = None
+    if watched is None:
+        while child.poll() is None:  # noqa: ASYNC110
+            await asyncio.sleep(_POLL_S)
+        return child.wait()
+    loop, exited = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(watched, exited.set)
+    try:
+        await exited.wait()
+    finally:
+        loop.remove_reader(watched)
+        os.close(watched)
+    return child.wait()
+
+
+def open_pidfd(pid: int) -> int:
+    """Open a descriptor that becomes readable when the process exits, on Linux only. Raise OSError on failure.
+
+    Python builds that also target old systems, such as conda's, lack os.pidfd_open.
+    """
+    descriptor = int(_libc.syscall(_PIDFD_OPEN, pid, 0))
+    if descriptor < 0:
+        error = ctypes.get_errno()
+        raise OSError(error, os.strerror(error))
+    return descriptor
+
+
+class ProcessActivity(NamedTuple):
+    """Whether a signal or debugger has suspended a process, and the CPU time that it has used, in seconds."""
+
+    is_suspended: bool = False
+    cpu_s: float = 0.0
+
+
+def read_activity(pid: int) -> ProcessActivity:
+    """Return the activity of a process, or the default values if it has exited."""
+    if USES_LINUX_CALLS:
+        try:
+            fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        except OSError:
+            return ProcessActivity()
+        state, user_ticks, system_ticks = fields[0], int(fields[11]), int(fields[12])
+        return ProcessActivity(state in (b"T", b"t"), (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK"))
+    import psutil
+
+    try:
+        process = psutil.Process(pid)
+        times = process.cpu_times()
+        is_suspended = process.status() in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
+    except psutil.Error:
+        return ProcessActivity()
+    return ProcessActivity(is_suspended, times.user + times.system)
+
+
+def read_resident_bytes() -> int:
+    """Return the resident set size of this process."""
+    if USES_LINUX_CALLS:
+        with io.FileIO("/proc/self/statm") as statm:
+            return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    import psutil
+
+    return int(psutil.Process().memory_info().rss)
+
+
+def count_usable_cpus() -> int:
+    """Return the number of CPUs that this process may run on. The fallback counts all CPUs."""
+    return len(os.sched_getaffinity(0)) if USES_LINUX_CALLS else os.cpu_count() or 1
+
+
+def set_thread_niceness(niceness: int) -> None:
+    """Set the niceness of the calling thread. The fallback does nothing, because POSIX defines it per process."""
+    if USES_LINUX_CALLS:
+        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), niceness)
