@@ -30,7 +30,7 @@ from exchange.records.trading.market_data import (
 from exchange.records.trading.order_entry import OrderAttributes, OrderType, Side, TimeInForce
 from exchange.records.trading.reference_data import (
     TICK_INTERVAL_MS,
-    DayEndSet,
+    CalendarRecord,
     InstrumentAdded,
     LimitSet,
     decode_reference_data,
@@ -65,7 +65,7 @@ _RestingOrder = tuple[str, Side, int, int]
 class _PrivateState(msgspec.Struct, array_like=True):
     """The decoder's state that is not public. `resting` is keyed by order position."""
 
-    day: TradingDay = msgspec.field(default_factory=TradingDay)
+    day: TradingDay = msgspec.field(default_factory=lambda: TradingDay(None, None))
     resting: dict[int, _RestingOrder] = {}
     expects_more: bool = False
     """Whether the current event must have another tape record, such as a trade of the incoming order."""
@@ -133,8 +133,8 @@ class MarketDataDecoder:
 
     def _on_reference_data(self, payload: bytes, now: int) -> None:
         record = decode_reference_data(payload)
-        if isinstance(record, DayEndSet):
-            self._private.day.set(record.time_of_day, now)
+        if isinstance(record, CalendarRecord):
+            self._private.day.set(record, now)
         elif isinstance(record, LimitSet) and record.name == TICK_INTERVAL_MS and record.value in TICK_INTERVALS_MS:
             self._tick_interval_ms = record.value
         elif isinstance(record, InstrumentAdded) and record.symbol not in self.state.instruments:

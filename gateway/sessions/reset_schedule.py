@@ -28,7 +28,7 @@ class ResetSchedule(NamedTuple):
         if not re.fullmatch(_PATTERN, text):
             raise ValueError(ALLOWED)
         day, time_of_day, zone = text.split()
-        return cls(None if day == "daily" else _DAYS.index(day), time.fromisoformat(time_of_day), _zone(zone))
+        return cls(None if day == "daily" else _DAYS.index(day), time.fromisoformat(time_of_day), load_zone(zone))
 
     def around(self, now: int) -> tuple[int, int]:
         """Return the last reset time at or before `now`, and the next one.
@@ -44,7 +44,8 @@ class ResetSchedule(NamedTuple):
         return max(it for it in instants if it <= now), min(it for it in instants if it > now)
 
 
-def _zone(name: str) -> ZoneInfo:
+def load_zone(name: str) -> ZoneInfo:
+    """Load an IANA time zone. Raises ValueError that says what is allowed."""
     try:
         return ZoneInfo(name)
     except (KeyError, ValueError, OSError) as error:

@@ -22,6 +22,7 @@ from exchange.records.trading.reference_data import (
     STREAM,
     TICK_INTERVAL_MS,
     AccountAdded,
+    CalendarSet,
     DayEndSet,
     DropCopyScopeSet,
     InstrumentAdded,
@@ -138,7 +139,7 @@ def config_key(entry: RefdataRecord) -> str:
         return f'venue.session_reset = "{entry.schedule}"'
     if isinstance(entry, AccountAdded):
         return f"account[{entry.account}]"
-    return "venue.day_end" if isinstance(entry, DayEndSet) else f"limits.{entry.name}"
+    return "venue.day_end" if isinstance(entry, DayEndSet | CalendarSet) else f"limits.{entry.name}"
 
 
 def entry_text(entry: ReferenceData) -> str:
@@ -207,7 +208,7 @@ def read_entries(venue: Venue, partition: str, payloads: Sequence[bytes]) -> lis
             sessions[entry.session] = entry
         elif isinstance(entry, SessionRemoved):
             sessions.pop(entry.session, None)
-        elif not isinstance(entry, DropCopyScopeSet | ResetScheduleSet | ListingUpdate) and not _is_changeable(entry):
+        elif isinstance(entry, ReferenceData) and not _is_changeable(entry):
             entries.append(entry)
     return [*entries, *sessions.values()]
 

@@ -24,6 +24,7 @@ from gateway.sessions.reset_schedule import ResetSchedule
 from operations.config.drop_copy_scopes import build_scope_record
 from operations.config.ports import FIX_PORTS, PORTS
 from operations.config.tables import ProjectionTable, SessionTable, format_value, mantissa_and_decimals
+from operations.config.time_zones import resolve_offsets
 from operations.config.venue import AUDITOR, INDEXER, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from operations.errors import ConfigErrors
 
@@ -375,6 +376,14 @@ def check_streams_tls(venue: Venue, errors: ConfigErrors) -> None:
     except ssl.SSLCertVerificationError as error:
         allowed = "a certificate valid for both clients and servers, which streams_port requires"
         errors.add("tls.certificate", f"{error.verify_message}; allowed: {allowed}")
+
+
+def check_time_zone(venue: Venue, errors: ConfigErrors) -> None:
+    """Check that the venue's time zone is known."""
+    try:
+        resolve_offsets(venue.time_zone, 0, 0)
+    except ValueError as error:
+        errors.add("venue.time_zone", f"{format_value(venue.time_zone)} is not allowed; allowed: {reason_of(error)}")
 
 
 def check_session_reset(venue: Venue, errors: ConfigErrors) -> None:

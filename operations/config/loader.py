@@ -34,6 +34,7 @@ from operations.config.checks import (
     check_roles,
     check_session_reset,
     check_streams_tls,
+    check_time_zone,
 )
 from operations.config.cluster import check_cluster, check_cluster_tls, check_engine_keys
 from operations.config.limits import check_limits, read_limits
@@ -95,6 +96,7 @@ def load_venue(file: Path, port_base: int | None = None, host: str | None = None
     check_roles(venue, errors)
     check_durability(venue, errors)
     check_limits(venue.limits, venue.has_clearing, errors)
+    check_time_zone(venue, errors)
     check_session_reset(venue, errors)
     check_streams_tls(venue, errors)
     check_echo_options(venue, errors)
@@ -169,6 +171,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         host="" if clustered else venue.host,
         port_base=venue.port_base,
         day_end=venue.day_end_s,
+        time_zone=venue.time_zone,
         partitions=partitions,
         processes={process.name: process for process in (*indexers, *parsed.values()) if process is not None},
         instruments=instruments,

@@ -59,9 +59,9 @@ class VenueTable(Table):
     host: str = Field(default="127.0.0.1", min_length=1, description="the address that ports listen on, in quotes")
     port_base: int = Field(default=9000, ge=1, le=65000, description="1 to 65000 (overridden by --port-base)")
     day_end: str | None = Field(
-        default=None, pattern=f"^{_TIME_OF_DAY.pattern}$", description='a time of day in UTC, in quotes such as "22:00"'
+        default=None, pattern=f"^{_TIME_OF_DAY.pattern}$", description='a time of day, in quotes such as "22:00"'
     )
-
+    time_zone: str = Field(default="UTC", description='an IANA time zone name, in quotes such as "America/New_York"')
     session_reset: str = Field(default="", description=ALLOWED)
     plain_tcp: bool = Field(default=False, description="true or false")
     http_hosts: list[Annotated[str, Field(pattern=r"^[a-z0-9_-]+(\.[a-z0-9_-]+)*$")]] = Field(
@@ -70,7 +70,7 @@ class VenueTable(Table):
 
     @property
     def day_end_s(self) -> int | None:
-        """The end of the trading day in seconds after midnight UTC, as stored in records."""
+        """The end of the trading day in seconds after local midnight, as stored in records."""
         if self.day_end is None:
             return None
         hours, minutes = self.day_end.split(":")

@@ -68,7 +68,7 @@ class Venue:
     """A validated config.
 
     `limits` has every `[limits]` key. `password_hashes` is keyed by session and `secrets` by process. `day_end` is in
-    seconds after midnight UTC. `session_reset` is a schedule (gateway.sessions.reset_schedule), or empty for none.
+    seconds after midnight in `time_zone`. `session_reset` is a gateway.sessions.reset_schedule, or empty for none.
     `jetstream` is None, and `nodes` empty, on the local engine. On JetStream, `host` is empty unless `--host` sets it.
     """
 
@@ -91,6 +91,7 @@ class Venue:
     projections: Mapping[str, ProjectionEntry]
     accounts: tuple["AccountTable", ...] = ()
     session_reset: str = ""
+    time_zone: str = "UTC"
     tls: TlsEntry | None = None
     tokens: tuple[TokenEntry, ...] = ()
     assets: tuple["AssetTable", ...] = ()

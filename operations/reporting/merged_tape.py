@@ -13,11 +13,11 @@ from exchange.records.trading import trade_tape
 from exchange.records.trading.trade_tape import TapePayload
 from exchange.streams.api import History, ReadRun
 from exchange.streams.merge import Merge
-from exchange.symbol_partition.matching.trading_day import DAY
 from operations.audit.workers import Progress
 from operations.errors import CheckFailedError, UsageError
+from operations.history.calendar import read_calendar
 from operations.history.record_text import time_text
-from operations.reporting.trading_days import DayBoundary, decode_tape_at, find_boundary, read_calendar
+from operations.reporting.trading_days import DayBoundary, decode_tape_at, find_boundary
 
 _CUT_ENTRY = re.compile(r"([^=]+)=([0-9]{1,19})")
 _PROGRESS_POSITIONS = 10_000
@@ -83,13 +83,13 @@ class MergedTape:
         self._start = {name: (after or {}).get(name, End(0)) for name in self._ends}
         self._stops = {name: DayBoundary(end, False) for name, end in self._ends.items()}
         self._latest = max(self._read_time_before(name, end) for name, end in self._ends.items())
-        self._calendar = read_calendar(history, self._ends)
+        self._calendar = read_calendar(history)
         latest_day = self._calendar.find_day(self._latest)
         if day is not None and day > latest_day:
             raise UsageError(f"--day: {day} is not in the log; the latest trading day is {latest_day}")
         self.day = latest_day if day is None and after is None else day
         if self.day is not None:
-            self._limit_to_day(self._calendar.find_end(self.day))
+            self._limit_to_day(*self._calendar.find_span(self.day))
         self._merge = Merge(self._start)
         self._held_back = 0
 
@@ -116,7 +116,7 @@ class MergedTape:
         notes = []
         unfinished = [name for name, stop in self._stops.items() if not stop.is_final]
         if self.day is not None and unfinished:
-            day_end = self._calendar.find_end(self.day)
+            _, day_end = self._calendar.find_span(self.day)
             reason = f"it ends at {time_text(day_end)}, and the log ends at {time_text(self._latest)}"
             if self._latest >= day_end:
                 reason = f"no tape record or matcher checkpoint follows its end yet in {', '.join(unfinished)}"
@@ -129,9 +129,9 @@ class MergedTape:
         cuts = format_cut(self._start), format_cut(self._merge.cut)
         return Coverage(self.day, *cuts, not unfinished, self._held_back, notes)
 
-    def _limit_to_day(self, day_end: int) -> None:
+    def _limit_to_day(self, day_start: int, day_end: int) -> None:
         for name, end in self._ends.items():
-            start = find_boundary(self._history, name, day_end - DAY, end)
+            start = find_boundary(self._history, name, day_start, end)
             stop = find_boundary(self._history, name, day_end, end)
             self._start[name] = max(self._start[name], start.position)
             self._stops[name] = stop._replace(position=max(self._start[name], stop.position if stop.is_final else end))

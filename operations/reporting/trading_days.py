@@ -5,47 +5,18 @@ tick causes therefore belong to the day that it ends.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterable
-from datetime import date, timedelta
 from typing import NamedTuple
 
 from exchange.decoding.checkpoints.logged_checkpoints import checkpoints_from
 from exchange.records.codec import try_decode
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
-from exchange.records.trading import clock, reference_data, trade_tape
-from exchange.records.trading.reference_data import DayEndSet, decode_reference_data
+from exchange.records.trading import clock, trade_tape
 from exchange.records.trading.trade_tape import TapePayload, decode_tape
 from exchange.streams.api import History, HistoryRemovedError
 from exchange.symbol_partition.matching.matcher import Matcher
-from exchange.symbol_partition.matching.trading_day import DAY
 from operations.errors import CheckFailedError
 from operations.history.time_search import find_by_time
-
-_EPOCH = date(1970, 1, 1)
-
-
-class Calendar(NamedTuple):
-    """Trading days that end `day_end` nanoseconds after midnight UTC. Each is named by the date of its last second."""
-
-    day_end: int
-
-    def find_day(self, time: int) -> date:
-        """Return the trading day that contains a time in nanoseconds UTC."""
-        return _EPOCH + timedelta((time - (self.day_end or DAY)) // DAY + 1)
-
-    def find_end(self, day: date) -> int:
-        """Return the time at which a day ends, in nanoseconds UTC."""
-        return (day - _EPOCH).days * DAY + (self.day_end or DAY)
-
-
-def read_calendar(history: History, partitions: Iterable[str]) -> Calendar:
-    """Read `day_end` from the reference data. Without one, days end at midnight UTC."""
-    for partition in partitions:
-        for record in history.stream_records(partition, reference_data.STREAM):
-            if isinstance(entry := decode_reference_data(record.payload), DayEndSet):
-                return Calendar(entry.time_of_day * 1_000_000_000)
-    return Calendar(0)
 
 
 class DayBoundary(NamedTuple):

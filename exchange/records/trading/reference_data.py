@@ -12,6 +12,7 @@ import msgspec
 
 from exchange.records.codec import MAX_INT, Options, Payload, try_decode
 from exchange.records.kinds import Kind
+from exchange.records.trading.zone_offsets import ZoneOffsets
 
 STREAM = "refdata"
 
@@ -32,6 +33,7 @@ DEFAULT_QUOTE_ASSET = "USD"
 _Text = Annotated[str, msgspec.Meta(min_length=1)]
 _StreamNamePart = Annotated[str, msgspec.Meta(pattern="^[^/]+$")]
 _Positive = Annotated[int, msgspec.Meta(gt=0, le=MAX_INT)]
+_TimeOfDay = Annotated[int, msgspec.Meta(ge=0, le=86_399)]
 _Decimals = Annotated[int, msgspec.Meta(ge=0, le=18)]
 """10**18 is the largest power of ten that fits in a record."""
 
@@ -122,11 +124,28 @@ class LimitSet(Payload, frozen=True, tag=Kind.LIMIT_SET.value):
 
 
 class DayEndSet(Payload, frozen=True, tag=Kind.DAY_END_SET.value):
-    """Sets when Day orders expire. `time_of_day` is in seconds after midnight UTC."""
+    """Sets the first day end of a venue in UTC. `time_of_day` is in seconds after midnight."""
 
-    time_of_day: Annotated[int, msgspec.Meta(ge=0, le=86_399)]
+    time_of_day: _TimeOfDay
     who: str = CONFIG
     why: str = ""
+
+
+class CalendarSet(Payload, frozen=True, tag=Kind.CALENDAR_SET.value):
+    """Sets or changes the day end and the time zone (exchange.symbol_partition.trading_calendar).
+
+    `time_of_day` is in seconds after local midnight. If it is None, the trade date changes at midnight and Day orders
+    never expire. `initial` is set if the partition has not listed an instrument yet, and so has no day in progress.
+    """
+
+    time_of_day: _TimeOfDay | None
+    zone: ZoneOffsets
+    initial: bool = False
+    who: str = CONFIG
+    why: str = ""
+
+
+CalendarRecord = DayEndSet | CalendarSet
 
 
 class SessionOptions(Options, frozen=True):
@@ -258,7 +277,7 @@ ReferenceData = InstrumentAdded | ParticipantAdded | LimitSet | DayEndSet | Sess
 ListingUpdate = InstrumentRelisted | InstrumentChanged | InstrumentDelisted
 """Records that supersede an instrument's listing; see exchange.records.trading.listings."""
 
-RefdataRecord = ReferenceData | ListingUpdate | SessionRemoved | DropCopyScopeSet | ResetScheduleSet
+RefdataRecord = ReferenceData | ListingUpdate | SessionRemoved | DropCopyScopeSet | ResetScheduleSet | CalendarSet
 """Any record of the stream, including those that supersede an earlier one."""
 
 _decode: Callable[[bytes], RefdataRecord] = msgspec.msgpack.Decoder(RefdataRecord).decode

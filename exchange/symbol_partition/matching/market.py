@@ -12,6 +12,7 @@ from exchange.records.trading.clock import TICK_INTERVALS_MS
 from exchange.records.trading.order_entry import NO_ORDER
 from exchange.records.trading.reference_data import (
     AccountAdded,
+    CalendarSet,
     DayEndSet,
     InstrumentAdded,
     LimitSet,
@@ -52,7 +53,7 @@ class Market:
         self.budgets: dict[str, Budgets] = {}
         """By participant, for those with credit checks."""
         self.accounts = Accounts()
-        self.day = TradingDay()
+        self.day = TradingDay(None, None)
         self.connections = ConnectionTracker()
         self.remembered_orders = REMEMBERED_ORDERS
         self.stall_timeout_ns = MAX_INT
@@ -70,8 +71,8 @@ class Market:
                     self.budgets[record.participant] = Budgets()
             case AccountAdded():
                 self.accounts.add(record.account, record.participant)
-            case DayEndSet():
-                self.day.set(record.time_of_day, now)
+            case DayEndSet() | CalendarSet():
+                self.day.set(record, now)
             case LimitSet(name="remembered_orders"):
                 self.remembered_orders = record.value
             case LimitSet(name=reference_data.STALL_TIMEOUT_MS):

@@ -2,26 +2,30 @@
 
 import msgspec
 
-_SECOND = 1_000_000_000
-DAY = 86_400 * _SECOND
-"""Nanoseconds."""
+from exchange.records.trading.reference_data import CalendarRecord
+from exchange.records.trading.zone_offsets import UTC, ZoneOffsets
+from exchange.symbol_partition.trading_calendar import DayRule
 
 
-class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
-    """Tracks the end of the trading day. `next_end` is in nanoseconds UTC, or None until reference data sets it."""
+class TradingDay(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+    """Tracks the end of the trading day. `next_end` is in nanoseconds UTC, or None if no day end is set.
 
-    time_of_day: int | None = None
-    """Seconds after midnight UTC."""
-    next_end: int | None = None
+    The other fields are those of the DayRule in force.
+    """
 
-    def set(self, time_of_day: int, now: int) -> None:
-        """Set the end of day to `time_of_day`, starting with its first occurrence after `now`.
+    time_of_day: int | None
+    next_end: int | None
+    zone: ZoneOffsets = UTC
+    carried: tuple[int, int] | None = None
+
+    def set(self, record: CalendarRecord, now: int) -> None:
+        """Apply a calendar record sequenced at `now`.
 
         An end of day that has passed but awaits its clock tick is kept, because its orders are already due to expire.
         """
-        self.time_of_day = time_of_day
+        self.time_of_day, self.zone, self.carried = self._rule.apply(record, now)
         if self.next_end is None or now < self.next_end:
-            self.next_end = _end_after(time_of_day, now)
+            self._schedule(now)
 
     def roll_over(self, now: int) -> bool:
         """Advance to the next trading day if a clock tick at `now` ends the current one. Return whether it does.
@@ -30,11 +34,12 @@ class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
         """
         if self.next_end is None or now < self.next_end:
             return False
-        assert self.time_of_day is not None
-        self.next_end = _end_after(self.time_of_day, now)
+        self._schedule(now)
         return True
 
+    @property
+    def _rule(self) -> DayRule:
+        return DayRule(self.time_of_day, self.zone, self.carried)
 
-def _end_after(time_of_day: int, now: int) -> int:
-    end = now // DAY * DAY + time_of_day * _SECOND
-    return end if end > now else end + DAY
+    def _schedule(self, now: int) -> None:
+        self.next_end = None if self.time_of_day is None else self._rule.find_day(now)[1]

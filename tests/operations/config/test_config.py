@@ -121,7 +121,7 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
         ([('name = "demo"', 'nmae = "demo"')], [
             'venue.toml: venue.name: missing; allowed: 1 to 32 of A-Z a-z 0-9 _ . - in quotes',
             'venue.toml: venue.nmae: no such key; allowed: name, comp_id, engine, credentials, host, port_base, '
-            "day_end, session_reset, plain_tcp, http_hosts",
+            "day_end, time_zone, session_reset, plain_tcp, http_hosts",
         ]),
         ([('credentials = "demo.credentials.toml"\n', "")], [
             "venue.toml: venue.credentials: missing; allowed: the path of the credentials file, relative to this one",
@@ -159,7 +159,11 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
         ]),
         ([('day_end = "00:00"', 'day_end = "24:00"')], [
             'venue.toml: venue.day_end: "24:00" is not allowed; '
-            'allowed: a time of day in UTC, in quotes such as "22:00"',
+            'allowed: a time of day, in quotes such as "22:00"',
+        ]),
+        ([('day_end = "00:00"', 'time_zone = "New York"')], [
+            'venue.toml: venue.time_zone: "New York" is not allowed; '
+            "allowed: an IANA time zone name, such as America/New_York or UTC",
         ]),
         ([('partition = "sym-1"', 'partition = "user-1"')], [
             'venue.toml: instrument[ALFA].partition: "user-1" is not allowed; allowed: sym-1, sym-2',

@@ -19,14 +19,16 @@ from exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
+from exchange.records.trading.reference_data import DayEndSet
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.streams.local.storage.disk import DISK
 from exchange.streams.local.storage.retention import retain
 from exchange.streams.local.storage.segment import list_segments
 from exchange.streams.retention import Retention
+from exchange.symbol_partition.trading_calendar import TradingCalendar
+from operations.history.calendar import Calendar
 from operations.reporting import export
 from operations.reporting.merged_tape import MergedTape, parse_cut
-from operations.reporting.trading_days import Calendar
 from tests.operations.reporting.market import Market
 
 GTC = TimeInForce.GOOD_TILL_CANCEL
@@ -129,9 +131,11 @@ async def test_parquet_without_pyarrow_names_the_extra(market: Market, monkeypat
     ("day_end_s", "time_s", "day"), [(0, 86_399, 1), (0, 86_400, 2), (79_200, 79_199, 1), (79_200, 79_200, 2)]
 )
 def test_a_day_is_named_by_its_last_second(day_end_s: int, time_s: int, day: int) -> None:
-    calendar = Calendar(day_end_s * 10**9)
+    days = TradingCalendar()
+    days.apply(DayEndSet(day_end_s), 0)
+    calendar = Calendar(days)
     assert calendar.find_day(time_s * 10**9) == date(1970, 1, day)
-    assert calendar.find_day(calendar.find_end(date(1970, 1, day)) - 1) == date(1970, 1, day)
+    assert calendar.find_day(calendar.find_span(date(1970, 1, day))[1] - 1) == date(1970, 1, day)
 
 
 async def test_a_day_includes_its_expiries_even_if_the_matcher_lags(market: Market) -> None:

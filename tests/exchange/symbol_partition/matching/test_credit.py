@@ -21,7 +21,7 @@ from exchange.records.trading.reference_data import (
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.symbol_partition.matching.budgets import Budget, LotCost
-from exchange.symbol_partition.matching.trading_day import DAY
+from exchange.symbol_partition.trading_calendar import DAY
 from tests.exchange.symbol_partition.tape import BUY, FOK, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
 
 ORDERS = "orders/DUNE/DUNE-1"

@@ -1,0 +1,83 @@
+"""The trading calendar: which trading day a time belongs to, and when that day ends (decision 82).
+
+A day is a number of days since 1970-01-01, and a time is in nanoseconds UTC. A trading day is named by the local date
+of its last second.
+"""
+
+from bisect import bisect_right
+from typing import NamedTuple
+
+from exchange.records.trading.reference_data import CalendarRecord, DayEndSet
+from exchange.records.trading.zone_offsets import UTC, ZoneOffsets
+
+_SECOND = 1_000_000_000
+_DAY_S = 86_400
+DAY = _DAY_S * _SECOND
+"""24 hours, in nanoseconds."""
+
+
+class DayRule(NamedTuple):
+    """The trading days from one calendar record to the next.
+
+    Days end `time_of_day` seconds after midnight in `zone`, or at midnight if it is None. `carried` is the day that was
+    in progress at the record, with its end.
+    """
+
+    time_of_day: int | None = None
+    zone: ZoneOffsets = UTC
+    carried: tuple[int, int] | None = None
+
+    def find_day(self, time: int) -> tuple[int, int]:
+        """Return the trading day that contains a time, and the end of that day."""
+        if self.carried is not None and time < self.carried[1]:
+            return self.carried
+        day = time // DAY - 1  # an offset is less than a day, so all earlier days have ended
+        while (end := self.find_regular_end(day)) <= time:
+            day += 1
+        return day, end
+
+    def find_regular_end(self, day: int) -> int:
+        """Return the end of a day that is not `carried`."""
+        return self.zone.to_utc(day * _DAY_S + (self.time_of_day or _DAY_S)) * _SECOND
+
+    def apply(self, record: CalendarRecord, now: int) -> "DayRule":
+        """Return the rule that follows a record sequenced at `now`.
+
+        The day in progress keeps its date, so that no date ends twice. It ends at the new time on that date or, if that
+        time has passed, at the old one.
+        """
+        if isinstance(record, DayEndSet):
+            return DayRule(record.time_of_day)
+        rule = DayRule(record.time_of_day, record.zone)
+        if record.initial:
+            return rule
+        day, old_end = self.find_day(now)
+        new_end = rule.find_regular_end(day)
+        return rule._replace(carried=(day, new_end if new_end > now else old_end))
+
+
+class TradingCalendar:
+    """All trading days of a symbol partition. Without a calendar record, days end at midnight UTC."""
+
+    def __init__(self) -> None:
+        self._rules = [DayRule()]
+        self._changes: list[int] = []
+        """The time from which each rule but the first applies."""
+
+    def apply(self, record: CalendarRecord, now: int) -> None:
+        """Apply a record sequenced at `now`. Only a partition's initial record affects earlier times."""
+        rule = self._rules[-1].apply(record, now)
+        if rule.carried is None and self._rules == [DayRule()]:
+            self._rules = [rule]
+        else:
+            self._rules.append(rule)
+            self._changes.append(now)
+
+    def find_day(self, time: int) -> int:
+        """Return the trading day that contains a time."""
+        return self._rules[bisect_right(self._changes, time)].find_day(time)[0]
+
+    def find_end(self, day: int) -> int:
+        """Return the first time that belongs to a later day. A date that a change skipped ends with the day before."""
+        low, high = (day - 1) * DAY, (day + 2) * DAY  # the bounds of all offsets and day ends
+        return low + bisect_right(range(low, high), day, key=self.find_day)

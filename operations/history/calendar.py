@@ -1,0 +1,40 @@
+"""Reads the venue's trading calendar from the log."""
+
+from datetime import date, timedelta
+
+from exchange.records.partitions import PartitionKind
+from exchange.records.trading import reference_data
+from exchange.records.trading.reference_data import CalendarRecord, decode_reference_data
+from exchange.streams.api import History
+from exchange.symbol_partition.trading_calendar import TradingCalendar
+
+_EPOCH = date(1970, 1, 1)
+
+
+class Calendar:
+    """A TradingCalendar whose days are dates. Times are in nanoseconds UTC."""
+
+    def __init__(self, calendar: TradingCalendar) -> None:
+        self._calendar = calendar
+
+    def find_day(self, time: int) -> date:
+        """Return the trading day that contains a time."""
+        return _EPOCH + timedelta(self._calendar.find_day(time))
+
+    def find_span(self, day: date) -> tuple[int, int]:
+        """Return the start and the end of a trading day."""
+        number = (day - _EPOCH).days
+        return self._calendar.find_end(number - 1), self._calendar.find_end(number)
+
+
+def read_calendar(history: History) -> Calendar:
+    """Read the calendar of the oldest symbol partition, because one that was added later lacks the earlier changes."""
+    calendars: list[tuple[int, TradingCalendar]] = []
+    for partition in PartitionKind.SYMBOL.select(history.partitions):
+        calendar = TradingCalendar()
+        for record in history.stream_records(partition, reference_data.STREAM):
+            if not record.stream_position:
+                calendars.append((record.sequencing_time, calendar))
+            if isinstance(entry := decode_reference_data(record.payload), CalendarRecord):
+                calendar.apply(entry, record.sequencing_time)
+    return Calendar(min(calendars, key=lambda each: each[0])[1] if calendars else TradingCalendar())
