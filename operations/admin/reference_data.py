@@ -47,7 +47,7 @@ from operations.admin.ledger_reference_data import (
 from operations.admin.operator_peer import operator_peer
 from operations.config.checks import CREDIT_NEEDS_RISK_DECODER
 from operations.config.drop_copy_scopes import missing_scopes
-from operations.config.tables import percent_text, time_of_day_text
+from operations.config.tables import format_quantity, percent_text, time_of_day_text
 from operations.config.venue import Venue
 from operations.errors import ConfigError
 from operations.history.record_text import price_text, quantity_text
@@ -173,7 +173,7 @@ def _values(entry: ReferenceData) -> dict[str, str]:
         return {
             f"{key}.tick": f'"{price_text(1, entry.units)}"',
             f"{key}.lot": f'"{quantity_text(1, entry.units)}"',
-            f"{key}.largest_order": str(entry.max_order_qty),
+            f"{key}.largest_order": format_quantity(entry.max_order_qty, entry.units),
             f"{key}.price_band": _ABSENT if band is None else f'"{percent_text(band)}"',
             f"{key}.base": f'"{entry.base_asset}"',
             f"{key}.quote": f'"{entry.quote_asset}"',

@@ -18,6 +18,7 @@ from operations.cli.parameters import Config, Data, read_password
 from operations.config.loader import load_venue
 from operations.config.ports import PURPOSES
 from operations.config.process_plan import default_data_dir
+from operations.config.tables import DEFAULT_SYMBOL_PARTITION, DEFAULT_USER_PARTITION
 from operations.errors import UsageError
 from operations.supervisor.reload import reload as reload_venue
 
@@ -56,13 +57,13 @@ def admin(context: typer.Context, config: Config) -> None:
 def add_instrument(
     context: typer.Context,
     symbol: Annotated[str, typer.Argument(metavar="SYMBOL", help="The new symbol, such as EPSI.")],
-    partition: Annotated[str, typer.Option(help="The symbol partition it trades in, such as sym-1.")],
     tick: Annotated[str, typer.Option(help="Smallest price step, such as 0.01.")],
     lot: Annotated[str, typer.Option(help="Smallest quantity step, such as 1.")],
-    largest_order: Annotated[int, typer.Option(help="Largest order, in lots.")],
+    largest_order: Annotated[str, typer.Option(help="Largest order quantity, in the units of OrderQty(38).")],
+    partition: Annotated[str, typer.Option(help="The symbol partition it trades in.")] = DEFAULT_SYMBOL_PARTITION,
     price_band: Annotated[str | None, typer.Option(help="Percent around the last trade. Default: none.")] = None,
-    base: Annotated[str | None, typer.Option(help="The asset that the seller delivers. Default: the symbol.")] = None,
-    quote: Annotated[str | None, typer.Option(help="The asset that the buyer pays. Default: USD.")] = None,
+    base: Annotated[str | None, typer.Option(help="The asset that the seller delivers: BTC for BTC/USD.")] = None,
+    quote: Annotated[str | None, typer.Option(help="The asset that the buyer pays: USD for BTC/USD.")] = None,
     data: Data = None,
     port_base: PortBase = None,
     by: By = None,
@@ -70,8 +71,7 @@ def add_instrument(
 ) -> None:
     """Add an instrument and open it for trading.
 
-    Example: ordinal admin config/demo.toml instrument add EPSI --partition sym-1 --tick 0.01 --lot 1
-    --largest-order 1000000
+    Example: ordinal admin config/demo.toml instrument add ETH/USD --tick 0.01 --lot 0.001 --largest-order 500
     """
     table = {
         "symbol": symbol, "partition": partition, "tick": tick, "lot": lot, "largest_order": largest_order,
@@ -106,7 +106,7 @@ def resume_instrument(
 def add_participant(
     context: typer.Context,
     name: Annotated[str, typer.Argument(metavar="NAME", help="Such as DUNE.")],
-    user_partition: Annotated[str, typer.Option(help="Where its reports are sequenced, such as user-1.")],
+    user_partition: Annotated[str, typer.Option(help="Where its reports are sequenced.")] = DEFAULT_USER_PARTITION,
     credit_check: Annotated[bool, typer.Option("--credit-check", help="Limit its orders to its ledger funds.")] = False,
     data: Data = None,
     port_base: PortBase = None,
@@ -127,8 +127,8 @@ def add_session(
     comp_id: Annotated[str, typer.Argument(metavar="COMP_ID", help="SenderCompID of the new session, such as DUNE-1.")],
     participant: Annotated[str, typer.Option(help="The participant that owns the session.")],
     home_partition: Annotated[
-        str | None, typer.Option(help="Partition that rejects its unknown symbols. Default: the first configured.")
-    ] = None,
+        str, typer.Option(help="Partition that rejects its unknown symbols.")
+    ] = DEFAULT_SYMBOL_PARTITION,
     purpose: Annotated[str, typer.Option(help=f"{' or '.join(PURPOSES)}.")] = "order_entry",
     options: Annotated[
         list[str] | None,
@@ -143,9 +143,8 @@ def add_session(
 
     Example: ordinal admin config/demo.toml session add DUNE-1 --participant DUNE --set cancel_on_disconnect=true
     """
-    home = home_partition or next(iter(load_venue(context.obj).symbol_partitions), "")
     table = _session_options(options or ()) | {
-        "comp_id": comp_id, "participant": participant, "purpose": purpose, "home_partition": home,
+        "comp_id": comp_id, "participant": participant, "purpose": purpose, "home_partition": home_partition,
     }  # fmt: skip
     password_hash = hashed_password(read_password("session add", f"Password for {comp_id}"))
     _run_admin_command(

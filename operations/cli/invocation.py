@@ -11,6 +11,8 @@ from exchange.telemetry.reasons import system_reason_of
 from operations.errors import CommandError, UnreachableError
 from operations.history.record_text import printable
 
+CONFIG_VARIABLE = "ORDINAL_CONFIG"
+
 _PARSER_USAGE_ERROR: type[Exception] = typer.BadParameter.__mro__[2]
 """The parser's base class for usage errors, which typer does not export."""
 
@@ -19,7 +21,7 @@ def invoke(app: typer.Typer, arguments: list[str]) -> int:
     """Run a command of `app` and return the exit code. User errors are printed without a traceback."""
     try:
         # typer returns the code of an Exit instead of raising it, and turns Ctrl-C into Exit(130).
-        return 1 if app(arguments, standalone_mode=False) else 0
+        return 1 if app(_insert_config(app, arguments), standalone_mode=False) else 0
     except CommandError as error:
         for line in error.lines:
             print(printable(line), file=sys.stderr)
@@ -40,6 +42,29 @@ def invoke(app: typer.Typer, arguments: list[str]) -> int:
         print(f"ordinal: write failed: {system_reason_of(error)}", file=sys.stderr)
         discard_stdout()
         return 1
+
+
+def _insert_config(app: typer.Typer, arguments: list[str]) -> list[str]:
+    """Insert the path in ORDINAL_CONFIG if the command takes the venue's config and its first argument is not one.
+
+    The parser's own `envvar` cannot do this, because it would take the SYMBOL of `book SYMBOL` for the config.
+    """
+    config = os.environ.get(CONFIG_VARIABLE)
+    if not config or not arguments:
+        return arguments
+    name, *rest = arguments
+    command = getattr(typer.main.get_command(app), "commands", {}).get(name)
+    if command is None or not any(it.name == "config" and it.param_type_name == "argument" for it in command.params):
+        return arguments
+    options = (it for it in command.params if it.param_type_name == "option" and not it.is_flag)
+    with_value = {spelling for option in options for spelling in option.opts}
+    words = iter(rest)
+    for word in words:
+        if word in with_value:
+            next(words, None)
+        elif not word.startswith("-"):
+            return arguments if word.endswith(".toml") else [name, config, *rest]
+    return arguments if hasattr(command, "commands") else [name, config, *rest]  # a bare group shows its help
 
 
 def discard_stdout() -> None:

@@ -135,7 +135,10 @@ def _command(
         command.__annotations__ = {}  # typer would prefer these to the signature
         words = f"{'function ' if group is _function else ''}{name} {example}"
         command.__doc__ = f"{inspect.getdoc(build)}\n\nExample: ordinal ledger config/demo.toml {words}"
-        group.command(name, rich_help_panel="Operations" if run is _submit else "Queries")(command)
+        # A negative amount is then rejected as an amount, and not as an unknown option.
+        settings = {"ignore_unknown_options": "amount" in own}
+        panel = "Operations" if run is _submit else "Queries"
+        group.command(name, context_settings=settings, rich_help_panel=panel)(command)
 
     return register
 

@@ -3,11 +3,12 @@
 from collections import Counter
 from decimal import Decimal
 
-from operations.config.checks import check_one_of
+from operations.config.checks import check_one_of, check_quantity
 from operations.config.venue import Venue
 from operations.errors import ConfigErrors
 
 _MIN_PRICE_TICKS = 20
+_MAX_SIZE_LOTS = 10**9
 
 
 def check_bots(venue: Venue, errors: ConfigErrors) -> None:
@@ -26,6 +27,7 @@ def check_bots(venue: Venue, errors: ConfigErrors) -> None:
             errors.add("bots", f"{count} bots of participant {participant} would self-trade; allowed: one each")
     if not venue.bot_instruments:
         errors.add("bots.instrument", "missing; allowed: at least one [[bots.instrument]]")
+    instruments = {instrument.symbol: instrument for instrument in venue.instruments}
     ticks = {instrument.symbol: Decimal(instrument.tick) for instrument in venue.instruments}
     seen = set()
     for table in venue.bot_instruments:
@@ -34,6 +36,8 @@ def check_bots(venue: Venue, errors: ConfigErrors) -> None:
         if table.symbol in seen:
             errors.add(f"{key}.symbol", "used twice; allowed: one table per instrument")
         seen.add(table.symbol)
+        if table.size is not None and table.symbol in instruments:
+            check_quantity(f"{key}.size", table.size, instruments[table.symbol], _MAX_SIZE_LOTS, errors)
         if Decimal(table.price) < (lowest := _MIN_PRICE_TICKS * ticks.get(table.symbol, 0)):
             errors.add(f"{key}.price", f'"{table.price}" leaves no room for bids; allowed: {lowest} or more')
         if Decimal(table.volatility) > Decimal(table.price) / 20:

@@ -23,7 +23,14 @@ from exchange.telemetry.reasons import reason_of
 from gateway.sessions.reset_schedule import ResetSchedule
 from operations.config.drop_copy_scopes import build_scope_record
 from operations.config.ports import FIX_PORTS, PORTS
-from operations.config.tables import ProjectionTable, SessionTable, format_value, mantissa_and_decimals
+from operations.config.tables import (
+    InstrumentTable,
+    ProjectionTable,
+    SessionTable,
+    format_quantity,
+    format_value,
+    mantissa_and_decimals,
+)
 from operations.config.time_zones import resolve_offsets
 from operations.config.venue import AUDITOR, INDEXER, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from operations.errors import ConfigErrors
@@ -48,6 +55,7 @@ def check_names(venue: Venue, errors: ConfigErrors) -> None:
             value = getattr(instrument, name)
             if value is not None and mantissa_and_decimals(value)[0] == 0:
                 errors.add(f"{key}.{name}", "zero; allowed: a decimal above zero in quotes")
+        check_quantity(f"{key}.largest_order", instrument.largest_order, instrument, 10**18, errors)
     for name, projection in venue.projections.items():
         check_one_of(f"projection.{name}.partition", projection.partition, symbol + user, errors)
         targets = (projection.partition, *(user if projection.partition in symbol else ()))
@@ -73,6 +81,13 @@ def check_names(venue: Venue, errors: ConfigErrors) -> None:
     _check_unique("session", "comp_id", (s.comp_id for s in venue.sessions), errors)
     if not errors.lines:
         _check_drop_copy_sizes(venue, errors)
+
+
+def check_quantity(key: str, quantity: str, instrument: InstrumentTable, max_lots: int, errors: ConfigErrors) -> None:
+    """Record an error at `key` unless `quantity` is 1 to `max_lots` whole lots of the instrument."""
+    if mantissa_and_decimals(instrument.lot)[0] and not 1 <= instrument.count_lots(quantity) <= max_lots:
+        lot, largest = (format_quantity(lots, instrument.units) for lots in (1, max_lots))
+        errors.add(key, f"{quantity} is not allowed; allowed: a multiple of the lot size, from {lot} to {largest}")
 
 
 def _check_drop_copy_sizes(venue: Venue, errors: ConfigErrors) -> None:

@@ -23,7 +23,7 @@ _LOCAL_KEYS = {
 
 def check_engine_keys(text: Mapping[str, Any], errors: ConfigErrors) -> None:
     """Reject the keys of the engine that the venue does not use. The tables of `text` must be valid."""
-    if text["venue"].get("engine") != JETSTREAM:
+    if text.get("venue", {}).get("engine") != JETSTREAM:
         tables = [name for name in (JETSTREAM, "node") if name in text]
         for key in (*tables, *_find_keys(text, "process.*.node")):
             errors.add(key, f'unused; requires venue.engine = "{JETSTREAM}"')

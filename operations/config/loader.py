@@ -4,6 +4,7 @@
 Unused keys are rejected, because a misspelled key would otherwise silently leave the default in force.
 """
 
+import os
 import re
 import ssl
 import tomllib
@@ -39,6 +40,7 @@ from operations.config.checks import (
 from operations.config.cluster import check_cluster, check_cluster_tls, check_engine_keys
 from operations.config.limits import check_limits, read_limits
 from operations.config.ports import PORTS
+from operations.config.standard_layout import add_standard_layout
 from operations.config.tables import (
     AccountTable,
     AssetTable,
@@ -77,7 +79,7 @@ def load_venue(file: Path, port_base: int | None = None, host: str | None = None
     `port_base` shifts every port, and `host` overrides the listen address. `plain_tcp` allows a non-loopback address
     without TLS; callers that open ports must pass it explicitly.
     """
-    text = _parse(file)
+    text = add_standard_layout(_parse(file))
     errors = ConfigErrors(file)
     venue = _read_tables(text, errors)
     errors.raise_if_any()
@@ -85,7 +87,8 @@ def load_venue(file: Path, port_base: int | None = None, host: str | None = None
     check_engine_keys(text, errors)
     errors.raise_if_any()
     venue = replace(venue, host=host or venue.host)
-    plain_tcp = plain_tcp or text["venue"].get("plain_tcp", False)
+    settings = text.get("venue", {})
+    plain_tcp = plain_tcp or settings.get("plain_tcp", False)
     check_plain_tcp(venue, plain_tcp, errors)
     check_cluster_tls(venue, plain_tcp, errors)
     check_cluster(venue, errors)
@@ -100,14 +103,27 @@ def load_venue(file: Path, port_base: int | None = None, host: str | None = None
     check_session_reset(venue, errors)
     check_streams_tls(venue, errors)
     check_echo_options(venue, errors)
-    credentials = text["venue"].get("credentials")
-    if not venue.comp_id and venue.processes_in_family("gateway"):
-        errors.add("venue.comp_id", f"missing; allowed: {VenueTable.model_fields['comp_id'].description}")
-    if not credentials and (venue.jetstream or not (venue.echoes or venue.is_ledger_only)):
-        errors.add("venue.credentials", f"missing; allowed: {VenueTable.model_fields['credentials'].description}")
+    credentials = _find_credentials(venue, settings.get("credentials"), errors)
     errors.raise_if_any()
-    venue = _with_credentials(venue, file.parent / credentials if credentials else None)
-    return _shift_ports(_with_system_partitions(venue), port_base)
+    return _shift_ports(_with_system_partitions(_with_credentials(venue, credentials)), port_base)
+
+
+def default_credentials_file(config: Path) -> Path:
+    """Return the credentials file of a config that names none: `venue.credentials.toml` for `venue.toml`."""
+    return config.with_name(f"{config.stem}.credentials.toml")
+
+
+def _find_credentials(venue: Venue, configured: str | None, errors: ConfigErrors) -> Path | None:
+    """Return the path of the credentials file, or None if there is none. Record an error if the venue needs one."""
+    if configured:
+        return venue.file.parent / configured
+    default = default_credentials_file(venue.file)
+    if os.path.lexists(default):
+        return default
+    if venue.jetstream or not (venue.echoes or venue.is_ledger_only):
+        allowed = VenueTable.model_fields["credentials"].description
+        errors.add("venue.credentials", f"missing, and there is no {default.name}; allowed: {allowed}")
+    return None
 
 
 def _with_system_partitions(venue: Venue) -> Venue:

@@ -2,10 +2,11 @@
 
 import re
 from collections.abc import Mapping
+from fractions import Fraction
 from ipaddress import ip_network
 from typing import Annotated, Any, Literal
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field, create_model
+from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, create_model
 
 from exchange.hosting.process_config import Permission
 from exchange.records.clearing.amounts import MAX_SCALE
@@ -28,6 +29,13 @@ from operations.config.ports import NODE_PORTS, PORTS, PURPOSES
 _DECIMAL = re.compile(r"(0|[1-9][0-9]{0,8})(\.[0-9]{1,9})?")
 _PERCENT = re.compile(r"(0|[1-9][0-9]{0,3})(\.[0-9]{1,2})?")
 _TIME_OF_DAY = re.compile(r"([01][0-9]|2[0-3]):[0-5][0-9]")
+_PAIR = re.compile(r"(?P<base>[A-Z0-9]+)/(?P<quote>[A-Z]{3,5})")
+"""A symbol that names its assets. The length of the quote asset excludes share classes, such as BRK/B."""
+
+# Published reference data records the default partitions, so they must not depend on the rest of the config.
+DEFAULT_SYMBOL_PARTITION = "sym-1"
+DEFAULT_USER_PARTITION = "user-1"
+DEFAULT_PORT_BASE = 9000
 
 Name = Annotated[
     str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,31}$", description="1 to 32 of A-Z a-z 0-9 _ . - in quotes")
@@ -41,6 +49,13 @@ SymbolPartitionName = Annotated[str, Field(description="the name of a symbol par
 DecimalText = Annotated[
     str, Field(pattern=f"^{_DECIMAL.pattern}$", description='decimal text in quotes such as "0.01" (never a number)')
 ]
+Quantity = Annotated[
+    str,
+    Field(pattern=r"^(0|[1-9][0-9]{0,18})(\.[0-9]{1,9})?$"),
+    BeforeValidator(lambda value: str(value) if type(value) is int and value >= 0 else value),
+]
+"""A quantity in the instrument's units, as in OrderQty(38)."""
+_QUANTITY_TEXT = 'a quantity in the units of OrderQty(38): an integer, or decimal text in quotes such as "0.5"'
 
 
 class Table(BaseModel):
@@ -52,12 +67,14 @@ class Table(BaseModel):
 class VenueTable(Table):
     """`[venue]`."""
 
-    name: Name
-    comp_id: Name = ""
+    name: Name = "venue"
+    comp_id: Name = "ORDINAL"
     engine: Literal["local", "jetstream"] = Field(default="local", description='"local" or "jetstream"')
     credentials: str = Field(default="", description="the path of the credentials file, relative to this one")
     host: str = Field(default="127.0.0.1", min_length=1, description="the address that ports listen on, in quotes")
-    port_base: int = Field(default=9000, ge=1, le=65000, description="1 to 65000 (overridden by --port-base)")
+    port_base: int = Field(
+        default=DEFAULT_PORT_BASE, ge=1, le=65000, description="1 to 65000 (overridden by --port-base)"
+    )
     day_end: str | None = Field(
         default=None, pattern=f"^{_TIME_OF_DAY.pattern}$", description='a time of day, in quotes such as "22:00"'
     )
@@ -154,10 +171,10 @@ class InstrumentTable(Table):
     """`[[instrument]]`."""
 
     symbol: Symbol
-    partition: SymbolPartitionName
+    partition: SymbolPartitionName = DEFAULT_SYMBOL_PARTITION
     tick: DecimalText
     lot: DecimalText
-    largest_order: int = Field(ge=1, le=10**18, description="lots, 1 to 10^18")
+    largest_order: Quantity = Field(description=_QUANTITY_TEXT)
     price_band: str | None = Field(
         default=None,
         pattern=f"^{_PERCENT.pattern}$",
@@ -168,8 +185,15 @@ class InstrumentTable(Table):
 
     def to_record(self, who: str = CONFIG, why: str = "") -> InstrumentAdded:
         """Build the reference data record that lists this instrument."""
-        options = InstrumentOptions(self.band, self.base, self.quote)
-        return InstrumentAdded(self.symbol, self.units, self.largest_order, who, why, options)
+        pair = _PAIR.fullmatch(self.symbol)
+        base, quote = pair.groups() if pair else (None, None)
+        options = InstrumentOptions(self.band, self.base or base, self.quote or quote)
+        return InstrumentAdded(self.symbol, self.units, self.count_lots(self.largest_order), who, why, options)
+
+    def count_lots(self, quantity: str) -> int:
+        """Convert a quantity to lots. Return 0 if it is not a multiple of the lot size, which validation rejects."""
+        lot = Fraction(self.lot)
+        return Fraction(quantity) // lot if lot and not Fraction(quantity) % lot else 0
 
     @property
     def units(self) -> Units:
@@ -196,7 +220,7 @@ class ParticipantTable(Table):
     """`[[participant]]`."""
 
     name: Name
-    user_partition: str = Field(description="the name of a user partition of this file")
+    user_partition: str = Field(default=DEFAULT_USER_PARTITION, description="the name of a user partition of this file")
     credit_check: bool = Field(default=False, description="true or false")
 
     @property
@@ -217,8 +241,12 @@ class SessionTable(Table):
 
     comp_id: Name
     participant: str = Field(description="the name of a participant of this file")
-    purpose: str = Field(pattern=f"^({'|'.join(PURPOSES)})$", description=" or ".join(f'"{it}"' for it in PURPOSES))
-    home_partition: SymbolPartitionName
+    purpose: str = Field(
+        default="order_entry",
+        pattern=f"^({'|'.join(PURPOSES)})$",
+        description=" or ".join(f'"{it}"' for it in PURPOSES),
+    )
+    home_partition: SymbolPartitionName = DEFAULT_SYMBOL_PARTITION
     committed: int | None = Field(default=None, ge=1, le=3, description="settle_level to the number of committers")
     cancel_on_disconnect: bool = Field(default=False, description="true or false")
     disconnect_grace_s: int = Field(default=0, ge=0, le=86_400, description="seconds, 0 to 86400")
@@ -313,7 +341,7 @@ class BotInstrumentTable(Table):
     symbol: Symbol
     price: DecimalText
     volatility: DecimalText
-    size: int = Field(default=100, ge=1, le=10**9, description="lots, 1 to 10^9")
+    size: Quantity | None = Field(default=None, description=_QUANTITY_TEXT)
 
 
 class DurabilityTable(Table):
@@ -349,6 +377,13 @@ def format_value(value: object) -> str:
     """Format a config value for an error message."""
     text = repr(value).replace("'", '"') if isinstance(value, str) else repr(value)
     return text if len(text) <= 60 else text[:57] + "..."
+
+
+def format_quantity(lots: int, units: Units) -> str:
+    """Format lots as a config value in the instrument's units: `100` or `"0.5"`."""
+    _, _, mantissa, decimals = units
+    whole, _, fraction = decimal_text(lots * mantissa, decimals).decode().partition(".")
+    return f'"{whole}.{fraction.rstrip("0")}"' if fraction.strip("0") else whole
 
 
 def percent_text(hundredths: int) -> str:

@@ -79,7 +79,9 @@ def test_every_record_encodes_to_its_stored_bytes(data: Path) -> None:
 async def test_resting_order_trades_after_a_restart(data: Path) -> None:
     # A scheduled reset would log the clients out if the test ran at that time.
     config = data.with_name("venue.toml")
-    config.write_text(CONFIG.read_text().replace('session_reset = "sunday 17:00 UTC"\n', ""))
+    text = CONFIG.read_text().replace('session_reset = "sunday 17:00 UTC"\n', "")
+    # The recorded config gives largest_order in lots.
+    config.write_text(text.replace('"0.1"\nlargest_order = 1000000', '"0.1"\nlargest_order = 100000'))
     config.with_name("credentials.toml").write_text(CONFIG.with_name("credentials.toml").read_text())
     with running_demo(data, config) as venue:
         seller, buyer = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")

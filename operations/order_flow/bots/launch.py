@@ -12,6 +12,7 @@ from operations.errors import UsageError
 from operations.order_flow.bots.plan import BotInstrument, BotPlan
 
 ENTRY_MODULE = "operations.order_flow.bots.run_bots"
+_DEFAULT_SIZE_LOTS = 100
 _LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
@@ -49,10 +50,10 @@ def _build_instrument(table: BotInstrumentTable, instrument: InstrumentTable) ->
     return BotInstrument(
         symbol=table.symbol,
         units=instrument.units,
-        largest_order=instrument.largest_order,
+        largest_order=record.max_order_qty,
         price=int(Decimal(table.price) / tick),
         volatility=float(Decimal(table.volatility) / tick) / 60**0.5,
-        size=table.size,
+        size=_DEFAULT_SIZE_LOTS if table.size is None else instrument.count_lots(table.size),
         base=record.base_asset,
         quote=record.quote_asset,
     )

@@ -94,7 +94,7 @@ async def test_cancel_on_behalf_is_reported_to_the_member(venue: RunningVenue) -
 
 async def add_and_trade_btc(venue: RunningVenue) -> None:
     """Trade 11 BTC in a symbol with a slash, at a notional above 64 bits."""
-    units = ("--tick", "0.00000001", "--lot", "0.00000001", "--largest-order", "2100000000000000")
+    units = ("--tick", "0.00000001", "--lot", "0.00000001", "--largest-order", "21000000")
     assert admin(venue, "instrument", "add", "BTC/USD", "--partition", "sym-1", *units)[0] == 0
     client = await logged_on(venue, "CRUX-1")
     await client.order("BTC1", "buy 12 BTC/USD 100000.25")

@@ -114,6 +114,7 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
 
 
 def test_errors_without_a_venue(ledger: Commands) -> None:
+    assert "no ledger service responds" in ledger.run("deposit a -5 USD", 3)  # -5 is an amount, not an option
     assert "--data" in ledger.run("balance a", 3)
     assert "--data" in ledger.run("open a", 3)
     assert "--ref: empty" in ledger.run("open a --ref ''", 2)

@@ -47,7 +47,7 @@ def test_demo_config_matches_its_documentation() -> None:
     ]  # fmt: skip
     assert (venue.processes["gateway-1"].ports["order_entry"], venue.processes["monitor"].ports["http"]) == (9001, 9080)
     assert venue.day_end == 0
-    assert [(i.symbol, i.partition, i.units, i.largest_order, i.band) for i in venue.instruments] == [
+    assert [(i.symbol, i.partition, i.units, i.to_record().max_order_qty, i.band) for i in venue.instruments] == [
         ("ALFA", "sym-1", (1, 2, 1, 0), 1_000_000, None),
         ("BETA", "sym-1", (1, 2, 1, 0), 1_000_000, None),
         ("GAMA", "sym-2", (1, 2, 1, 0), 1_000_000, None),
@@ -119,12 +119,12 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
     ("replacements", "expected"),
     [
         ([('name = "demo"', 'nmae = "demo"')], [
-            'venue.toml: venue.name: missing; allowed: 1 to 32 of A-Z a-z 0-9 _ . - in quotes',
             'venue.toml: venue.nmae: no such key; allowed: name, comp_id, engine, credentials, host, port_base, '
             "day_end, time_zone, session_reset, plain_tcp, http_hosts",
         ]),
         ([('credentials = "demo.credentials.toml"\n', "")], [
-            "venue.toml: venue.credentials: missing; allowed: the path of the credentials file, relative to this one",
+            "venue.toml: venue.credentials: missing, and there is no venue.credentials.toml; "
+            "allowed: the path of the credentials file, relative to this one",
         ]),
         ([('comp_id = "ACME-2"\n', 'comp_id = "ACME-2"\nreset_on_logon = true\n')], [
             "venue.toml: session[ACME-2].reset_on_logon: true is not allowed; allowed: in a venue without instruments "
@@ -504,7 +504,8 @@ def test_several_errors_are_reported_together(tmp_path: Path) -> None:
         "allowed: the name of a symbol partition of this file",
         'venue.toml: instrument[ALFA].tick: missing; allowed: decimal text in quotes such as "0.01" (never a number)',
         'venue.toml: instrument[ALFA].lot: missing; allowed: decimal text in quotes such as "0.01" (never a number)',
-        "venue.toml: instrument[ALFA].largest_order: missing; allowed: lots, 1 to 10^18",
+        "venue.toml: instrument[ALFA].largest_order: missing; allowed: a quantity in the units of OrderQty(38): "
+        'an integer, or decimal text in quotes such as "0.5"',
     ]
 
 
