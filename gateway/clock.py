@@ -8,3 +8,8 @@ from gateway.fix.instant import Instant
 def instant() -> Instant:
     """Return the current monotonic and wall-clock time."""
     return Instant(time.monotonic_ns(), time.time_ns())
+
+
+def wall_time() -> int:
+    """Return the wall-clock time in nanoseconds since 1970 UTC."""
+    return time.time_ns()

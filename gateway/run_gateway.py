@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 from operator import attrgetter
+from pathlib import Path
 from typing import Any
 
 from exchange.hosting.cpu_wake_ups import keep_awake_while_busy
@@ -30,6 +31,8 @@ from gateway.echo.application import EchoApplication
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.limits import GatewayLimits
 from gateway.market_data.application import MarketDataApplication
+from gateway.message_log.limits import MessageLogLimits
+from gateway.message_log.writer import MessageLog
 from gateway.operator_reader import OperatorReader, wait_for_reference_data
 from gateway.order_entry.application import OrderEntryApplication
 from gateway.order_entry.converter import RequestConverter
@@ -88,6 +91,7 @@ class Gateway:
             "market_data": self.market_data,
         }
         self._acquirer = SessionAcquirer(entry.comp_id, clients, entry.symbol_partitions, self._feed_names, limits)
+        self._message_log = MessageLog(Path(config.data_dir), config.name, config.limits.select(MessageLogLimits))
         self.ports = {name: self._create_port(each) for name, each in applications.items() if name in entry.ports}
         """By session purpose."""
         for session in entry.served_sessions:
@@ -96,7 +100,9 @@ class Gateway:
     def _create_port(self, application: Application) -> FixPort:
         registry = SessionRegistry(application, self._acquirer, self._resets_of)
         passwords = Passwords(self._clients[SESSION])
-        return FixPort(self._entry.comp_id, registry, passwords, self._limits, self._config.limits.select(LogonLimits))
+        logon_limits = self._config.limits.select(LogonLimits)
+        message_log = self._message_log if self._entry.message_log else None
+        return FixPort(self._entry.comp_id, registry, passwords, self._limits, logon_limits, message_log)
 
     @property
     def _listening(self) -> bool:
@@ -291,6 +297,7 @@ class Gateway:
             opening.cancel()
         for client in self._distinct_clients:
             await client.close()
+        await self._message_log.close()
 
     def status(self) -> GatewayStatus:
         """Return the response for the status socket."""
@@ -319,7 +326,10 @@ class Gateway:
                 connections=sum(len(port.acceptor.connections) for port in ports),
                 market_data_subscriptions=self.market_data.subscription_count,
                 market_data_conflations=self.market_data.conflations,
+                message_log_dropped_bytes=self._message_log.dropped_bytes,
             ),
+            message_log_queued=self._message_log.queued_bytes,
+            message_log_processed=self._message_log.processed_bytes,
             purposes=tuple(self.ports),
             stale_market_data=list(self.market_data.market.stale),
         )

@@ -103,6 +103,7 @@ class GatewayEntry:
     tls: TlsEntry | None = None
     echoes: bool = False
     reset_on_logon: tuple[str, ...] = ()
+    message_log: bool = True
 
     @property
     def served_sessions(self) -> tuple[SessionEntry, ...]:

@@ -221,6 +221,14 @@ class RejectedLogon(Struct):
     time: int
     session: str | None
     reason: str
+    peer: str = ""
+    """The address and port."""
+    version: str | None = None
+    """BeginString(8). This and `msg_seq_num` are None if no valid Logon arrived."""
+    msg_seq_num: int | None = None
+    next_in: int | None = None
+    """The session's sequence numbers, if the gateway has ever owned it."""
+    next_out: int | None = None
 
 
 class ReaderStatus(Struct):
@@ -237,6 +245,7 @@ class GatewayCounters(Struct):
     market_data_subscriptions: int = 0
     market_data_conflations: int = 0
     """The number of times that a market data session fell behind and was sent snapshots instead of updates."""
+    message_log_dropped_bytes: int = 0
 
 
 class GatewayStatus(ProcessStatus, tag="gateway"):
@@ -257,6 +266,10 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     counters: GatewayCounters
     purposes: tuple[str, ...] = ("order_entry",)
     """The session purposes for which the gateway has a port. `sessions` has only those."""
+    message_log_queued: int = 0
+    """The total that has been queued for the message logs, in bytes."""
+    message_log_processed: int = 0
+    """The part of that total that no longer waits for the disk."""
     stale_market_data: list[str] = []
     """The partitions that it has reported to its market data subscribers as stale."""
 

@@ -49,6 +49,8 @@ class LogonHandler:
         self._unidentified = UnidentifiedConnection(VENUE_DICTIONARIES, limits, instant())
         self._session_name: str | None = None
         """The session whose Logon is being checked."""
+        self._logon: LogonReceived | None = None
+        """The Logon without its credentials, for the log."""
 
     def on_data(self, data: bytes, now: Instant) -> None:
         """See ConnectionHandler."""
@@ -83,6 +85,9 @@ class LogonHandler:
     def _identify(self, logon: LogonReceived) -> None:
         session = self._registry.sessions.get(logon.sender_comp_id.decode("ascii", "replace"))
         address = self._connection.address
+        self._logon = logon._replace(username=None, password=None, fields={})
+        if session is not None and self._connection.message_log is not None:
+            self._connection.message_log.session = session.name
         if session is None:
             self._reject_unknown(logon)
         elif logon.target_comp_id.decode("ascii", "replace") != self._comp_id:
@@ -111,7 +116,7 @@ class LogonHandler:
         elif session.connection is not None:
             self._reject_duplicate(session)
         elif fault:
-            self._rejected.add(session.name, GatewayRejectReason.LOGON_REJECTED.format(detail=fault))
+            self._record_reject(session.name, GatewayRejectReason.LOGON_REJECTED.format(detail=fault))
             # A Logout costs the session a MsgSeqNum and journal records, so only the first failure gets one.
             if not session.authentication_failed:
                 session.authentication_failed = True
@@ -159,6 +164,8 @@ class LogonHandler:
     async def _accept(self, session: SessionContext, logon: LogonReceived) -> None:
         connection = self._connection
         self._registry.attach(session, connection)  # from here on, a second Logon is rejected
+        if connection.message_log is not None:
+            connection.message_log.authenticate(session.entry.purpose)
         try:
             async with session.logon_lock:
                 owned = await self._registry.acquire(session, connection, logon.begin_string.decode())
@@ -186,7 +193,7 @@ class LogonHandler:
         await owned.store.writer.wait_settled()
         if "credentials" in connection.pause_reasons:
             owned.handler.on_input_delayed(connection.pause_reasons["credentials"])
-        owned.start(events, instant())
+        owned.start(logon.msg_seq_num, events, instant())
         connection.resume_reading("credentials")
 
     async def _change_password(self, session: SessionContext, logon: LogonReceived) -> None:
@@ -208,8 +215,13 @@ class LogonHandler:
     # --- rejecting
 
     def _reject(self, session: str | None, reason: Reason) -> None:
-        self._rejected.add(session, reason)
+        self._record_reject(session, reason)
         self._connection.close(reason.text)
+
+    def _record_reject(self, name: str | None, reason: Reason) -> None:
+        session = self._registry.sessions.get(name or "")
+        numbers = (None, None) if session is None else session.numbers
+        self._rejected.add(name, reason, self._connection.peer, self._logon, numbers)
 
     def _reject_unknown(self, logon: LogonReceived) -> None:
         sender = _printable_comp_id(logon.sender_comp_id)

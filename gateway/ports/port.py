@@ -4,6 +4,7 @@ import asyncio
 from contextlib import suppress
 
 from gateway.limits import GatewayLimits
+from gateway.message_log.writer import MessageLog
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.ports.logon import LogonHandler
 from gateway.ports.registry import SessionRegistry
@@ -27,6 +28,7 @@ class FixPort:
         passwords: Passwords,
         limits: GatewayLimits,
         logon_limits: LogonLimits,
+        message_log: MessageLog | None,
     ) -> None:
         self.registry = registry
         self.rejected_logons = RejectedLogons()
@@ -37,6 +39,7 @@ class FixPort:
             lambda connection: LogonHandler(
                 connection, comp_id, registry, self.authenticator, passwords, self.rejected_logons, limits
             ),
+            message_log,
         )
 
     async def stop(self) -> None:

@@ -66,12 +66,13 @@ class OwnedSession:
         """
         self._pacer = pacer
         self._replay: asyncio.Task[None] | None = None
+        self._logon_seq_num = 0
         self._reset_unsettled = False
         self._pending_close_reason: str | None = None
 
-    def start(self, logon_events: list[Event], now: Instant) -> None:
+    def start(self, logon_seq_num: int, logon_events: list[Event], now: Instant) -> None:
         """Take over the connection, once the reply to its Logon is durable."""
-        self.active = True
+        self.active, self._logon_seq_num = True, logon_seq_num
         self.connection.handler = self
         self.store.writer.on_appended = self._write_journalled
         self._handle_events(logon_events, now)
@@ -134,11 +135,22 @@ class OwnedSession:
         name = self.name
         match event:
             case ResetReceived():
+                self._logon_seq_num = 1
                 self.connection.pause_reading("reset")
                 self.suspend()
                 self.connection.run(self._reset_in_session())
             case LoggedOn():
-                log.info("logged on", session=name, reset=event.reset, sequence_index=event.sequence_index)
+                log.info(
+                    "logged on",
+                    session=name,
+                    peer=self.connection.peer,
+                    version=self.fix.settings.dictionary.begin_string.decode(),
+                    msg_seq_num=self._logon_seq_num,
+                    next_in=self.fix.next_in,
+                    next_out=self.fix.next_out,
+                    reset=event.reset,
+                    sequence_index=event.sequence_index,
+                )
                 self.catch_up()
                 self.handler.on_logon(event, now)
             case LoggedOut():

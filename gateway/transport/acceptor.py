@@ -12,6 +12,7 @@ from collections.abc import Callable
 from gateway.clock import instant
 from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.limits import GatewayLimits
+from gateway.message_log.writer import MessageLog
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.transport.fix_connection import ConnectionHandler, FixConnection
 from gateway.transport.pending_connections import PendingConnections
@@ -32,11 +33,13 @@ class Acceptor:
         limits: GatewayLimits,
         rejected: RejectedLogons,
         create_handler: Callable[[FixConnection], ConnectionHandler],
+        message_log: MessageLog | None,
     ) -> None:
         self.connections: dict[FixConnection, None] = {}
         self._limits = limits
         self._rejected = rejected
         self._create_handler = create_handler
+        self._message_log = message_log
         self._second = 0
         self._recent_connections: Counter[str] = Counter()
         """Connections accepted in the current second, by source address."""
@@ -49,7 +52,7 @@ class Acceptor:
         """Start listening. Gateways on one node may share a port."""
 
         def accept() -> asyncio.Protocol:
-            connection = FixConnection(self, self._limits.outbound_bytes)
+            connection = FixConnection(self, self._limits.outbound_bytes, self._message_log)
             connection.handler = self._create_handler(connection)
             if tls is None:
                 return connection
@@ -97,6 +100,8 @@ class Acceptor:
         """
         peer = transport.get_extra_info("peername")
         connection.address = peer[0] if peer else ""  # the peer has already disconnected
+        if peer:
+            connection.peer = f"[{peer[0]}]:{peer[1]}" if ":" in peer[0] else f"{peer[0]}:{peer[1]}"
         if self._is_too_fast(connection.address):
             self._evict(connection, GatewayRejectReason.CONNECTING_TOO_FAST)
             return False
@@ -129,7 +134,7 @@ class Acceptor:
         return len(self.connections) >= self._limits.connections or _lacks_descriptors()
 
     def _evict(self, connection: FixConnection, reason: GatewayRejectReason, *values: object) -> None:
-        self._rejected.add(None, reason.format(*values, detail=connection.address))
+        self._rejected.add(None, reason.format(*values, detail=connection.address), connection.peer)
         connection.abort()
         self.disconnected(connection)  # at once: more may be accepted before the transport reports the close
 

@@ -11,6 +11,7 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import kind_and_reason, location_of, reason_of
 from gateway.clock import instant
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from gateway.message_log.writer import ConnectionLog, MessageLog
 
 LINGER_S = 2.0
 """How long a peer has to read the remaining output after the connection starts to close."""
@@ -51,17 +52,21 @@ class ConnectionOwner(Protocol):
 class FixConnection(asyncio.Protocol):
     """An accepted socket. Once it starts to close, it drops its handler and cancels its timer and tasks."""
 
-    def __init__(self, owner: ConnectionOwner, outbound_bytes: int) -> None:
+    def __init__(self, owner: ConnectionOwner, outbound_bytes: int, message_log: MessageLog | None = None) -> None:
         self.handler: ConnectionHandler | None = None
         self.transport: asyncio.Transport | None = None
         self.tls_socket: socket.socket | None = None
         """Set on a TLS port, where a connection is admitted before it has a transport."""
         self.address = ""
+        self.peer = ""
+        """The address with its port."""
+        self.message_log: ConnectionLog | None = None
         self.pause_reasons: dict[str, int] = {}
         """Why the socket is not being read, and since when, in monotonic nanoseconds."""
         self.writable = asyncio.Event()
         self.writable.set()
         self._owner = owner
+        self._message_logs = message_log
         self._outbound_bytes = outbound_bytes
         self._loop = asyncio.get_running_loop()
         self._session_name: str | None = None
@@ -82,11 +87,15 @@ class FixConnection(asyncio.Protocol):
         self.transport = cast(asyncio.Transport, transport)  # uvloop's transports do not inherit from it
         self.transport.set_write_buffer_limits(high=self._outbound_bytes)
         if (self.tls_socket is not None or self._owner.admit(self, transport)) and self.handler is not None:
+            if self._message_logs is not None:
+                self.message_log = self._message_logs.open_connection(self.peer)
             self.handler.on_time(instant())
 
     def data_received(self, data: bytes) -> None:
         if self.handler is not None:
             try:
+                if self.message_log is not None:
+                    self.message_log.add_input(data)
                 self.handler.on_data(data, instant())
             except Exception as error:
                 self.failed(error)
@@ -94,6 +103,8 @@ class FixConnection(asyncio.Protocol):
     def write(self, data: bytes) -> None:
         """Send bytes, unless the socket has closed."""
         if data and self.transport is not None:
+            if self.message_log is not None:
+                self.message_log.add_output(data)
             self.transport.write(data)
 
     # --- closing
@@ -161,7 +172,10 @@ class FixConnection(asyncio.Protocol):
         on_closing, self._on_closing = self._on_closing, None
         if on_closing is not None:
             on_closing()
-            log.info("disconnected", session=self._session_name, reason=reason)
+            log.info("disconnected", session=self._session_name, reason=reason, peer=self.peer)
+        message_log, self.message_log = self.message_log, None
+        if message_log is not None:
+            message_log.close(reason)
 
     # --- flow control
 

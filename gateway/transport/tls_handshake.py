@@ -65,5 +65,5 @@ class TlsHandshake(asyncio.Protocol):
             self._connection.failed(error)
 
     def _fail(self, reason: str) -> None:
-        self._rejected.add(None, GatewayRejectReason.TLS_FAILED.format(detail=reason))
+        self._rejected.add(None, GatewayRejectReason.TLS_FAILED.format(detail=reason), self._connection.peer)
         self._connection.connection_lost(None)

@@ -36,6 +36,7 @@ from operations.cli.fix_commands import certify, client, dictionary
 from operations.cli.init_command import init
 from operations.cli.invocation import invoke
 from operations.cli.ledger_commands import ledger_app
+from operations.cli.messages_command import messages
 from operations.cli.parameters import (
     Config,
     Data,
@@ -307,7 +308,7 @@ def _print_audited(audited: list[AuditedStream], quick: bool) -> None:
     print(f"no difference in {sum(entry.equal for entry in audited)} records{suffix}")
 
 
-for command in (export, surveillance, client, replay, certify, dictionary):
+for command in (messages, export, surveillance, client, replay, certify, dictionary):
     app.command()(command)
 
 

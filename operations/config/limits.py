@@ -16,6 +16,7 @@ from exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
 from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition.limits import MatcherLimits
 from gateway.limits import GatewayLimits
+from gateway.message_log.limits import MessageLogLimits
 from gateway.sessions.credentials import LogonLimits
 from operations.config.http_limits import HttpLimits
 from operations.config.tables import format_value
@@ -28,6 +29,7 @@ GROUPS = (
     LedgerLimits(),
     LogonLimits(),
     GatewayLimits(),
+    MessageLogLimits(),
     MarketDataLimits(),
     HttpLimits(),
     SupervisionLimits(),

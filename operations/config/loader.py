@@ -201,6 +201,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         projections={name: table.entry(*owners) for name, table in projections.items()},
         accounts=accounts,
         session_reset=venue.session_reset,
+        message_log=venue.message_log,
         tls=tls,
         assets=assets,
         http_hosts=tuple(venue.http_hosts),

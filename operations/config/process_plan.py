@@ -302,6 +302,7 @@ def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
         tls=venue.tls,
         echoes=venue.echoes,
         reset_on_logon=tuple(session.comp_id for session in venue.sessions if session.reset_on_logon),
+        message_log=venue.message_log,
     )
 
 

@@ -81,6 +81,7 @@ class VenueTable(Table):
     time_zone: str = Field(default="UTC", description='an IANA time zone name, in quotes such as "America/New_York"')
     session_reset: str = Field(default="", description=ALLOWED)
     plain_tcp: bool = Field(default=False, description="true or false")
+    message_log: bool = Field(default=True, description="true or false")
     http_hosts: list[Annotated[str, Field(pattern=r"^[a-z0-9_-]+(\.[a-z0-9_-]+)*$")]] = Field(
         default=[], description='lower-case host names without a port, in brackets, such as ["venue.example.com"]'
     )

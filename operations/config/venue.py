@@ -96,6 +96,7 @@ class Venue:
     tokens: tuple[TokenEntry, ...] = ()
     assets: tuple["AssetTable", ...] = ()
     http_hosts: tuple[str, ...] = ()
+    message_log: bool = True
     bots: "BotsTable | None" = None
     bot_instruments: tuple["BotInstrumentTable", ...] = ()
     jetstream: "JetStreamTable | None" = None

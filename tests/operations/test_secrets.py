@@ -83,6 +83,8 @@ def collect_output(venue: RunningVenue) -> list[str]:
     printed = [ordinal("status", str(venue.config), *data, *form).stdout for form in ((), ("--json",))]
     for partition in ("sym-1", "user-1", "session"):
         printed += [ordinal("tail", str(venue.config), partition, *data, *form).stdout for form in ((), ("--json",))]
+    for session in ("ACME-1", "_unidentified"):
+        printed += [ordinal("messages", str(venue.config), session, *data, "--json").stdout]
     printed += [http(venue.port_base + 80, path)[1] for path in ("/", "/metrics")]
     assert all(printed)
     return [*printed, venue.log.read_text()]
@@ -113,3 +115,21 @@ def test_fix_commands_print_no_secrets(venue: RunningVenue, tmp_path: Path) -> N
     assert (played.returncode, record.exists()) == (1, True)
     outputs = [played.stdout, played.stderr, record.read_text(), *(done.stdout + done.stderr for done in typed)]
     assert [text for text in (*outputs, checked.stderr) if is_marked(text)] == []
+
+
+async def test_messages_command_shows_a_message_exchanged_a_moment_ago(venue: RunningVenue) -> None:
+    logon = message("A", 1, "98=0|108=30|141=Y|554=demo|", "BOLT-1")
+    client = await FixClient.connect(venue.port_base + 1, "BOLT-1", 2)
+    await client.send(logon)
+    await client.order("late-1", "buy ten ALFA 9.90")
+    await client.until("35=3|")
+    command = ("messages", str(venue.config), "--data", str(venue.data))
+    found = ordinal(*command, "BOLT-1", "--grep", "late-1")
+    assert [line.split()[1:4] for line in found.stdout.splitlines()] == [
+        ["gateway-1", "in", "NewOrderSingle(D)"],
+        ["gateway-1", "out", "Reject(3)"],
+    ]
+    missing, unknown = ordinal(*command, "BOLT-1", "--grep", "late-2"), ordinal(*command, "../BOLT-1")
+    assert (missing.returncode, missing.stderr) == (1, "BOLT-1: no logged message contains late-2\n")
+    assert (unknown.returncode, "no session ../BOLT-1; allowed: ACME-1, " in unknown.stderr) == (2, True)
+    client.close()

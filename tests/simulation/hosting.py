@@ -301,7 +301,7 @@ def plan_simulation(
     """
     venue = simulated_venue(committers)
     venue = replace(venue, limits=LimitTable({**venue.limits.values, **limits}), settle_level=settle_level)
-    plan = plan_processes(venue, DATA)
+    plan = plan_processes(replace(venue, message_log=False), DATA)  # it writes real files, on a thread
     entry_points = {**ENTRY_POINTS, "monitor": subscribe}
     bodies = {name: (entry_points[config.family], config) for name, config in plan.items()}
     bodies[OBSERVER] = observe, peer_config(venue, DATA, OBSERVER)

@@ -1,0 +1,1 @@
+"""The FIX message log: a diagnostic record of the bytes that each session exchanges (decision 83)."""

@@ -1,0 +1,123 @@
+"""Masks credentials in a connection's input, which may be garbled and may be split anywhere."""
+
+import re
+
+from gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS
+
+_MASK = b"*"
+_LENGTH_TAGS = {data: length for length, data in DATA_TAGS.items() if data in CREDENTIAL_TAGS}
+"""The tag that gives the length of each credential whose value may contain SOH."""
+_LENGTH = re.compile(rb"(\d+)=0*(\d{1,9})\D(\d+)=\Z")
+_CONTEXT_BYTES = 32
+"""Enough for a length field and the tag that follows it."""
+_FIELD_START = re.compile(rb"\x01\d{1,6}=")
+_TRAILER = re.compile(rb"\x0110=(\d{3})\x01")
+_LOOKAHEAD_BYTES = 7
+"""One less than the longest match of `_FIELD_START` and `_TRAILER`."""
+
+
+def _compile_secret() -> re.Pattern[bytes]:
+    """Build a pattern that matches the `=` after a credential's tag.
+
+    No delimiter is required before the tag, because garbled input may lack it. A two-digit tag must not be the end of
+    another tag, such as 89 of NextExpectedMsgSeqNum(789), unless it directly follows its length.
+    """
+    tags = sorted(CREDENTIAL_TAGS)
+    endings = [b"(?<=%b=)" % tag if len(tag) > 2 else b"(?<=%b=)(?<![1-9]%b=)" % (tag, tag) for tag in tags]
+    endings += [
+        rb"(?<=%b=\d{%d}%b=)" % (_LENGTH_TAGS[tag], digits, tag)
+        for tag in tags
+        if len(tag) == 2
+        for digits in (1, 2, 3)
+    ]
+    # One test of the last two digits rejects nearly every other field.
+    filter_ = b"|".join(sorted({tag[-2:] for tag in tags if not tag.endswith(b"54")}))
+    return re.compile(b"=(?<=(?:.(?:%b)|554)=)(?:%b)" % (filter_, b"|".join(endings)), re.DOTALL)
+
+
+_SECRET = _compile_secret()
+
+
+class Redactor:
+    """Replaces each byte of a credential with `*`. The output does not depend on how the input is split.
+
+    The next CheckSum(10) is adjusted by the same amount as the bytes, so that a valid message stays valid, a garbled
+    one stays garbled, and the CheckSum reveals nothing about the credential.
+    """
+
+    __slots__ = ("_context", "_data_bytes", "_end", "_held", "_sum_change")
+
+    def __init__(self) -> None:
+        self._context = b"\x01"
+        """The last bytes that have been processed."""
+        self._held = b""
+        """Input that cannot be processed until more arrives."""
+        self._end: re.Pattern[bytes] | None = None
+        """What ends the current credential. None outside a credential."""
+        self._data_bytes: int | None = None
+        """The bytes that remain of a data field's declared length."""
+        self._sum_change: int | None = None
+        """What masking has added to the current message's checksum. None if the message has no credential."""
+
+    def redact(self, data: bytes) -> bytes:
+        """Return the redacted input. In a message with a credential, the last few bytes may wait for the next call."""
+        at = len(self._context)
+        text = self._context + self._held + data
+        if self._sum_change is None and _SECRET.search(text, at) is None:
+            self._context = text[-_CONTEXT_BYTES:]
+            return data
+        output = bytearray()
+        is_waiting = False
+        while not is_waiting:
+            at, is_waiting = (self._copy if self._end is None else self._mask)(text, at, output)
+        self._context, self._held = text[max(0, at - _CONTEXT_BYTES) : at], text[at:]
+        return bytes(output)
+
+    def finish(self) -> bytes:
+        """Return the bytes that still wait at the end of the input, masked."""
+        return _MASK * len(self._held)
+
+    def _copy(self, text: bytes, at: int, output: bytearray) -> tuple[int, bool]:
+        """Copy up to the next credential or adjusted trailer. Return the new offset, and whether input is needed."""
+        secret = _SECRET.search(text, at)
+        end = len(text) if secret is None else secret.end()
+        if self._sum_change is not None:
+            if trailer := _TRAILER.search(text, at, end):
+                total = int(trailer[1])
+                total = (total + self._sum_change) % 256 if total < 256 else total
+                output += b"%b%03d\x01" % (text[at : trailer.start(1)], total)
+                self._sum_change = None
+                return trailer.end(), False
+            if secret is None:
+                end = max(at, end - _LOOKAHEAD_BYTES)
+        output += text[at:end]
+        if secret is not None:
+            self._begin_secret(text[max(0, end - _CONTEXT_BYTES) : end])
+        return end, secret is None
+
+    def _begin_secret(self, before: bytes) -> None:
+        """Choose where a credential ends. A data field without a length is masked to the end of its message."""
+        self._sum_change = self._sum_change or 0
+        self._end = _TRAILER if before[:-1].endswith(tuple(_LENGTH_TAGS)) else _FIELD_START
+        length = _LENGTH.search(before)
+        if length is not None and _LENGTH_TAGS.get(length[3]) == length[1]:
+            self._data_bytes = int(length[2])
+
+    def _mask(self, text: bytes, at: int, output: bytearray) -> tuple[int, bool]:
+        """Mask the next part of a credential. Return the new offset, and whether input is needed."""
+        assert self._end is not None and self._sum_change is not None
+        if self._data_bytes is not None:
+            end = min(len(text), at + self._data_bytes)
+            self._data_bytes -= end - at
+            is_waiting = len(text) - end <= _LOOKAHEAD_BYTES
+            if not is_waiting:
+                self._data_bytes = None
+                if _FIELD_START.match(text, end):  # otherwise the declared length is wrong
+                    self._end = None
+        elif found := self._end.search(text, at):
+            end, is_waiting, self._end = found.start(), False, None
+        else:
+            end, is_waiting = max(at, len(text) - _LOOKAHEAD_BYTES), True
+        output += _MASK * (end - at)
+        self._sum_change += _MASK[0] * (end - at) - sum(text[at:end])
+        return end, is_waiting

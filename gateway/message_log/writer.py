@@ -1,0 +1,180 @@
+"""Buffers the traffic of a gateway's connections, and writes it to the message logs on a thread."""
+
+import asyncio
+import errno
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from itertools import count
+from pathlib import Path
+
+from exchange.telemetry.log import logger
+from exchange.telemetry.reasons import reason_of
+from gateway.clock import wall_time
+from gateway.message_log.files import HEADER, UNIDENTIFIED, ChunkKind, RotatingLog, log_directory, logs_directory
+from gateway.message_log.limits import MessageLogLimits
+from gateway.message_log.redaction import Redactor
+
+_WRITE_INTERVAL_S = 0.1
+_CLOSE_TIMEOUT_S = 2.0
+_WARNING_INTERVAL_NS = 60_000_000_000
+_MAX_UNAUTHENTICATED_BYTES = 4_096
+"""The input that is logged for a connection that never authenticates. It bounds the time spent on redaction."""
+_MAX_HELD_BYTES = 65_536
+"""Once a connection has sent this much without naming a session, its further input is not logged."""
+log = logger()
+
+
+class MessageLog:
+    """The message logs of one gateway. A slow, full or failing disk loses data but never blocks the event loop."""
+
+    def __init__(self, data_dir: Path, gateway: str, limits: MessageLogLimits) -> None:
+        self.queued_bytes = 0
+        """The total that has been queued for the disk."""
+        self.processed_bytes = 0
+        """The part of `queued_bytes` that has been written, or has failed to be."""
+        self.dropped_bytes = 0
+        self._data_dir = data_dir
+        self._directory = logs_directory(data_dir) / gateway
+        self._limits = limits
+        self._logs: dict[Path, RotatingLog] = {}
+        self._queue: dict[RotatingLog, bytearray] = {}
+        self._connection_ids = count(wall_time())  # unique across restarts
+        self._thread = ThreadPoolExecutor(1, "message-log")
+        self._writing: asyncio.Task[None] | None = None
+        self._next_warning = 0
+
+    def open_connection(self, peer: str) -> "ConnectionLog":
+        """Return the log of a new connection from the address `peer`."""
+        return ConnectionLog(self, next(self._connection_ids), peer)
+
+    def select_log(self, session: str, purpose: str | None) -> RotatingLog:
+        """Return a session's log. `purpose` is None for unauthenticated connections, which have a separate one."""
+        limits = self._limits
+        sizes = {None: limits.message_log_logon_bytes, "market_data": limits.message_log_market_data_bytes}
+        directory = log_directory(self._directory, session, is_authenticated=purpose is not None)
+        if directory not in self._logs:
+            self._logs[directory] = RotatingLog(directory, sizes.get(purpose, limits.message_log_bytes))
+        return self._logs[directory]
+
+    def enqueue(self, target: RotatingLog, header: bytes, data: bytes) -> None:
+        """Queue a chunk for a log, or drop it if the queue is full."""
+        size = len(header) + len(data)
+        if self.queued_bytes + size - self.processed_bytes > self._limits.message_log_queue_bytes:
+            self._count_dropped(size, "the queue exceeds message_log_queue_bytes")
+            return
+        self.queued_bytes += size
+        chunks = self._queue.get(target)
+        if chunks is None:
+            chunks = self._queue[target] = bytearray()
+            if self._writing is None:
+                self._writing = asyncio.get_running_loop().create_task(self._write_queue())
+        chunks += header
+        chunks += data
+
+    async def close(self) -> None:
+        """Write what is queued, unless the disk does not respond."""
+        if self._writing is not None:
+            await asyncio.wait([self._writing], timeout=_CLOSE_TIMEOUT_S)
+        if self._writing is not None:
+            self._writing.cancel()
+        self._thread.shutdown(wait=False)
+
+    async def _write_queue(self) -> None:
+        while self._queue:
+            await asyncio.sleep(_WRITE_INTERVAL_S)
+            batch, self._queue, end = self._queue, {}, self.queued_bytes
+            failures = await asyncio.get_running_loop().run_in_executor(self._thread, self._write, batch)
+            self.processed_bytes = end
+            for size, reason in failures:
+                self._count_dropped(size, reason)
+        self._writing = None
+
+    def _write(self, batch: dict[RotatingLog, bytearray]) -> list[tuple[int, str]]:
+        """Write a batch, on the thread. Return the size of each part that was not written, and the reason."""
+        try:
+            if shutil.disk_usage(self._data_dir).free < self._limits.message_log_free_bytes:
+                raise OSError(errno.ENOSPC, "free disk space is below message_log_free_bytes")
+        except OSError as error:
+            return [(sum(map(len, batch.values())), reason_of(error))]
+        failures = []
+        for target, chunks in batch.items():
+            try:
+                target.append(chunks)
+            except OSError as error:
+                failures.append((len(chunks), reason_of(error)))
+        batch.clear()
+        return failures
+
+    def _count_dropped(self, size: int, reason: str) -> None:
+        self.dropped_bytes += size
+        if (now := wall_time()) >= self._next_warning:
+            self._next_warning = now + _WARNING_INTERVAL_NS
+            log.warning("message log incomplete", reason=reason, dropped_bytes=self.dropped_bytes)
+
+
+class ConnectionLog:
+    """Logs one connection. Its traffic is held in memory until it authenticates or closes, which selects the log."""
+
+    def __init__(self, logs: MessageLog, connection_id: int, peer: str) -> None:
+        self.session = UNIDENTIFIED
+        """Set this to the name of the known session that the connection's Logon names."""
+        self._logs = logs
+        self._id = connection_id
+        self._redactor = Redactor()
+        self._target: RotatingLog | None = None
+        self._held = [(ChunkKind.EVENT, wall_time(), f"connected from {peer}".encode())]
+        self._held_bytes = 0
+        self._is_truncated = False
+        """Whether input has been omitted. Later input is then omitted too, because it could continue a credential."""
+
+    def add_input(self, data: bytes) -> None:
+        """Log received bytes, without their credentials."""
+        if self._is_truncated:
+            return
+        if self._target is not None:
+            self._enqueue(ChunkKind.IN, wall_time(), self._redactor.redact(data))
+        # Once a Logon has named a session, the gateway stops reading until it has checked the credentials.
+        elif self._held_bytes < _MAX_HELD_BYTES or self.session != UNIDENTIFIED:
+            self._held.append((ChunkKind.IN, wall_time(), data))
+            self._held_bytes += HEADER.size + len(data)
+        else:
+            self._is_truncated = True
+
+    def add_output(self, data: bytes) -> None:
+        """Log sent bytes. The venue sends no credentials."""
+        if self._target is None:
+            self._held.append((ChunkKind.OUT, wall_time(), data))
+        else:
+            self._enqueue(ChunkKind.OUT, wall_time(), data)
+
+    def authenticate(self, purpose: str) -> None:
+        """Write the connection's traffic to its session's own log."""
+        self._release(purpose, self._held_bytes)
+
+    def close(self, reason: str) -> None:
+        """Log the end of the connection. A connection that sent nothing, such as a port probe, is not logged."""
+        if not self._held_bytes:
+            return
+        if self._target is None:
+            self._release(None, _MAX_UNAUTHENTICATED_BYTES)
+        if rest := self._redactor.finish():
+            self._enqueue(ChunkKind.IN, wall_time(), rest)
+        self._enqueue(ChunkKind.EVENT, wall_time(), f"disconnected: {reason}".encode(errors="replace"))
+
+    def _release(self, purpose: str | None, input_bytes: int) -> None:
+        """Select the log, and queue the held chunks with at most `input_bytes` of input."""
+        self._target = self._logs.select_log(self.session, purpose)
+        for kind, time, data in self._held:
+            if kind is not ChunkKind.IN:
+                self._enqueue(kind, time, data)
+                continue
+            if input_bytes > 0:
+                self._enqueue(kind, time, self._redactor.redact(data[:input_bytes]))
+            input_bytes -= len(data)
+        self._held.clear()
+        if self._is_truncated or input_bytes < 0:
+            self._enqueue(ChunkKind.EVENT, wall_time(), b"further input is not logged: too much before a Logon")
+
+    def _enqueue(self, kind: ChunkKind, time: int, data: bytes) -> None:
+        assert self._target is not None
+        self._logs.enqueue(self._target, HEADER.pack(kind, time, self._id, len(data)), data)

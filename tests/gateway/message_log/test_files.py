@@ -1,0 +1,49 @@
+"""Rotation, torn files and failed writes."""
+
+import errno
+import os
+from pathlib import Path
+
+import pytest
+
+from gateway.message_log.files import HEADER, ChunkKind, RotatingLog, list_files, read_chunks
+
+
+def chunk(time: int) -> bytearray:
+    """Return a chunk of 100 bytes."""
+    return bytearray(HEADER.pack(ChunkKind.IN, time, 1, 79) + b"x" * 79)
+
+
+def read_times(directory: Path) -> list[int]:
+    return [found.time for path in list_files(directory) for found in read_chunks(path)]
+
+
+def test_oldest_files_are_deleted_at_the_limit(tmp_path: Path) -> None:
+    log = RotatingLog(tmp_path / "log", 1_600)
+    for time in range(100):
+        log.append(chunk(time))
+        assert sum(path.stat().st_size for path in list_files(tmp_path / "log")) <= 1_600
+    assert read_times(tmp_path / "log") == list(range(84, 100))
+    assert {path.stat().st_mode & 0o777 for path in list_files(tmp_path / "log")} == {0o600}
+
+
+@pytest.mark.parametrize("tail", [chunk(9)[:10], chunk(9)[:50], bytes(100)])
+def test_restart_after_a_torn_write_loses_only_that_chunk(tmp_path: Path, tail: bytes) -> None:
+    RotatingLog(tmp_path, 16_000).append(chunk(1) + tail)
+    RotatingLog(tmp_path, 16_000).append(chunk(2))
+    assert read_times(tmp_path) == [1, 2]
+
+
+def test_partial_write_to_a_full_disk_is_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    log, write = RotatingLog(tmp_path, 16_000), os.write
+
+    def fill_disk(descriptor: int, data: bytes) -> int:
+        write(descriptor, data[:30])
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    log.append(chunk(1))
+    with monkeypatch.context() as patch, pytest.raises(OSError, match="No space"):
+        patch.setattr(os, "write", fill_disk)
+        log.append(chunk(2))
+    log.append(chunk(3))
+    assert read_times(tmp_path) == [1, 3]
