@@ -11,14 +11,13 @@ from exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantAdded,
     ResetScheduleSet,
-    SessionAdded,
-    SessionRemoved,
     Units,
     decode_reference_data,
 )
 from exchange.streams.api import ReadGapError, ReadRun, StreamClient
 from exchange.streams.levels import SETTLED
 from exchange.symbol_partition.drop_copy_scope import Scope
+from exchange.symbol_partition.session_directory import SessionDirectory
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
@@ -34,8 +33,8 @@ log = logger()
 class OperatorReader:
     """Reads the settled records of one partition's `refdata` and `operator` streams from the beginning.
 
-    Tracks instruments, participants, added sessions and sequence resets. Calls `on_changed` when a session is added,
-    removed or given a new scope, and `on_reset` for each new reset command.
+    Tracks instruments, participants, sessions and sequence resets. Calls `on_changed` for each record about a
+    session or its scope, and `on_reset` for each new reset command.
     """
 
     def __init__(
@@ -46,8 +45,7 @@ class OperatorReader:
         self._on_reset = on_reset
         self.instruments: dict[str, Units] = {}
         self.participants: dict[str, str] = {}
-        self.sessions: dict[str, SessionAdded] = {}
-        """By name, the sessions that were added with this partition as their home, and not removed since."""
+        self.sessions = SessionDirectory()
         self.drop_copy_scopes: dict[str, list[tuple[int, Scope]]] = {}
         """By drop-copy session with this partition as its home: its scopes, each with its sequencing time."""
         self.stall_timeout_ms: int | None = None
@@ -95,12 +93,8 @@ class OperatorReader:
                 self.instruments.setdefault(added.symbol, added.units)
             elif isinstance(added, ParticipantAdded):
                 self.participants.setdefault(added.participant, added.user_partition)
-            elif isinstance(added, SessionAdded):
-                self.sessions.setdefault(added.session, added)
-                self._on_changed(added.session)
-            elif isinstance(added, SessionRemoved):
-                self.sessions.pop(added.session, None)
-                self._on_changed(added.session)
+            elif (session := self.sessions.apply(added)) is not None:
+                self._on_changed(session)
             elif isinstance(added, DropCopyScopeSet):
                 scope = Scope.of(added.participants, added.accounts, added.sessions, added.projections)
                 self.drop_copy_scopes.setdefault(added.session, []).append((run.sequencing_time, scope))

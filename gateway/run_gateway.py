@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from dataclasses import replace
 from operator import attrgetter
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ from exchange.hosting.process_config import GatewayEntry, ProcessConfig, Session
 from exchange.market_data.feed import MarketDataFeed
 from exchange.market_data.limits import MarketDataLimits
 from exchange.records.partitions import SESSION
+from exchange.records.trading.reference_data import SessionAdded, SessionConfigured
 from exchange.streams.tls import server_context
 from exchange.symbol_partition.limits import MatcherLimits
 from exchange.telemetry.log import logger
@@ -67,7 +69,7 @@ class Gateway:
         self._distinct_clients = list(dict.fromkeys(self._clients.values()))
         self._failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.failures = [self._failed, *(client.failed for client in self._distinct_clients)]
-        self._configured = frozenset(session.comp_id for session in entry.sessions)
+        self._configured = {session.comp_id: session for session in entry.served_sessions}
         self._opening: dict[str, asyncio.Task[None]] = {}
         self._references = {name: self._create_reader(name) for name in entry.symbol_partitions}
         self._feed_names: list[str] = []
@@ -123,21 +125,27 @@ class Gateway:
         return ReportDispatcher(user_partition, self._clients[user_partition], self._feed_names, stalls, self._limits)
 
     def _add_session(self, entry: SessionEntry, user_partition: str) -> None:
-        committed = entry.options.committed
-        level = committed if committed is not None and committed > self._config.settle_level else None
-        session = SessionContext(entry, user_partition, self._limits.in_flight_orders, level)
+        session = SessionContext(entry, user_partition, self._limits.in_flight_orders, self._level_of(entry))
+        session.disabled = self._is_disabled(entry)
         self.ports[entry.purpose].registry.sessions[entry.comp_id] = session
+
+    def _level_of(self, entry: SessionEntry) -> int | None:
+        committed = entry.options.committed
+        return committed if committed is not None and committed > self._config.settle_level else None
+
+    def _is_disabled(self, entry: SessionEntry) -> bool:
+        return entry.comp_id in self._references[entry.home_partition].sessions.disabled
 
     # --- run-time changes
 
     def _session_changed(self, name: str) -> None:
-        """Add, replace or remove a session to match reference data. Sessions in the config take precedence."""
+        """Add, update or remove a session to match the config and the reference data."""
         self._drop_copy.scopes_changed()
-        if name in self._configured:
-            return
-        entry, user_partition = self._added_session(name) or (None, "")
+        entry, user_partition = self._configured_session(name) or self._added_session(name) or (None, "")
         registry = next((port.registry for port in self.ports.values() if name in port.registry.sessions), None)
-        if registry is not None and registry.sessions[name].entry == entry:
+        if registry is not None and entry is not None and registry.sessions[name].entry.identity == entry.identity:
+            registry.sessions[name].update(entry, self._level_of(entry))
+            registry.sessions[name].set_disabled(self._is_disabled(entry))
             return
         if name in self._opening:
             self._opening.pop(name).cancel()
@@ -148,11 +156,28 @@ class Gateway:
             self._opening[name] = opening
             opening.add_done_callback(lambda opening: self._session_opened(name, opening))
 
+    def _configured_session(self, name: str) -> tuple[SessionEntry, str] | None:
+        """Return a configured session's entry and user partition, or None if the session is not served here.
+
+        The reference data overrides the config, which on a cluster node dates from the node's start.
+        """
+        entry = self._configured.get(name)
+        if entry is None:
+            return None
+        directory = self._references[entry.home_partition].sessions
+        if name in directory.removed_from_config:
+            return None
+        if isinstance(record := directory.definitions.get(name), SessionConfigured):
+            if (record.participant, record.purpose) != (entry.participant, entry.purpose):
+                return None
+            entry = replace(entry, options=record.options)
+        return entry, self._entry.user_partitions[entry.participant]
+
     def _added_session(self, name: str) -> tuple[SessionEntry, str] | None:
         """Return a session's entry and user partition from reference data, or None if no port here serves it."""
         for partition, reader in self._references.items():
-            added = reader.sessions.get(name)
-            if added is not None and added.purpose in self.ports:
+            added = reader.sessions.definitions.get(name)
+            if isinstance(added, SessionAdded) and added.purpose in self.ports:
                 entry = SessionEntry(
                     name, added.participant, added.purpose, partition, added.password_hash, added.options
                 )
@@ -219,10 +244,7 @@ class Gateway:
             self.market_data.check_staleness(now)
 
     async def reload(self, config: ProcessConfig) -> None:
-        """Apply a new config: add symbol partitions, then add sessions and update passwords.
-
-        Connected clients are not affected.
-        """
+        """Apply a new config: add symbol partitions, then add and remove sessions and update passwords."""
         assert config.gateway is not None
         add_partitions(self._clients, config)
         self._entry = entry = config.gateway
@@ -233,14 +255,15 @@ class Gateway:
         self._acquirer.symbol_partitions = entry.symbol_partitions
         await self.order_entry.add_partitions(entry.symbol_partitions)
         self._references |= new_readers  # orders are routed there from now on
-        self._configured = frozenset(session.comp_id for session in entry.sessions)
-        for session in entry.served_sessions:
-            sessions = self.ports[session.purpose].registry.sessions
-            if session.comp_id in sessions:
-                sessions[session.comp_id].entry = session
-            else:
-                await self._open_session(session, entry.user_partitions[session.participant])
+        before, self._configured = self._configured, {session.comp_id: session for session in entry.served_sessions}
+        for name in before | self._configured:
+            self._session_changed(name)
+        await self._wait_for_sessions()
         await self._follow_market_data(config)
+
+    async def _wait_for_sessions(self) -> None:
+        while self._opening:
+            await asyncio.wait(self._opening.values())
 
     async def _follow_market_data(self, config: ProcessConfig) -> None:
         if "market_data" in self.ports:
@@ -260,8 +283,7 @@ class Gateway:
         await wait_for_reference_data(self._references, frozenset(session.participant for session in entry.sessions))
         for dispatcher in self._dispatchers.values():
             await dispatcher.ready.wait()
-        if self._opening:
-            await asyncio.wait(self._opening.values())
+        await self._wait_for_sessions()
         for dispatcher in list(self._dispatchers.values()):
             await dispatcher.read_stored_heartbeats(list(self._references))
         # A gateway that starts during a stall must not accept orders.
@@ -381,6 +403,7 @@ def _session_status(gateway: str, session: SessionContext) -> SessionStatus:
         next_in=next_in,
         next_out=next_out,
         in_flight=session.in_flight,
+        disabled=session.disabled,
     )
 
 

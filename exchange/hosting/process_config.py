@@ -84,6 +84,11 @@ class SessionEntry:
     password_hash: str
     options: SessionOptions = NO_OPTIONS
 
+    @property
+    def identity(self) -> tuple[str, str, str]:
+        """The settings that cannot change: the participant, the purpose and the home partition."""
+        return self.participant, self.purpose, self.home_partition
+
 
 @dataclass(frozen=True, slots=True)
 class GatewayEntry:

@@ -213,6 +213,7 @@ class SessionStatus(Struct):
     next_out: int | None
     in_flight: int
     """Orders published and not yet answered."""
+    disabled: bool = False
 
 
 class RejectedLogon(Struct):

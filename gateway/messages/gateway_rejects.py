@@ -94,6 +94,10 @@ class GatewayRejectReason(RejectCode):
         LOGOUT, NO_REASON, "the operator revoked the session or its password",
         "Ask the operator. Until the session is added again, a Logon is rejected as UNKNOWN_SENDER_COMP_ID.",
     )  # fmt: skip
+    SESSION_DISABLED = (
+        LOGOUT, NO_REASON, "the operator disabled the session",
+        "Ask the operator to enable the session. Its sequence numbers and reports are kept.",
+    )  # fmt: skip
     NOT_ON_A_DROP_COPY = (
         BUSINESS_MESSAGE_REJECT, 6, "a drop copy session accepts only trade and order status requests",
         "Send it on an order-entry session.",

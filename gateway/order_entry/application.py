@@ -68,7 +68,7 @@ class OrderEntryApplication:
 
     def validate_logon(self, session: SessionContext, now: Instant) -> Reason | None:
         """Reject a session that is banned for throttle breaches."""
-        throttle = self.throttles.get(session)
+        throttle = self.throttles.get(session) if session.entry.options.throttle else None
         if throttle is not None and (left_s := throttle.ban_left_s(now.monotonic)):
             return GatewayRejectReason.BANNED_FOR_BREACHES.format(left_s)
         return None
@@ -79,7 +79,9 @@ class OrderEntryApplication:
         await orders.claim(self._symbol_partitions)
         await orders.recover()
         await orders.claim(self._symbol_partitions)  # a reload may have added partitions
-        if session.entry.options.throttle and session not in self.throttles:
+        if not session.entry.options.throttle:
+            self.throttles.pop(session, None)
+        elif session not in self.throttles:
             self.throttles[session] = Throttle(self.limits)
         dispatcher = self._dispatchers[session.user_partition]
         self.handlers[session] = OrderEntryHandler(self, session, orders, dispatcher, self._levels)

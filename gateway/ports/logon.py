@@ -115,6 +115,8 @@ class LogonHandler:
             self._reject_unknown(logon)  # removed meanwhile, or added again with another password
         elif session.connection is not None:
             self._reject_duplicate(session)
+        elif not is_address_allowed(self._connection.address, session.entry.options.addresses):  # changed meanwhile
+            self._reject(session.name, GatewayRejectReason.WRONG_ADDRESS.format(detail=self._connection.address))
         elif fault:
             self._record_reject(session.name, GatewayRejectReason.LOGON_REJECTED.format(detail=fault))
             # A Logout costs the session a MsgSeqNum and journal records, so only the first failure gets one.
@@ -145,6 +147,8 @@ class LogonHandler:
 
     def _validate(self, session: SessionContext, logon: LogonReceived) -> Reason | None:
         """Apply the application's rules and check NewPassword(925). Return the reject reason, if any."""
+        if session.disabled:
+            return GatewayRejectReason.SESSION_DISABLED.format()
         reason = self._registry.application.validate_logon(session, instant())
         if reason is not None or Tag.NEW_PASSWORD not in logon.fields:
             return reason

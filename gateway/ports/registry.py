@@ -74,6 +74,8 @@ class SessionRegistry:
         def detach() -> None:
             session.connection = None
             self.release(session)
+            if session.pending is not None:
+                session.update(*session.pending)
 
         session.connection = connection
         connection.bind(session.name, detach)

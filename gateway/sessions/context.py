@@ -2,11 +2,12 @@
 
 import asyncio
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from exchange.hosting.process_config import SessionEntry
 from gateway.clock import instant
 from gateway.fix.reject_reasons import Reason
+from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.sessions.handler import ConnectionEnd
 from gateway.sessions.owned_session import OwnedSession
 from gateway.transport.fix_connection import FixConnection
@@ -18,6 +19,8 @@ class SessionContext:
 
     `max_in_flight`: the limit `in_flight_orders`.
     `level`: how many committers must hold a report's cause, if that is above the venue's settle level.
+    `pending`: the entry and level that replace the current ones when the client disconnects.
+    `disabled`: whether the operator has disabled the session.
     `connection`: set from an authenticated Logon until either side closes.
     `owned`: None unless this gateway owns the session.
     `releasing`: the task that releases it. `fencing_token` and `last_numbers`, which is (next_in, next_out), are from
@@ -33,6 +36,8 @@ class SessionContext:
     user_partition: str
     max_in_flight: int
     level: int | None = None
+    pending: tuple[SessionEntry, int | None] | None = None
+    disabled: bool = False
     connection: FixConnection | None = None
     owned: OwnedSession | None = None
     releasing: asyncio.Task[None] | None = None
@@ -55,6 +60,19 @@ class SessionContext:
         if self.owned is not None:
             return self.owned.fix.next_in, self.owned.fix.next_out
         return self.last_numbers or (None, None)
+
+    def update(self, entry: SessionEntry, level: int | None) -> None:
+        """Change the password at once, and the other settings as soon as no client is connected."""
+        if self.connection is None:
+            self.entry, self.level, self.pending = entry, level, None
+        else:
+            self.entry, self.pending = replace(self.entry, password_hash=entry.password_hash), (entry, level)
+
+    def set_disabled(self, disabled: bool) -> None:
+        """Disable or enable the session. Disabling it logs out its client."""
+        was_disabled, self.disabled = self.disabled, disabled
+        if disabled and not was_disabled:
+            self.log_out(GatewayRejectReason.SESSION_DISABLED.format(), ConnectionEnd.LOST)
 
     def count_response(self, stream: str, position: int) -> bool:
         """Count the response at a user stream position, unless it was sent before a reset. Return True if counted."""

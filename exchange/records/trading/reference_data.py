@@ -211,15 +211,43 @@ class SessionAdded(Payload, frozen=True, tag=Kind.SESSION_ADDED.value):
     options: SessionOptions = NO_OPTIONS
 
 
-class SessionRemoved(Payload, frozen=True, tag=Kind.SESSION_REMOVED.value):
-    """Prevents a previously added FIX session from logging on, until it is added again.
+class SessionConfigured(Payload, frozen=True, tag=Kind.SESSION_CONFIGURED.value):
+    """Sets all settings of a FIX session that the config defines. They apply from the session's next Logon.
 
-    Written to the session's home partition. It does not affect sessions that the gateway loads from the config.
+    Written to the session's home partition. It supersedes a SessionAdded. Gateways get the password hash from the
+    credentials file, so that it stays out of the log.
     """
+
+    session: _StreamNamePart
+    participant: _StreamNamePart
+    purpose: _Text
+    who: str = CONFIG
+    why: str = ""
+    options: SessionOptions = NO_OPTIONS
+
+
+class SessionRemoved(Payload, frozen=True, tag=Kind.SESSION_REMOVED.value):
+    """Revokes the preceding SessionAdded or SessionConfigured. Written to the session's home partition."""
 
     session: _Text
     who: str = CONFIG
     why: str = ""
+
+
+class SessionDisabled(Payload, frozen=True, tag=Kind.SESSION_DISABLED.value):
+    """Logs a FIX session out, and rejects its Logons until it is enabled. Written to the session's home partition."""
+
+    session: _Text
+    who: str
+    why: str
+
+
+class SessionEnabled(Payload, frozen=True, tag=Kind.SESSION_ENABLED.value):
+    """Allows a disabled FIX session to log on again."""
+
+    session: _Text
+    who: str
+    why: str
 
 
 class AccountAdded(Payload, frozen=True, tag=Kind.ACCOUNT_ADDED.value):
