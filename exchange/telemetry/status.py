@@ -349,6 +349,8 @@ class NodeStatus(ProcessStatus, tag="node"):
 
     processes: list[ChildStatus]
     open: bool = False
+    settings: dict[str, str] = {}
+    """On JetStream, by config key: a digest of each setting that the node reads only at its start."""
 
 
 class MonitorStatus(ProcessStatus, tag="monitor"):

@@ -12,6 +12,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TypeVar
 
+import msgspec
+
 from exchange.hosting.local_storage import NotApplicableError, accept_lost_logs, find_unaccepted_damage
 from exchange.records.codec import MAX_PAYLOAD_BYTES, Payload, encode
 from exchange.records.partitions import COMMAND, SESSION
@@ -28,23 +30,28 @@ from exchange.records.trading.operator_commands import (
 )
 from exchange.records.trading.reference_data import (
     InstrumentAdded,
+    InstrumentDelisted,
+    InstrumentRelisted,
     ParticipantAdded,
     RefdataRecord,
     ReferenceData,
     SessionAdded,
+    SessionDisabled,
+    SessionEnabled,
     SessionRemoved,
 )
 from exchange.records.trading.trade_tape import CommandRejected, InputRejected
 from exchange.telemetry.status import GatewayStatus, SessionStatus
 from operations.admin.activation import ReplicaPair, activate
+from operations.admin.halts import explain_halt, format_resting, lock_books
 from operations.admin.ledger_reference_data import (
     find_missing_assets,
     publish_ledger_records,
     read_ledger_records,
 )
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
+from operations.admin.published import PublishedData, lock_published, read_published
 from operations.admin.quarantine import QuarantineTarget, quarantine
-from operations.admin.reference_data import read_entries
 from operations.config.checks import check_names
 from operations.config.drop_copy_scopes import build_scope_record
 from operations.config.loader import read_table
@@ -136,17 +143,11 @@ class AdminClient:
         return f"{order_id} canceled: {_format_position(partition, position)}"
 
     async def _partition_of(self, symbol: str) -> str:
-        symbols: dict[str, str] = {}
-        for partition in self._venue.symbol_partitions:
-            entries = await self._read_refdata(partition)
-            symbols |= {entry.symbol: partition for entry in entries if isinstance(entry, InstrumentAdded)}
-        if symbol not in symbols:
-            raise UsageError(f"no instrument {symbol}; allowed: {', '.join(symbols)}")
-        return symbols[symbol]
+        return _find_partition(await read_published(self._venue, self._peer, self._venue.symbol_partitions), symbol)
 
     async def _send_matcher_command(self, partition: str, command: OperatorCommand) -> Position:
         """Publish a command, wait for the matcher and return the position. Raise CheckFailedError on a reject."""
-        payload = _encode_checked(command)
+        payload = encode_checked(command)
         await self._peer.open(partition, _COMMANDS)
         confirmation = await self._peer.publish(partition, _COMMANDS, [payload], await_matcher=True)
         (position,), response = confirmation.positions, confirmation.response
@@ -162,19 +163,39 @@ class AdminClient:
     # --- reference data
 
     async def add_instrument(self, table: Mapping[str, object]) -> str:
-        """Add an instrument. `table` has the keys of an `[[instrument]]` config table."""
+        """Add an instrument, or list a delisted one again. `table` has the keys of an `[[instrument]]` config table."""
         symbol = str(table["symbol"])
         instrument = _parse_table(InstrumentTable, table, f"instrument[{symbol}]")
         _check_names(replace(self._venue, instruments=(instrument,), participants=(), sessions=()))
-        published = await self._read_all_refdata()
-        for partition, entries in published.items():
-            if any(isinstance(entry, InstrumentAdded) and entry.symbol == symbol for entry in entries):
-                raise UsageError(f"instrument[{symbol}]: already exists in {partition}; choose a new symbol")
-        entry = instrument.to_record(*self._who_and_why)
+        published = await self._lock_refdata()
+        entry: InstrumentAdded | InstrumentRelisted = instrument.to_record(*self._who_and_why)
+        if symbol in published.instruments:
+            partition = published.instruments[symbol][0]
+            raise UsageError(f"instrument[{symbol}]: already exists in {partition}; choose a new symbol")
+        _check_not_moving(published, symbol)
+        if (former := published.last_listing(symbol)) is not None:
+            if (entry.base_asset, entry.quote_asset) != (former.base_asset, former.quote_asset):
+                assets = f"--base {former.base_asset} --quote {former.quote_asset}"
+                raise UsageError(
+                    f"instrument[{symbol}]: its assets cannot change; pass {assets}, or choose a new symbol"
+                )
+            entry = InstrumentRelisted(*msgspec.structs.astuple(entry))
         ledger = await read_ledger_records(self._venue, self._peer)
-        assets = await find_missing_assets(self._venue, self._data_dir, ledger, [entry])
-        await publish_ledger_records(self._peer, assets)
-        return f"{symbol} added: {await self._publish({instrument.partition: [entry]})}"
+        assets_to_define = await find_missing_assets(self._venue, self._data_dir, ledger, [entry])
+        await publish_ledger_records(self._peer, assets_to_define)
+        outcome = "added" if former is None else "listed again, halted"
+        return f"{symbol} {outcome}: {await self._publish({instrument.partition: [entry]})}"
+
+    async def delist(self, symbol: str) -> str:
+        """Delist a halted instrument, which cancels its orders."""
+        partition = _find_partition(await self._lock_refdata(), symbol)
+        book = (await lock_books(self._venue, self._data_dir, self._peer, {partition}))[partition][symbol]
+        if not book.halted:
+            raise UsageError(
+                f"instrument[{symbol}]: delisting {explain_halt(self._venue, self._data_dir, symbol, book)}"
+            )
+        location = await self._publish({partition: [InstrumentDelisted(symbol, *self._who_and_why)]})
+        return f"{symbol} delisted, {format_resting(book.resting)} canceled: {location}"
 
     async def add_participant(self, table: Mapping[str, object]) -> str:
         """Add a participant to every symbol partition. `table` has the keys of a `[[participant]]` config table.
@@ -186,7 +207,7 @@ class AdminClient:
         _check_names(replace(self._venue, instruments=(), participants=(participant,), sessions=()))
         entry = ParticipantAdded(name, participant.user_partition, *self._who_and_why, participant.options)
         missing: dict[str, list[ReferenceData]] = {}
-        for partition, entries in (await self._read_all_refdata()).items():
+        for partition, entries in (await self._lock_refdata()).records.items():
             existing = [found for found in entries if isinstance(found, ParticipantAdded) and found.participant == name]
             if any(found.user_partition != participant.user_partition for found in existing):
                 text = f"is assigned to {existing[0].user_partition}; its user partition cannot change"
@@ -204,11 +225,11 @@ class AdminClient:
     async def add_session(self, table: Mapping[str, object], password_hash: str) -> str:
         """Add a FIX session. `table` has the keys of a `[[session]]` config table."""
         name = str(table["comp_id"])
-        published = await self._read_all_refdata()
+        published = await self._lock_refdata()
         # Ignore participants that an interrupted command added to only some partitions.
         known = [
             {entry.participant: entry for entry in entries if isinstance(entry, ParticipantAdded)}
-            for entries in published.values()
+            for entries in published.records.values()
         ]
         participants = tuple(
             ParticipantTable(name=entry.participant, user_partition=entry.user_partition)
@@ -219,8 +240,11 @@ class AdminClient:
         others = tuple(_to_session_table(other) for other in running.values() if other.name != name)
         session = _parse_table(SessionTable, table, f"session[{name}]")
         _check_names(replace(self._venue, instruments=(), participants=participants, sessions=(session, *others)))
-        added = {entry.session for entry in _flatten(published) if isinstance(entry, SessionAdded)}
-        if name in added or name in running or any(name == other.comp_id for other in self._venue.sessions):
+        if (
+            name in published.sessions
+            or name in running
+            or any(name == other.comp_id for other in self._venue.sessions)
+        ):
             raise UsageError(f"session[{name}]: already exists; choose a new comp_id")
         if session.purpose not in self._venue.served_purposes:
             raise UsageError(f"session[{name}].purpose: no gateway has {session.purpose}_port; add one to the config")
@@ -241,32 +265,32 @@ class AdminClient:
     async def remove_session(self, name: str) -> str:
         """Remove a session that was added by command. It cannot log on until it is added again."""
         if any(session.comp_id == name for session in self._venue.sessions):
-            text = "defined in the config; remove it there and restart the venue"
-            raise UsageError(f"session[{name}]: {text}")
-        published = await self._read_all_refdata()
-        homes = {
-            entry.session: partition
-            for partition, entries in published.items()
-            for entry in entries
-            if isinstance(entry, SessionAdded)
-        }
+            raise UsageError(f"session[{name}]: defined in the config; remove it there and run `reload`")
+        sessions = (await self._lock_refdata()).sessions
+        homes = {other: home for other, (home, entry) in sessions.items() if isinstance(entry, SessionAdded)}
         if name not in homes:
             raise UsageError(f"no session {name} was added; allowed: {', '.join(homes) or 'none'}")
         return f"{name} removed: {await self._publish({homes[name]: [SessionRemoved(name, *self._who_and_why)]})}"
 
-    async def _read_refdata(self, partition: str) -> list[ReferenceData]:
-        return read_entries(self._venue, partition, await self._peer.read(partition, _REFDATA))
+    async def set_session_disabled(self, name: str, disabled: bool) -> str:
+        """Disable a session, which logs out its client and rejects its Logons, or enable it again."""
+        published = await self._lock_refdata()
+        if name not in published.sessions:
+            raise UsageError(f"no session {name}; allowed: {', '.join(published.sessions)}")
+        state = "disabled" if disabled else "enabled"
+        if (name in published.disabled_sessions) == disabled:
+            raise UsageError(f"session[{name}]: is already {state}")
+        record = SessionDisabled(name, *self._who_and_why) if disabled else SessionEnabled(name, *self._who_and_why)
+        return f"{name} {state}: {await self._publish({published.sessions[name][0]: [record]})}"
 
-    async def _read_all_refdata(self) -> dict[str, list[ReferenceData]]:
+    async def _lock_refdata(self) -> PublishedData:
         """Read the reference data of every symbol partition, locking out other writers until the command ends."""
-        for partition in self._venue.symbol_partitions:
-            await self._peer.open(partition, _REFDATA)
-        return {partition: await self._read_refdata(partition) for partition in self._venue.symbol_partitions}
+        return await lock_published(self._venue, self._peer, self._venue.symbol_partitions)
 
     async def _publish(self, entries: Mapping[str, Sequence[RefdataRecord]]) -> str:
         """Publish reference data, wait until the gateways have applied it, and return the positions as text."""
         payloads = {
-            partition: [_encode_checked(entry) for entry in added] for partition, added in entries.items() if added
+            partition: [encode_checked(entry) for entry in added] for partition, added in entries.items() if added
         }
         publications = await asyncio.gather(
             *(self._peer.publish(partition, _REFDATA, added) for partition, added in payloads.items())
@@ -311,7 +335,7 @@ class AdminClient:
             raise UsageError(str(error)) from error
         name, ranges = segment.name, segment.ranges
         payloads = [
-            _encode_checked(damage.DamageAccepted(name, lost.offset, lost.end, *self._who_and_why)) for lost in ranges
+            encode_checked(damage.DamageAccepted(name, lost.offset, lost.end, *self._who_and_why)) for lost in ranges
         ]
         await self._peer.open(COMMAND, damage.STREAM)
         confirmation = await self._peer.publish(COMMAND, damage.STREAM, payloads)
@@ -324,14 +348,14 @@ class AdminClient:
     async def change_password(self, name: str, password_hash: str) -> str:
         """Change a FIX session's password, effective from its next Logon."""
         first_password = (await self._fetch_session(name)).first_password
-        payload = _encode_checked(PasswordSet(name, password_hash, first_password, *self._who_and_why))
+        payload = encode_checked(PasswordSet(name, password_hash, first_password, *self._who_and_why))
         confirmation = await self._peer.publish(SESSION, await self._peer.claim_passwords(name), [payload])
         return f"{name} password changed: {_format_position(SESSION, confirmation.positions[0])}"
 
     async def reset_session(self, name: str) -> str:
         """Reset both sequence numbers of a FIX session to 1."""
         partition = (await self._fetch_session(name)).home_partition
-        payload = _encode_checked(SessionReset(name, *self._who_and_why))
+        payload = encode_checked(SessionReset(name, *self._who_and_why))
         await self._peer.open(partition, _COMMANDS)
         confirmation = await self._peer.publish(partition, _COMMANDS, [payload])
         location, end = _format_position(partition, confirmation.positions[0]), self._peer.end(partition, _COMMANDS)
@@ -389,6 +413,21 @@ async def connect_admin(venue: Venue, data_dir: Path, attribution: Attribution) 
         yield AdminClient(venue, data_dir, attribution, peer)
 
 
+def _find_partition(published: PublishedData, symbol: str) -> str:
+    """Return the partition that lists an instrument. Raise UsageError if none does."""
+    if symbol in published.instruments:
+        return published.instruments[symbol][0]
+    _check_not_moving(published, symbol)
+    if published.last_listing(symbol) is not None:
+        raise UsageError(f"instrument[{symbol}]: is delisted; `instrument add` lists it again")
+    raise UsageError(f"no instrument {symbol}; allowed: {', '.join(published.instruments)}")
+
+
+def _check_not_moving(published: PublishedData, symbol: str) -> None:
+    if published.is_moving(symbol):
+        raise UsageError(f"instrument[{symbol}]: its move was interrupted; run `reload` with its entry in the config")
+
+
 def _parse_table(model: type[_Table], table: Mapping[str, object], key: str) -> _Table:
     """Parse a command's arguments as the config table `key`. Raise ConfigError if they are invalid."""
     errors = ConfigErrors("admin")
@@ -411,7 +450,7 @@ def _to_session_table(session: SessionStatus) -> SessionTable:
     return SessionTable.model_validate(names | {"purpose": session.purpose})
 
 
-def _encode_checked(record: Payload) -> bytes:
+def encode_checked(record: Payload) -> bytes:
     """Encode a record. Raise UsageError if its text is not UTF-8 or it is too long for a matcher."""
     try:
         payload = encode(record)

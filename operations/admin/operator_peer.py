@@ -107,6 +107,8 @@ class OperatorPeer:
 
     async def open(self, partition: str, stream: str) -> None:
         """Become a stream's exclusive writer. Raise UnreachableError if another operator holds it for too long."""
+        if (partition, stream) in self._writers:
+            return
         client = self._clients[partition]
         writer = self._writers[partition, stream] = client.publication(partition, stream, None, from_end=True)
         try:
@@ -141,6 +143,14 @@ class OperatorPeer:
                 raise self._timeout_error(partition) from None
             collected += payloads
         return collected
+
+    async def partition_end(self, partition: str) -> End:
+        """Return a partition's sequenced end. Raise UnreachableError if the sequencer does not respond."""
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                return (await self._clients[partition].state(partition, ())).end
+        except TimeoutError:
+            raise self._timeout_error(partition) from None
 
     def end(self, partition: str, stream: str) -> int:
         """Return the end of an open stream, including the records that this peer has published."""

@@ -39,9 +39,11 @@ admin_app = typer.Typer(no_args_is_help=True)
 _instrument = typer.Typer(no_args_is_help=True)
 _participant = typer.Typer(no_args_is_help=True)
 _session = typer.Typer(no_args_is_help=True)
-admin_app.add_typer(_instrument, name="instrument", help="Add, halt and resume instruments.")
+admin_app.add_typer(_instrument, name="instrument", help="Add, halt, resume and delist instruments.")
 admin_app.add_typer(_participant, name="participant", help="Add participants.")
-admin_app.add_typer(_session, name="session", help="Add, remove and reset FIX sessions, and change their passwords.")
+admin_app.add_typer(
+    _session, name="session", help="Add, remove, disable, enable and reset FIX sessions; change passwords."
+)
 
 
 @admin_app.callback()
@@ -69,7 +71,7 @@ def add_instrument(
     by: By = None,
     why: Why = "",
 ) -> None:
-    """Add an instrument and open it for trading.
+    """Add an instrument and open it for trading. A delisted instrument is listed again, halted.
 
     Example: ordinal admin config/demo.toml instrument add ETH/USD --tick 0.01 --lot 0.001 --largest-order 500
     """
@@ -100,6 +102,17 @@ def resume_instrument(
     Example: ordinal admin config/demo.toml instrument resume ALFA
     """
     _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.resume(symbol))
+
+
+@_instrument.command("delist")
+def delist_instrument(
+    context: typer.Context, symbol: Symbol, data: Data = None, port_base: PortBase = None, by: By = None, why: Why = ""
+) -> None:
+    """Delist a halted instrument and cancel its orders. Only `instrument add` lists it again.
+
+    Example: ordinal admin config/demo.toml instrument delist ALFA --why "merged"
+    """
+    _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.delist(symbol))
 
 
 @_participant.command("add")
@@ -180,6 +193,28 @@ def remove_session(
     Example: ordinal admin config/demo.toml session remove DUNE-1 --why "password lost"
     """
     _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.remove_session(comp_id))
+
+
+@_session.command("disable")
+def disable_session(
+    context: typer.Context, comp_id: CompId, data: Data = None, port_base: PortBase = None, by: By = None, why: Why = ""
+) -> None:
+    """Log out a FIX session, and reject its Logons until it is enabled. Only cancel on disconnect cancels its orders.
+
+    Example: ordinal admin config/demo.toml session disable ACME-1 --why "fees unpaid"
+    """
+    _run_admin_command(context, data, port_base, by, why, lambda client: client.set_session_disabled(comp_id, True))
+
+
+@_session.command("enable")
+def enable_session(
+    context: typer.Context, comp_id: CompId, data: Data = None, port_base: PortBase = None, by: By = None, why: Why = ""
+) -> None:
+    """Allow a disabled FIX session to log on again.
+
+    Example: ordinal admin config/demo.toml session enable ACME-1
+    """
+    _run_admin_command(context, data, port_base, by, why, lambda client: client.set_session_disabled(comp_id, False))
 
 
 @_session.command("password")
@@ -264,17 +299,24 @@ def activate_version(
 
 
 @admin_app.command()
-def reload(context: typer.Context, data: Data = None, by: By = None, why: Why = "") -> None:
-    """Apply config additions to the running venue: reference data, sessions, partitions, processes.
+def reload(
+    context: typer.Context,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Check and show the changes, but apply none.")] = False,
+    data: Data = None,
+    port_base: PortBase = None,
+    by: By = None,
+    why: Why = "",
+) -> None:
+    """Apply the config's changes to the running venue: instruments, sessions, day end, new partitions and processes.
 
-    No trading process is restarted, and no client is logged out.
+    If any change is invalid, none is applied. A new tick, lot or partition needs a halt, and cancels the orders.
 
-    Example: ordinal admin config/demo.toml reload
+    Example: ordinal admin config/demo.toml reload --dry-run
     """
     config: Path = context.obj
-    attribution = _attribution(by, why)
+    attribution, data_dir = _attribution(by, why), data or default_data_dir(config)
     set_up_logging("admin", "critical")
-    print(uvloop.run(reload_venue(config, data or default_data_dir(config), attribution.who, attribution.why)))
+    print(uvloop.run(reload_venue(config, data_dir, attribution.who, attribution.why, dry_run, port_base)))
 
 
 @admin_app.command("accept-loss")

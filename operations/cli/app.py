@@ -40,6 +40,7 @@ from operations.cli.messages_command import messages
 from operations.cli.parameters import (
     Config,
     Data,
+    DeferChanges,
     Host,
     Json,
     PlainTcp,
@@ -111,6 +112,7 @@ def process(
     port_base: PortBase = None,
     host: Host = None,
     plain_tcp: PlainTcp = False,
+    defer_changes: DeferChanges = False,
 ) -> None:
     """Run a single process of the venue in the foreground (for containers).
 
@@ -123,9 +125,11 @@ def process(
     data_dir = prepare_data_dir(venue, data, venue.processes[name].node if name in venue.processes else None)
     if name == OPERATOR:
         set_up_logging(OPERATOR)
-        uvloop.run(publish_reference_data(venue, data_dir))
+        uvloop.run(publish_reference_data(venue, data_dir, defer_changes))
         uvloop.run(activate_installed(venue, data_dir))
         return
+    if defer_changes:
+        raise UsageError(f"--defer-changes: applies only to the process {OPERATOR}")
     names = (*venue.processes, *([BOTS] if venue.bots else []), OPERATOR)
     if name not in names:
         raise UsageError(f"{config}: no process {name}; allowed: {', '.join(names)}")

@@ -18,6 +18,10 @@ Config = Annotated[
     typer.Argument(metavar="CONFIG", help="The venue's config, such as venue.toml. Omit it if ORDINAL_CONFIG is set."),
 ]
 """`invoke` fills in a command's first argument from the environment if its parameter is named `config`."""
+DeferChanges = Annotated[
+    bool,
+    typer.Option("--defer-changes", help="Keep the published instruments and day end until `ordinal admin reload`."),
+]
 Data = Annotated[Path | None, typer.Option("--data", help="Data directory. Default: ./data/<name of the config>.")]
 PortBase = Annotated[int | None, typer.Option("--port-base", help="Shift every port: with 9100, 9001 becomes 9101.")]
 Host = Annotated[str | None, typer.Option("--host", help="Listen address. Overrides the config.")]

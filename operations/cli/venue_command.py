@@ -10,7 +10,7 @@ import uvloop
 from exchange.hosting.status_client import NODE
 from exchange.telemetry.log import set_up_logging
 from operations.cli.invocation import discard_stdout, invoke
-from operations.cli.parameters import Bots, Config, Data, Host, Node, PlainTcp, PortBase
+from operations.cli.parameters import Bots, Config, Data, DeferChanges, Host, Node, PlainTcp, PortBase
 from operations.config.loader import load_venue
 from operations.config.ports import FIX_PORTS
 from operations.config.venue import Venue
@@ -32,6 +32,7 @@ def run(
     ] = False,
     bots: Bots = False,
     node: Node = None,
+    defer_changes: DeferChanges = False,
 ) -> None:
     """Start every process of the venue on this node, and stop them in order on SIGTERM, SIGHUP or Ctrl-C.
 
@@ -49,7 +50,7 @@ def run(
         name = venue.name if node is None else f"node {node} of {venue.name}"
         lines = [*list_endpoints(venue, node, bots), f"  data             {data_dir.resolve()}"]
         set_up_logging(NODE if node is None else f"{NODE}-{node}")
-        uvloop.run(run_venue(venue, data_dir, lambda _: print_banner(name, lines), bot_plan, node))
+        uvloop.run(run_venue(venue, data_dir, lambda _: print_banner(name, lines), bot_plan, node, defer_changes))
     except CommandError as error:
         if sys.stdout.isatty() and not sys.stderr.isatty():  # stderr is redirected, so also show the error here
             print("\n".join(map(printable, error.lines)))

@@ -1,6 +1,6 @@
 """Builds the records that define the scope of each drop-copy session.
 
-Unlike most reference data, a scope may change. The new scope applies from the time of its record.
+A new scope applies from the time of its record.
 """
 
 from collections.abc import Iterable, Mapping
@@ -10,24 +10,23 @@ from exchange.records.trading.reference_data import (
     CONFIG,
     DropCopyScopeSet,
     OwnedName,
+    RefdataRecord,
     SessionOptions,
-    decode_reference_data,
 )
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection_entry import ProjectionEntry
 from operations.config.venue import Venue
 
 
-def missing_scopes(venue: Venue, partition: str, payloads: Iterable[bytes]) -> list[DropCopyScopeSet]:
+def missing_scopes(
+    venue: Venue, partition: str, records: Iterable[RefdataRecord], who: str = CONFIG, why: str = ""
+) -> list[DropCopyScopeSet]:
     """Return the configured scopes with this home partition that differ from the last ones in its `refdata` stream."""
-    published: dict[str, tuple[object, ...]] = {}
-    for entry in map(decode_reference_data, payloads):
-        if isinstance(entry, DropCopyScopeSet):
-            published[entry.session] = _scope(entry)
+    published = {record.session: _scope(record) for record in records if isinstance(record, DropCopyScopeSet)}
     accounts = {account.name: account.participant for account in venue.accounts}
     sessions = {session.comp_id: session.participant for session in venue.sessions}
     scopes = [
-        build_scope_record(session.comp_id, session.options, accounts, sessions, venue.projections, CONFIG, "")
+        build_scope_record(session.comp_id, session.options, accounts, sessions, venue.projections, who, why)
         for session in venue.sessions
         if session.purpose == "drop_copy" and session.home_partition == partition
     ]

@@ -82,6 +82,7 @@ class SessionRow(Struct):
     next_in: int | None
     next_out: int | None
     in_flight: int
+    disabled: bool = False
 
 
 class LedgerRow(Struct):
@@ -187,7 +188,16 @@ def _combine(
         installed_versions={kind: venue.decoders[kind].factory(name).version for kind, name in venue.decoder_pairs},
         clocks=[ClockRow(role.tag, role.partition, role.position) for role in roles if role.kind == "clock"],
         sessions=[
-            SessionRow(row.gateway, row.name, row.participant, row.connected, row.next_in, row.next_out, row.in_flight)
+            SessionRow(
+                row.gateway,
+                row.name,
+                row.participant,
+                row.connected,
+                row.next_in,
+                row.next_out,
+                row.in_flight,
+                row.disabled,
+            )
             for gateway in gateways
             for row in gateway.sessions
         ],
@@ -303,7 +313,8 @@ def _list_tables(status: VenueStatus) -> list[_Table]:
         for row in status.decoders
     ]
     sessions = [
-        (row.name, row.gateway, row.connected, row.next_in, row.next_out, row.in_flight) for row in status.sessions
+        (row.name, row.gateway, "disabled" if row.disabled else row.connected, row.next_in, row.next_out, row.in_flight)
+        for row in status.sessions
     ]
     ledgers = [
         (row.name, *astuple(row.indexes), row.in_flight, row.accounts, sum(row.alerts.values()))

@@ -38,6 +38,7 @@ from operations.order_flow.bots import launch
 from operations.order_flow.bots.plan import BotPlan
 from operations.supervisor.child_process import command_line
 from operations.supervisor.data_directory import write_private_file
+from operations.supervisor.node_settings import digest_node_settings
 from operations.supervisor.restarts import RestartPolicy
 from operations.supervisor.supervision import SupervisedProcess, disconnect_reason
 
@@ -53,12 +54,14 @@ async def run_venue(
     announce: Callable[[Venue], None],
     bots: BotPlan | None = None,
     node: str | None = None,
+    defer_changes: bool = False,
 ) -> None:
     """Run the venue until SIGTERM, SIGINT or SIGHUP. Once every process is ready, start `bots` and call `announce`.
 
     On JetStream, run only the processes of `node`. Raises UsageError if `data_dir`, a port or `node` is in use or the
     reference data was changed, CheckFailedError if a process fails during start-up, and UnreachableError if the NATS
-    cluster is unavailable for `cluster_wait_s`. In every case, all started processes are stopped first.
+    cluster is unavailable for `cluster_wait_s`. In every case, all started processes are stopped first. With
+    `defer_changes`, changed instruments and a changed day end keep their published values until a reload.
     """
     plan = plan_processes(venue, data_dir, node)
     with lock_data_dir(data_dir):
@@ -68,7 +71,7 @@ async def run_venue(
         (run_dir(data_dir) / _ADDED_FILE).unlink(missing_ok=True)
         for config in plan.values():
             write_process_config(config)
-        supervisor = _Node(venue, data_dir, plan, bots)
+        supervisor = _Node(venue, data_dir, plan, bots, defer_changes)
         async with relay_statuses(peer_config(venue, data_dir, OPERATOR, node), node, supervisor.process_names):
             await supervisor.run(announce)
 
@@ -156,7 +159,11 @@ def added_processes(data_dir: Path) -> list[str]:
 class _Node:
     """Starts and stops the venue's processes in dependency order."""
 
-    def __init__(self, venue: Venue, data_dir: Path, plan: dict[str, ProcessConfig], bots: BotPlan | None) -> None:
+    def __init__(
+        self, venue: Venue, data_dir: Path, plan: dict[str, ProcessConfig], bots: BotPlan | None, defer_changes: bool
+    ) -> None:
+        self._defer_changes = defer_changes
+        self._settings = {} if venue.jetstream is None else digest_node_settings(venue)
         self._venue = venue
         self._data_dir = data_dir
         self._log = logger(venue=venue.name)
@@ -219,7 +226,10 @@ class _Node:
     @property
     def _status(self) -> NodeStatus:
         return NodeStatus(
-            ready=True, processes=[process.status for process in self._processes.values()], open=self._is_open
+            ready=True,
+            processes=[process.status for process in self._processes.values()],
+            open=self._is_open,
+            settings=self._settings,
         )
 
     def _on_signal(self) -> None:
@@ -235,7 +245,7 @@ class _Node:
                 continue
             await asyncio.gather(*(self._start(process) for process in group))
             if family == "sequencer":
-                await publish_reference_data(self._venue, self._data_dir)
+                await publish_reference_data(self._venue, self._data_dir, self._defer_changes)
                 await activate_installed(self._venue, self._data_dir)
         self._is_open = True
         self._log.info("venue open", data=str(self._data_dir))
@@ -257,7 +267,7 @@ class _Node:
         while True:
             try:
                 # Both steps claim their streams before reading them, so concurrent nodes take turns.
-                await publish_reference_data(self._venue, self._data_dir)
+                await publish_reference_data(self._venue, self._data_dir, self._defer_changes)
                 # A restarted node must not replace the version that the replicas on other nodes are running.
                 await activate_installed(self._venue, self._data_dir, only_new=True)
             except (UnreachableError, CheckFailedError) as error:

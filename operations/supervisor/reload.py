@@ -1,30 +1,32 @@
-"""`ordinal admin CONFIG reload`: applies config additions to a running venue without interrupting it.
+"""`ordinal admin CONFIG reload`: applies the config's changes to a running venue.
 
 All changes are validated first. They are then applied in dependency order, so that nothing is used before it is
-available: sequencers create the new partitions, decoders attach to them, reference data is published, and gateways
-accept the new sessions. Each process is updated through its own config file (decision 21).
+available: sequencers create the new partitions, decoders attach to them, reference data is published, gateways accept
+the new sessions, and instruments move. Each process is updated through its own config file (decision 21). On JetStream,
+only reference data can change (decision 80).
 """
 
 import asyncio
 import json
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import fields
+from itertools import chain
 from pathlib import Path
 from typing import TypeVar
 
-import msgspec
-
-from exchange.hosting.process_config import ProcessConfig, SessionEntry, load_process_config
-from exchange.hosting.status_client import NODE, StatusClient
+from exchange.hosting.process_config import ProcessConfig, load_process_config
+from exchange.hosting.status_client import NODE, StatusClient, name_supervisor
 from exchange.records.clearing.operations import LedgerRefdata
 from exchange.records.codec import encode
 from exchange.records.partitions import CLEARING, PartitionKind
 from exchange.records.trading import reference_data
-from exchange.records.trading.reference_data import CONFIG, RefdataRecord, SessionRemoved, decode_reference_data
+from exchange.records.trading.reference_data import RefdataRecord
 from exchange.streams.tls import TlsEntry
 from exchange.telemetry.status import GatewayStatus, NodeStatus, ProcessState, ProcessStatus, SequencerStatus
 from operations.admin.activation import activate_installed, check_input_retained
+from operations.admin.client import encode_checked
+from operations.admin.halts import explain_halt, format_resting, lock_books
 from operations.admin.ledger_reference_data import (
     find_missing_assets,
     missing_limits,
@@ -32,14 +34,17 @@ from operations.admin.ledger_reference_data import (
     read_ledger_records,
 )
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
-from operations.admin.reference_data import config_key, missing_records
+from operations.admin.plan import REMEMBERED_ORDERS, Plan, plan_reference_data
+from operations.admin.published import PublishedData, lock_published
 from operations.config.loader import load_venue
 from operations.config.ports import FIX_PORTS
 from operations.config.process_plan import plan_processes, run_dir
 from operations.config.venue import Venue
-from operations.errors import CheckFailedError, ConfigErrors, UnreachableError, UsageError
+from operations.errors import CheckFailedError, ConfigErrors, UnreachableError
+from operations.history.venue_log import connect_status, observer_config
 from operations.monitoring.status_poller import poll_statuses
 from operations.supervisor.node import check_ports_free, start_processes, write_process_config
+from operations.supervisor.node_settings import check_node_settings, check_passwords
 
 _REFDATA = reference_data.STREAM
 _POLL_S = 0.05
@@ -51,29 +56,42 @@ FixedSettings = dict[str, dict[str, object]]
 """Config values by table and key."""
 
 
-async def reload(file: Path, data_dir: Path, who: str, why: str) -> str:
-    """Apply the config's additions, and return a summary with the positions of the published records.
+async def reload(
+    file: Path, data_dir: Path, who: str, why: str, dry_run: bool = False, port_base: int | None = None
+) -> str:
+    """Apply the config's changes, and return them as text with the positions of the published records.
 
-    Raises ConfigError, before applying anything, for a change that a running venue cannot make. Raises UnreachableError
-    if the venue is not running, and CheckFailedError if a process does not apply the reload in time.
+    With `dry_run`, only validate and describe them. Raises ConfigError, before applying anything, for a change that the
+    venue cannot make. Raises UnreachableError if the venue is not running, and CheckFailedError if a process does not
+    apply the reload in time.
     """
-    if load_venue(file).jetstream is not None:
-        remedy = "update the config on every node, and restart the nodes one at a time (docs/operators/cluster.md)"
-        raise UsageError(f"{file}: a JetStream venue cannot be reloaded; {remedy}")
-    current = await _load_running_configs(data_dir)
-    port_base = next(iter(current.values())).port_base
-    listeners = [entry for config in current.values() if (entry := config.gateway or config.ledger or config.monitor)]
-    venue = load_venue(file, port_base, listeners[0].host if listeners else None)
-    if not venue.is_ledger_only and not any(config.gateway for config in current.values()):
-        raise UnreachableError(f"{data_dir}: no gateway is running; nothing was published")
-    plan = plan_processes(venue, data_dir)
-    _reject_changes(venue, current, plan)
-    check_ports_free(venue, own=_ports(current))
-    await asyncio.to_thread(check_input_retained, venue, data_dir)
+    venue = load_venue(file, port_base)
+    current: dict[str, ProcessConfig] = {}
+    configs: dict[str, ProcessConfig] = {}
+    if venue.jetstream is None:
+        current = await _load_running_configs(data_dir)
+        servers = [entry for config in current.values() if (entry := config.gateway or config.ledger or config.monitor)]
+        port_base = port_base or next(iter(current.values())).port_base
+        venue = load_venue(file, port_base, servers[0].host if servers else None)
+        if not venue.is_ledger_only and not any(config.gateway for config in current.values()):
+            raise UnreachableError(f"{data_dir}: no gateway is running; nothing was published")
+        configs = plan_processes(venue, data_dir)
+        _reject_changes(venue, current, configs)
+        check_ports_free(venue, own=_ports(current))
+        await asyncio.to_thread(check_input_retained, venue, data_dir)
+    else:
+        await _check_cluster(venue, data_dir)
     async with operator_peer(venue, data_dir) as peer:
-        return await _Reloader(venue, data_dir, peer, current, plan).run(
-            f"reload by {who}" + (f": {why}" if why else "")
-        )
+        return await _Reloader(venue, data_dir, peer, current, configs).run(who, why, dry_run)
+
+
+async def _check_cluster(venue: Venue, data_dir: Path) -> None:
+    """Raise ConfigError unless every running node has the config's processes, partitions and limits."""
+    async with connect_status(observer_config(venue, data_dir)) as client:
+        nodes = await poll_statuses(client, [*map(name_supervisor, venue.nodes)], NodeStatus)
+    if not nodes:
+        raise UnreachableError(f"{venue.file}: the venue is not running; nothing was published")
+    check_node_settings(venue, nodes)
 
 
 async def _load_running_configs(data_dir: Path) -> dict[str, ProcessConfig]:
@@ -126,7 +144,7 @@ def _fixed_settings(plan: Mapping[str, ProcessConfig]) -> FixedSettings:
     """Return the settings that a reload cannot change, by config key. Reference data is checked against the log."""
     fixed: FixedSettings = {}
     for name, config in plan.items():
-        fixed["limits"] = dict(config.limits.values)
+        fixed["limits"] = {key: value for key, value in config.limits.values.items() if key != REMEMBERED_ORDERS}
         fixed["durability"] = {"settle_level": config.settle_level, "history": config.history}
         fixed |= {f"partition.{home.name}": {"home": home.sequencer} for home in config.partitions}
         fixed |= {f"projection.{name}": entry._asdict() for name, entry in config.projections.items()}
@@ -146,42 +164,51 @@ def _fixed_settings(plan: Mapping[str, ProcessConfig]) -> FixedSettings:
             fixed["tls"] = {key.name: getattr(config.gateway.tls, key.name, None) for key in fields(TlsEntry)}
             fixed["venue"] = {"comp_id": config.gateway.comp_id, "name": config.venue}
             process |= {port.key: config.gateway.ports.get(port.name) for port in FIX_PORTS}
-            fixed |= {
-                f"session[{session.comp_id}]": _fixed_session_settings(session) for session in config.gateway.sessions
-            }
     return fixed
 
 
-def _fixed_session_settings(session: SessionEntry) -> dict[str, object]:
-    """Return all of a session's settings except its password."""
-    named = {key: getattr(session, key) for key in ("participant", "purpose", "home_partition")}
-    return named | msgspec.structs.asdict(session.options)
+def _describe_process_changes(
+    venue: Venue, current: Mapping[str, ProcessConfig], configs: Mapping[str, ProcessConfig]
+) -> list[str]:
+    """Describe the changes that reach the processes through their config files."""
+    before, now = _fixed_settings(current), _fixed_settings(configs)
+    added = [table for table in now if table not in before]
+    added += [f"{table}.runs" for table in before if now[table].get("runs") != before[table].get("runs")]
+    lines = [f"{', '.join(added)} added"] if added else []
+    sessions = (session for config in current.values() if config.gateway for session in config.gateway.sessions)
+    hashes = {session.comp_id: session.password_hash for session in sessions}
+    lines += [
+        f"session[{name}]: password changed"
+        for name, password_hash in hashes.items()
+        if venue.password_hashes.get(name, password_hash) != password_hash
+    ]
+    servers = [entry for config in current.values() if (entry := config.ledger or config.monitor)]
+    if any(entry.tokens != venue.tokens for entry in servers):
+        lines.append(f"tokens are now: {', '.join(token.name for token in venue.tokens) or 'none'}")
+    if any(config.monitor and config.monitor.http_hosts != venue.http_hosts for config in current.values()):
+        lines.append(f"venue.http_hosts is now: {', '.join(venue.http_hosts) or 'empty'}")
+    return lines
 
 
-def _with_reason(entry: RefdataRecord, why: str) -> RefdataRecord:
-    """Set `why` on a config entry. An entry that a command added to another partition keeps its original reason."""
-    return msgspec.structs.replace(entry, why=why) if entry.who == CONFIG else entry
-
-
-def _is_added(entry: RefdataRecord) -> bool:
-    return not isinstance(entry, SessionRemoved)
-
-
-def _list_new_entries(published: Mapping[str, list[bytes]], missing: Mapping[str, list[RefdataRecord]]) -> list[str]:
-    """Return the config keys that a reload adds, without the existing entries that it repeats in a new partition."""
-    decoded = (decode_reference_data(payload) for payloads in published.values() for payload in payloads)
-    existing = {config_key(entry) for entry in decoded if entry is not None}
-    keys = (
-        config_key(entry)
-        for partition, entries in missing.items()
-        for entry in filter(_is_added, entries)
-        if published[partition] or config_key(entry) not in existing
-    )
-    return list(dict.fromkeys(keys))
+def _describe_plan(plan: Plan, resting: Mapping[str, int], gateways: Iterable[GatewayStatus]) -> list[str]:
+    """Describe the reference data changes. `resting` has the orders of each interrupted instrument."""
+    connected = {session.name for gateway in gateways for session in gateway.sessions if session.connected}
+    return [
+        *map(str, plan.market_changes),
+        *(f"instrument[{symbol}]: cancels {format_resting(count)}" for symbol, count in resting.items()),
+        *map(str, plan.other_changes),
+        *(
+            f"session[{name}] removed" + (": logs out its client" if name in connected else "")
+            for name in plan.removed_sessions
+        ),
+    ]
 
 
 class _Reloader:
-    """Applies one validated reload."""
+    """Validates and applies one reload. `current` and `configs` are the process configs before and after it.
+
+    Both are empty on JetStream.
+    """
 
     def __init__(
         self,
@@ -189,87 +216,104 @@ class _Reloader:
         data_dir: Path,
         peer: OperatorPeer,
         current: Mapping[str, ProcessConfig],
-        plan: Mapping[str, ProcessConfig],
+        configs: Mapping[str, ProcessConfig],
     ) -> None:
         self._venue = venue
         self._data_dir = data_dir
         self._peer = peer
         self._current = current
-        self._plan = plan
-        before, now = _fixed_settings(current), _fixed_settings(plan)
-        self._added = [table for table in now if table not in before]
-        self._added += [
-            f"{table}.runs" for table in before if "runs" in now[table] and now[table]["runs"] != before[table]["runs"]
-        ]
-        self._processes = [name for name in plan if name not in current]
+        self._configs = configs
+        self._processes = [name for name in configs if name not in current]
+        self._gateways = [gateway.name for gateway in venue.processes_in_family("gateway")]
+        self._locations: list[str] = []
+        self._ends: dict[str, int] = {}
+        """The end of each `refdata` stream to which this reload has published."""
 
-    async def run(self, why: str) -> str:
+    async def run(self, who: str, why: str, dry_run: bool) -> str:
         published, ledger = await self._read_reference_data()
-        missing = {
-            partition: [_with_reason(entry, why) for entry in entries]
-            for partition, entries in missing_records(self._venue, published).items()
-        }
-        market = (decode_reference_data(payload) for payloads in published.values() for payload in payloads)
-        assets = await find_missing_assets(self._venue, self._data_dir, ledger, market)
-        await self._update_configs("sequencer")
-        await publish_ledger_records(self._peer, missing_limits(self._venue, ledger))
-        locations = [f"{CLEARING} position {position}" for position in await publish_ledger_records(self._peer, assets)]
-        await activate_installed(self._venue, self._data_dir, only_new=True)
-        await self._update_configs("committer", "decoders", "ledger", "monitor", "auditor")
-        names = [f"asset[{record.asset}]" for record in assets] + _list_new_entries(published, missing)
-        locations += await self._publish(missing, _is_added)
-        await self._update_configs("gateway")
-        supervised = await self._start_processes()
-        # Gateways now use the config's version of any session first added by command, so remove the old record.
-        await self._publish(missing, lambda entry: not _is_added(entry))
-        await self._wait_for_gateways(missing)
-        lines = []
-        if self._added:
-            lines.append(f"{', '.join(self._added)} added")
-        if names:
-            lines.append(f"{', '.join(names)} added: {', '.join(locations)}")
-        servers = [entry for config in self._current.values() if (entry := config.ledger or config.monitor)]
-        if any(entry.tokens != self._venue.tokens for entry in servers):
-            lines.append(f"tokens are now: {', '.join(token.name for token in self._venue.tokens) or 'none'}")
-        monitors = [config.monitor for config in self._current.values() if config.monitor]
-        if any(entry.http_hosts != self._venue.http_hosts for entry in monitors):
-            lines.append(f"venue.http_hosts is now: {', '.join(self._venue.http_hosts) or 'empty'}")
+        plan = plan_reference_data(self._venue, published, int(time.time()), who, why)
+        moves = (record for move in plan.moves for record in (move.delisting, move.listing))
+        for record in chain(*plan.records.values(), *plan.takeovers.values(), moves):
+            encode_checked(record)
+        assets = await find_missing_assets(self._venue, self._data_dir, ledger, plan.listings.values())
+        gateways = (await poll_statuses(self._peer.statuses, self._gateways, GatewayStatus)).values()
+        if self._venue.jetstream is not None:
+            check_passwords(self._venue, plan, gateways)
+        resting = await self._check_halts(plan)
+        lines = _describe_process_changes(self._venue, self._current, self._configs)
+        if added := [*(f"asset[{record.asset}]" for record in assets), *plan.added]:
+            lines.append(f"{', '.join(added)} added")
+        lines += _describe_plan(plan, resting, gateways)
+        if not (lines or any(plan.records.values())):
+            lines.append("nothing to change: the venue already matches the config")
+        lines += (f"instrument[{symbol}] stays delisted; `instrument add` lists it again" for symbol in plan.delisted)
+        if dry_run:
+            return "\n".join([*lines, "dry run: nothing was changed"])
+        supervised = await self._apply(plan, ledger, assets)
+        if self._locations:
+            lines.append(f"published: {', '.join(self._locations)}")
         if self._processes and not supervised:
             lines.append(f"to be started: {', '.join(self._processes)}")
-        return "\n".join(lines) or "nothing to add: the venue already matches the config"
+        return "\n".join(lines)
 
-    async def _read_reference_data(self) -> tuple[dict[str, list[bytes]], list[LedgerRefdata]]:
+    async def _read_reference_data(self) -> tuple[PublishedData, list[LedgerRefdata]]:
         """Return the `refdata` of each symbol partition and of the ledger. It stays locked until the reload ends."""
-        sequencers = await poll_statuses(
-            self._peer.statuses,
-            (process.name for process in self._venue.processes_in_family("sequencer")),
-            SequencerStatus,
-        )
-        hosted = [entry.name for status in sequencers.values() for entry in status.partitions]
-        existing = PartitionKind.SYMBOL.select(hosted)
-        for partition in existing:
-            await self._peer.open(partition, _REFDATA)
-        published: dict[str, list[bytes]] = {name: [] for name in self._venue.symbol_partitions}
-        for partition in existing:
-            published[partition] = await self._peer.read(partition, _REFDATA)
+        hosted = list(self._venue.partitions)
+        if self._venue.jetstream is None:
+            names = [process.name for process in self._venue.processes_in_family("sequencer")]
+            sequencers = await poll_statuses(self._peer.statuses, names, SequencerStatus)
+            if silent := [name for name in names if name not in sequencers]:
+                raise UnreachableError(f"{', '.join(silent)}: no response; nothing was published")
+            running = {entry.name for status in sequencers.values() for entry in status.partitions}
+            hosted = [name for name in hosted if name in running]
+        published = await lock_published(self._venue, self._peer, PartitionKind.SYMBOL.select(hosted))
         return published, await read_ledger_records(self._venue, self._peer) if CLEARING in hosted else []
 
-    async def _publish(
-        self, missing: Mapping[str, list[RefdataRecord]], select: Callable[[RefdataRecord], bool]
-    ) -> list[str]:
-        """Publish the selected records, wait until they are settled, and return their positions as text."""
-        locations = []
-        for partition, entries in missing.items():
-            payloads = [encode(entry) for entry in entries if select(entry)]
-            if payloads:
+    async def _check_halts(self, plan: Plan) -> dict[str, int]:
+        """Return the number of orders that the plan cancels, by symbol. Raise ConfigError if a halt is missing."""
+        errors = ConfigErrors(self._venue.file)
+        partitions = {interruption.partition for interruption in plan.interruptions}
+        books = await lock_books(self._venue, self._data_dir, self._peer, partitions)
+        for symbol, partition, changes in plan.interruptions:
+            book = books[partition][symbol]
+            for key, old, new in () if book.halted else changes:
+                errors.add(key, f"changing {old} to {new} {explain_halt(self._venue, self._data_dir, symbol, book)}")
+        errors.raise_if_any()
+        return {symbol: books[partition][symbol].resting for symbol, partition, _ in plan.interruptions}
+
+    async def _apply(self, plan: Plan, ledger: Sequence[LedgerRefdata], assets: Sequence[LedgerRefdata]) -> bool:
+        """Apply a validated plan. Return whether a supervisor has started the added processes."""
+        await self._update_configs("sequencer")
+        await publish_ledger_records(self._peer, missing_limits(self._venue, ledger))
+        positions = await publish_ledger_records(self._peer, assets)
+        self._locations += [f"{CLEARING} position {position}" for position in positions]
+        if self._venue.jetstream is None:
+            await activate_installed(self._venue, self._data_dir, only_new=True)
+        await self._update_configs("committer", "decoders", "ledger", "monitor", "auditor")
+        await self._publish(plan.records)
+        await self._update_configs("gateway")
+        supervised = await self._start_processes()
+        await self._publish(plan.takeovers)
+        for move in plan.moves:
+            if move.source is not None:
+                await self._publish({move.source: [move.delisting]})
+                await self._wait_for_gateways()
+            await self._publish({move.target: [move.listing]})
+        await self._wait_for_gateways()
+        return supervised
+
+    async def _publish(self, records: Mapping[str, Sequence[RefdataRecord]]) -> None:
+        """Publish records, and wait until they are settled."""
+        for partition, entries in records.items():
+            if entries:
                 await self._peer.open(partition, _REFDATA)
-                publication = await self._peer.publish(partition, _REFDATA, payloads)
-                locations += [f"{partition} position {position}" for position in publication.positions]
-        return locations
+                publication = await self._peer.publish(partition, _REFDATA, [*map(encode, entries)])
+                self._locations += [f"{partition} position {position}" for position in publication.positions]
+                self._ends[partition] = self._peer.end(partition, _REFDATA)
 
     async def _update_configs(self, *families: str) -> None:
         """Write the config files for these process families, and wait until the running processes have applied them."""
-        configs = [self._plan[name] for name in self._current if self._plan[name].family in families]
+        configs = [self._configs[name] for name in self._current if self._configs[name].family in families]
         for config in configs:
             write_process_config(config)
         wanted = {config.name: config.digest for config in configs}
@@ -282,7 +326,7 @@ class _Reloader:
     async def _start_processes(self) -> bool:
         """Start the added processes and wait until they are ready. Return False if there are none, or no supervisor."""
         for name in self._processes:
-            write_process_config(self._plan[name])
+            write_process_config(self._configs[name])
         if not self._processes or NODE not in await poll_statuses(self._peer.statuses, (NODE,), NodeStatus):
             return False
         start_processes(self._data_dir, self._processes)
@@ -294,19 +338,15 @@ class _Reloader:
         await self._wait_for((NODE,), NodeStatus, lagging)
         return True
 
-    async def _wait_for_gateways(self, missing: Mapping[str, list[RefdataRecord]]) -> None:
-        ends = {partition: self._peer.end(partition, _REFDATA) for partition, entries in missing.items() if entries}
-
+    async def _wait_for_gateways(self) -> None:
         def lagging(statuses: Mapping[str, GatewayStatus]) -> list[str]:
             return [
                 name
                 for name, status in statuses.items()
-                if any(status.refdata.get(partition, 0) < end for partition, end in ends.items())
+                if any(status.refdata.get(partition, 0) < end for partition, end in self._ends.items())
             ]
 
-        await self._wait_for(
-            [gateway.name for gateway in self._venue.processes_in_family("gateway")], GatewayStatus, lagging
-        )
+        await self._wait_for(self._gateways, GatewayStatus, lagging)
 
     async def _wait_for(
         self, names: Iterable[str], kind: type[_Status], lagging: Callable[[Mapping[str, _Status]], list[str]]

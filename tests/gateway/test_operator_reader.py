@@ -4,9 +4,19 @@ from typing import Any
 
 import argon2
 
-from exchange.records.codec import encode
+from exchange.records.codec import Payload, encode
 from exchange.records.trading.operator_commands import SessionReset
-from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded, SessionAdded, SessionRemoved
+from exchange.records.trading.reference_data import (
+    InstrumentAdded,
+    ParticipantAdded,
+    SessionAdded,
+    SessionConfigured,
+    SessionDisabled,
+    SessionEnabled,
+    SessionOptions,
+    SessionRemoved,
+)
+from tests.gateway.fix_client import values
 from tests.gateway.in_process_venue import CENTS, PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
 
 RESET = "35=5|49=ORDINAL|56=ACME-1|34={}|52=T|58=SESSION_RESET: log on again with MsgSeqNum(34)=1|"
@@ -315,3 +325,61 @@ async def test_reset_issued_while_no_gateway_runs_applies_once_at_the_next_logon
             await client.log_on()
             assert await client.frames(1) == [LOGON_REPLY.replace("|34=1|", f"|34={number}|")]
             await running.stop_gateway()
+
+
+async def publish(running: Venue, *records: Payload) -> None:
+    """Publish reference data and wait until the gateway has read it."""
+    end = await running.command("sym-1", "refdata", [*map(encode, records)])
+    await until(lambda: running.gateway.status().refdata["sym-1"] == end)
+
+
+@on_uvloop
+async def test_changed_settings_apply_from_the_next_logon() -> None:
+    async with venue() as running:
+        acme = await running.logged_on()
+        options = SessionOptions(default_account="HOUSE", throttle=True)
+        await publish(running, SessionConfigured("ACME-1", "ACME", "order_entry", options=options))
+        await acme.order("A1", "buy 1 ALFA 1.00")
+        assert "|1=HOUSE|" not in (await acme.frames(1))[0]
+        await acme.log_off()
+        acme = await running.reconnect(acme, 4)
+        await acme.order("A2", "buy 1 ALFA 1.00")
+        assert values(await acme.frames(1), 1) == ["HOUSE"]
+        assert running.session() in running.gateway.order_entry.throttles
+        await publish(running, SessionConfigured("ACME-1", "ACME", "order_entry"))
+        await acme.log_off()
+        await running.reconnect(acme, 7)
+        assert running.session() not in running.gateway.order_entry.throttles
+
+
+@on_uvloop
+async def test_removed_session_stays_removed_although_the_config_of_a_gateway_has_it() -> None:
+    async with venue() as running:
+        configured = SessionConfigured("ACME-1", "ACME", "order_entry")
+        acme = await running.logged_on()
+        await publish(running, configured, SessionRemoved("ACME-1", "ana"))
+        assert await acme.frames(1) == [REMOVED.format(2).replace("DUNE", "ACME")]
+        await running.stop_gateway()
+        await running.start_gateway()
+        assert "ACME-1" not in running.fix_port().registry.sessions
+        await publish(running, configured)
+        await until(lambda: "ACME-1" in running.fix_port().registry.sessions)
+
+
+@on_uvloop
+async def test_disabled_session_is_logged_out_and_rejected_across_a_restart() -> None:
+    disabled = "SESSION_DISABLED: the operator disabled the session"
+    async with venue() as running:
+        acme = await running.logged_on()
+        await publish(running, SessionDisabled("ACME-1", "ana", "fees unpaid"))
+        assert values(await acme.frames(1), 58) == [disabled]
+        await acme.send(acme.frame("5"))
+        assert await acme.until_closed() == []
+        await running.stop_gateway()
+        await running.start_gateway()
+        assert [session.name for session in running.gateway.status().sessions if session.disabled] == ["ACME-1"]
+        acme = await running.connect()
+        await acme.log_on("98=0|108=30|141=Y|554=demo|")
+        assert values(await acme.until_closed(), 58) == [disabled]
+        await publish(running, SessionEnabled("ACME-1", "ana", ""))
+        await running.logged_on()

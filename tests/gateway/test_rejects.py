@@ -420,6 +420,7 @@ def test_every_reject_reason_is_tested() -> None:
         "VENUE_STOPS",
         "SESSION_RESET",
         "SESSION_REMOVED",
+        "SESSION_DISABLED",
         "REPORTS_UNREADABLE",
         "TOO_MANY_BREACHES",
         "BANNED_FOR_BREACHES",

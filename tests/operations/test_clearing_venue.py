@@ -141,7 +141,7 @@ async def test_ledger_runs_without_a_market(tmp_path: Path) -> None:
         assert "transactor" in run_tool(venue, "status")
         assert "asset=BTC scale=8" in run_tool(venue, "tail", "clearing", "--stream", "transactions")
         assert f"clearing transactions: {len(read_transactions(venue))} records match" in run_tool(venue, "audit")
-        assert admin(venue, "reload") == (0, "nothing to add: the venue already matches the config\n")
+        assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
         with clearing_suspended(venue):
             await wait_for(read_health, venue, "failed")
 

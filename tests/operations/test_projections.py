@@ -184,11 +184,9 @@ async def test_gapless_drop_copy_is_added_by_reload_and_survives_crashes(tmp_pat
         with (tmp_path / "demo.credentials.toml").open("a") as credentials:
             credentials.write(f'DESK-DC = "{hashed_password("demo")}"\n')
         code, output = admin(venue, "reload")
-        added = (
-            "projection.desk, projection.bolts, process.desk-a, process.desk-b, process.bolts, session[DESK-DC] added"
-        )
+        added = "projection.desk, projection.bolts, process.desk-a, process.desk-b, process.bolts added"
         assert (code, output.splitlines()[0]) == (0, added)
-        assert admin(venue, "reload") == (0, "nothing to add: the venue already matches the config\n")
+        assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
         drop_copy, _ = await until_open(venue.port_base + 2, "DESK-DC", 1, reset)
         await trade_many(acme, bolt, "1")
         os.kill(venue.pids()["desk-a"], signal.SIGKILL)

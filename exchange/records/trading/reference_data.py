@@ -305,7 +305,9 @@ ReferenceData = InstrumentAdded | ParticipantAdded | LimitSet | DayEndSet | Sess
 ListingUpdate = InstrumentRelisted | InstrumentChanged | InstrumentDelisted
 """Records that supersede an instrument's listing; see exchange.records.trading.listings."""
 
-RefdataRecord = ReferenceData | ListingUpdate | SessionRemoved | DropCopyScopeSet | ResetScheduleSet | CalendarSet
+_SessionUpdate = SessionConfigured | SessionRemoved | SessionDisabled | SessionEnabled
+
+RefdataRecord = ReferenceData | ListingUpdate | _SessionUpdate | DropCopyScopeSet | ResetScheduleSet | CalendarSet
 """Any record of the stream, including those that supersede an earlier one."""
 
 _decode: Callable[[bytes], RefdataRecord] = msgspec.msgpack.Decoder(RefdataRecord).decode

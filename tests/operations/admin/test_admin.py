@@ -257,8 +257,8 @@ async def test_original_password_stays_invalid_after_a_session_moves_to_the_conf
         for comp_id in ("ACME-7", "ACME-8"):
             assert admin(venue, "session", "add", comp_id, "--participant", "ACME", stdin="secret\n")[0] == 0
         move_into_config("ACME-7")
-        assert admin(venue, "reload") == (0, "session[ACME-7] added\n")
-        assert admin(venue, "reload") == (0, "nothing to add: the venue already matches the config\n")
+        assert admin(venue, "reload") == (0, "session[ACME-7] added\npublished: sym-1 position N\n")
+        assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
         assert (await logon_results("ACME-7"), await logon_results("ACME-8")) == ([False, True], [True, False])
     move_into_config("ACME-8")
     with running_demo(tmp_path / "data", config) as venue:
@@ -273,7 +273,7 @@ async def test_reload_publishes_additions_and_rejects_changes(tmp_path: Path) ->
     config = write_demo(tmp_path)
     before = config.read_text()
     with running_demo(tmp_path / "data", config) as venue:
-        assert admin(venue, "reload") == (0, "nothing to add: the venue already matches the config\n")
+        assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
         config.write_text(
             before + '[[instrument]]\nsymbol = "EPSI"\npartition = "sym-2"\ntick = "0.01"\nlot = "1"\n'
             'largest_order = 5\n[[participant]]\nname = "DUNE"\nuser_partition = "user-1"\n[[session]]\n'
@@ -283,19 +283,20 @@ async def test_reload_publishes_additions_and_rejects_changes(tmp_path: Path) ->
             credentials.write(f'DUNE-1 = "{hashed_password("secret")}"\n')
         assert admin(venue, "reload", "--why", "new member") == (
             0,
-            "session[DUNE-1] added\n"
-            "participant[DUNE], instrument[EPSI] added: sym-1 position N, sym-2 position N, sym-2 position N\n",
+            "instrument[EPSI], participant[DUNE], session[DUNE-1] added\n"
+            "published: sym-1 position N, sym-2 position N, sym-2 position N, sym-2 position N\n",
         )
-        assert admin(venue, "reload") == (0, "nothing to add: the venue already matches the config\n")
+        assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
         dune = await logged_on(venue, "DUNE-1", "secret")
         await dune.order("D1", "buy 5 EPSI 1.05")
         assert summarize_reports(await dune.frames(1)) == [("0", "")]
         await dune.log_off()
         added = [fields for _, _, fields in records(venue, "sym-2", "refdata") if "EPSI" in fields.values()]
         assert [(fields["who"], fields["why"]) for fields in added] == [("config", "reload by ana: new member")]
-        config.write_text(config.read_text().replace("largest_order = 5\n", "largest_order = 6\n"))
+        config.write_text(config.read_text().replace('symbol = "EPSI"\n', 'symbol = "EPSI"\nquote = "EUR"\n'))
         assert admin(venue, "reload") == (
-            2, f"{config}: instrument[EPSI].largest_order: changed to 6; must keep the published value 5\n",
+            2, f'{config}: instrument[EPSI].quote: changed to "EUR"; must keep the published value "USD", '
+            "so add an instrument with a new symbol\n",
         )  # fmt: skip
 
 
@@ -368,7 +369,8 @@ def test_admin_fails_when_the_venue_is_not_running(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     "command",
-    ["instrument add", "instrument halt", "instrument resume", "participant add", "session add", "session remove",
+    ["instrument add", "instrument halt", "instrument resume", "instrument delist", "session disable",
+     "session enable", "participant add", "session add", "session remove",
      "session reset", "cancel", "reload"],
 )  # fmt: skip
 def test_every_admin_command_has_help_and_an_example(command: str, capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,5 +1,6 @@
-"""Missing reference data is published, and published entries cannot change."""
+"""A start or a reload plans the records that bring the published reference data in line with the config."""
 
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -11,28 +12,32 @@ from exchange.hosting.limits import LimitTable
 from exchange.records.codec import encode
 from exchange.records.trading.reference_data import (
     CONFIG,
+    AccountAdded,
     DayEndSet,
     DropCopyScopeSet,
     InstrumentAdded,
+    InstrumentChanged,
+    InstrumentDelisted,
     InstrumentOptions,
+    InstrumentRelisted,
     LimitSet,
     ParticipantAdded,
     ParticipantOptions,
+    RefdataRecord,
     ReferenceData,
     ResetScheduleSet,
     SessionAdded,
+    SessionConfigured,
+    SessionOptions,
     SessionRemoved,
     decode_reference_data,
 )
-from operations.admin.reference_data import (
-    configured_entries,
-    missing_at_start,
-    missing_entries,
-    missing_records,
-    read_entries,
-)
+from operations.admin.plan import Move, Plan, plan_reference_data
+from operations.admin.published import PublishedData, decode_records
+from operations.admin.reference_data import plan_start
 from operations.config.drop_copy_scopes import missing_scopes
 from operations.config.loader import load_venue
+from operations.config.venue import Venue
 from operations.errors import ConfigError
 from tests.operations.venues import CONFIGS, demo_venue, write_demo
 
@@ -60,22 +65,53 @@ price_band = "2.5"
 """
 
 
+FIRST_START = plan_start(demo_venue(), PublishedData({"sym-1": [], "sym-2": []})).records
+NOTHING: dict[str, list[RefdataRecord]] = {"sym-1": [], "sym-2": []}
+DUNE_TEXT = '\n[[participant]]\nname = "DUNE"\nuser_partition = "user-2"\n'
+ALFA_TEXT = '[[instrument]]\nsymbol = "ALFA"\npartition = "sym-1"\ntick = "0.01"\nlot = "1"\nlargest_order = 1000000\n'
+MOVE_ALFA = 'symbol = "ALFA"\npartition = "sym-1"', 'symbol = "ALFA"\npartition = "sym-2"'
+CENTS = (1, 2, 1, 0)
+
+
+def published(*sym_1: RefdataRecord, sym_2: Sequence[RefdataRecord] = ()) -> PublishedData:
+    """Return the demo's reference data, followed by the given records."""
+    return PublishedData({"sym-1": [*FIRST_START["sym-1"], *sym_1], "sym-2": [*FIRST_START["sym-2"], *sym_2]})
+
+
+def plan_reload(venue: Venue, data: PublishedData) -> Plan:
+    return plan_reference_data(venue, data, 1_800_000_000, "ana", "ticket 7")
+
+
 def test_first_start_publishes_all_config_entries() -> None:
-    assert missing_entries(demo_venue(), "sym-1", []) == SYM_1
-    assert configured_entries(demo_venue(), "sym-1") == SYM_1
+    assert FIRST_START["sym-1"][:7] == SYM_1
+    assert FIRST_START["sym-2"][7:] == [
+        DropCopyScopeSet("BOLT-DC", ("BOLT",), (), ()),
+        LimitSet("stall_timeout_ms", 3_000),
+        SessionConfigured("BOLT-1", "BOLT", "order_entry"),
+        SessionConfigured("BOLT-DC", "BOLT", "drop_copy", options=BOLT_DC),
+    ]
+
+
+BOLT_DC = next(session.options for session in demo_venue().sessions if session.comp_id == "BOLT-DC")
+
+
+def test_configured_passwords_are_not_published() -> None:
+    assert not any(b"argon2" in encode(record) for records in FIRST_START.values() for record in records)
 
 
 def test_a_second_start_publishes_no_reference_data() -> None:
-    assert missing_entries(demo_venue(), "sym-1", SYM_1) == []
+    assert plan_start(demo_venue(), published()).records == NOTHING
 
 
-def test_interrupted_start_publishes_the_rest() -> None:
-    assert missing_entries(demo_venue(), "sym-1", SYM_1[:2]) == SYM_1[2:]
+@pytest.mark.parametrize("count", [1, 2, 5, 12])
+def test_interrupted_start_publishes_the_rest(count: int) -> None:
+    data = PublishedData({"sym-1": FIRST_START["sym-1"][:count], "sym-2": []})
+    assert plan_start(demo_venue(), data).records == FIRST_START | {"sym-1": FIRST_START["sym-1"][count:]}
 
 
 def test_config_additions_are_published(tmp_path: Path) -> None:
-    file = write_demo(tmp_path, append='\n[[participant]]\nname = "DUNE"\nuser_partition = "user-2"\n')
-    assert missing_entries(load_venue(file), "sym-1", SYM_1) == [ParticipantAdded("DUNE", "user-2")]
+    plan = plan_start(load_venue(write_demo(tmp_path, append=DUNE_TEXT)), published())
+    assert plan.records == {name: [ParticipantAdded("DUNE", "user-2")] for name in ("sym-1", "sym-2")}
 
 
 @pytest.mark.parametrize(
@@ -86,21 +122,16 @@ def test_config_additions_are_published(tmp_path: Path) -> None:
     ],
 )
 def test_credit_check_and_its_risk_decoder_cannot_be_removed(name: str, error: str) -> None:
-    published = ParticipantAdded(name, "user-1", "jane", "", ParticipantOptions(credit_check=True))
+    participant = ParticipantAdded(name, "user-1", "jane", "", ParticipantOptions(credit_check=True))
     with pytest.raises(ConfigError, match=f"credit_check: {error}"):
-        missing_entries(demo_venue(), "sym-1", [published])
+        plan_start(demo_venue(), PublishedData({"sym-1": [participant], "sym-2": []}))
 
 
-def test_new_partition_gets_every_known_participant() -> None:
-    published = {"sym-1": [*SYM_1, EPSI, DUNE, DUNE_1], "sym-2": []}
-    missing = missing_at_start(demo_venue(), published)
-    assert missing == {"sym-1": [], "sym-2": [*configured_entries(demo_venue(), "sym-2"), DUNE]}
-
-
-def test_participant_moved_to_the_config_keeps_its_original_record(tmp_path: Path) -> None:
-    file = write_demo(tmp_path, append='\n[[participant]]\nname = "DUNE"\nuser_partition = "user-2"\n')
-    missing = missing_at_start(load_venue(file), {"sym-1": [*SYM_1, DUNE], "sym-2": []})
-    assert missing == {"sym-1": [], "sym-2": [*configured_entries(demo_venue(), "sym-2"), DUNE]}
+@pytest.mark.parametrize("append", ["", DUNE_TEXT], ids=["added by command", "moved to the config"])
+def test_new_partition_gets_the_original_record_of_every_participant(tmp_path: Path, append: str) -> None:
+    data = PublishedData({"sym-1": [*FIRST_START["sym-1"], EPSI, DUNE, DUNE_1], "sym-2": []})
+    plan = plan_start(load_venue(write_demo(tmp_path, append=append)), data)
+    assert plan.records == {"sym-1": [], "sym-2": [*FIRST_START["sym-2"][:7], DUNE, *FIRST_START["sym-2"][7:]]}
 
 
 DUNE_1_TEXT = """
@@ -125,98 +156,117 @@ def with_dune_1(directory: Path) -> Path:
 
 
 def test_session_moved_to_the_config_uses_the_configured_password(tmp_path: Path) -> None:
-    venue = load_venue(with_dune_1(tmp_path))
-    removed = SessionRemoved("DUNE-1", "config", "")
-    assert missing_entries(venue, "sym-1", [*SYM_1, DUNE, DUNE_1]) == [removed]
-    sym_2 = configured_entries(demo_venue(), "sym-2")
-    assert missing_at_start(venue, {"sym-1": [*SYM_1, DUNE, DUNE_1], "sym-2": sym_2})["sym-1"] == [removed]
+    plan = plan_start(load_venue(with_dune_1(tmp_path)), published(DUNE, DUNE_1, sym_2=[DUNE]))
+    assert (plan.records, plan.takeovers) == (NOTHING, {"sym-1": [SessionConfigured("DUNE-1", "DUNE", "order_entry")]})
 
 
 def test_removed_session_is_omitted_until_added_again() -> None:
     removed, again = SessionRemoved("DUNE-1", "ana", ""), msgspec.structs.replace(DUNE_1, password_hash="$argon2id$2")
-    for records, expected in (([DUNE, DUNE_1, removed], [DUNE]), ([DUNE, DUNE_1, removed, again], [DUNE, again])):
-        assert read_entries(demo_venue(), "sym-1", [*map(encode, records)]) == expected
+    assert "DUNE-1" not in published(DUNE, DUNE_1, removed).sessions
+    assert published(DUNE, DUNE_1, removed, again).sessions["DUNE-1"] == ("sym-1", again)
 
 
-def rejected(file: Path, *added: ReferenceData) -> list[str]:
+def test_start_records_changed_and_removed_sessions(tmp_path: Path) -> None:
+    venue = load_venue(write_demo(tmp_path, ('comp_id = "ACME-2"', 'comp_id = "ACME-2"\nthrottle = true')))
+    plan = plan_start(venue, published(SessionConfigured("ACME-3", "ACME", "order_entry")))
+    changed = SessionConfigured("ACME-2", "ACME", "order_entry", options=SessionOptions(throttle=True))
+    assert plan.records == {"sym-1": [SessionRemoved("ACME-3"), changed], "sym-2": []}
+
+
+def rejected(file: Path, *added: RefdataRecord) -> list[str]:
     with pytest.raises(ConfigError) as caught:
-        missing_entries(load_venue(file), "sym-1", [*SYM_1, *added])
+        plan_start(load_venue(file), published(*added))
     return [line.replace(f"{file.parent}/", "") for line in caught.value.lines]
 
 
-def test_a_changed_entry_is_rejected_naming_the_key(tmp_path: Path) -> None:
+def test_start_rejects_market_changes_unless_they_are_deferred(tmp_path: Path) -> None:
     file = write_demo(
         tmp_path,
         ('day_end = "00:00"', 'day_end = "22:30"'),
-        ('tick = "0.01"\nlot = "1"', 'tick = "0.05"\nlot = "10"\nprice_band = "7.50"'),
-        ('name = "BOLT"\nuser_partition = "user-2"', 'name = "BOLT"\nuser_partition = "user-1"'),
-        append="[limits]\nremembered_orders = 5\n",
+        ('tick = "0.01"\nlot = "1"', 'tick = "0.05"\nlot = "1"\nprice_band = "7.50"'),
+        MOVE_ALFA,
     )
+    remedy = "; restore it, or start with --defer-changes, then run: ordinal admin venue.toml reload"
     assert rejected(file) == [
-        "venue.toml: limits.remembered_orders: changed to 5; must keep the published value 100000",
-        'venue.toml: venue.day_end: changed to "22:30"; must keep the published value "00:00"',
-        'venue.toml: instrument[ALFA].tick: changed to "0.05"; must keep the published value "0.01"',
-        'venue.toml: instrument[ALFA].lot: changed to "10"; must keep the published value "1"',
-        'venue.toml: instrument[ALFA].price_band: changed to "7.5"; must keep the published value none',
-        'venue.toml: participant[BOLT].user_partition: changed to "user-1"; must keep the published value "user-2"',
+        f'venue.toml: venue.day_end: changed to "22:30", but the published value is "00:00"{remedy}',
+        f'venue.toml: instrument[ALFA].partition: changed to "sym-2", but the published value is "sym-1"{remedy}',
+        f'venue.toml: instrument[ALFA].tick: changed to "0.05", but the published value is "0.01"{remedy}',
+        f'venue.toml: instrument[ALFA].price_band: changed to "7.5", but the published value is none{remedy}',
     ]
+    deferred = plan_start(load_venue(file), published(), defer_changes=True)
+    assert (deferred.records, deferred.moves) == (NOTHING, [])
 
 
-def test_session_moved_to_the_config_must_be_unchanged(tmp_path: Path) -> None:
-    file = with_dune_1(tmp_path)
-    changed = 'comp_id = "DUNE-1"\nparticipant = "ACME"\nthrottle = true\n'
-    file.write_text(file.read_text().replace('comp_id = "DUNE-1"\nparticipant = "DUNE"\n', changed))
-    assert rejected(file, DUNE, DUNE_1) == [
-        'venue.toml: session[DUNE-1].participant: changed to "ACME"; must keep the published value "DUNE"',
-        "venue.toml: session[DUNE-1].throttle: changed to true; must keep the published value false",
-    ]
-    file.write_text(
-        file.read_text().replace(
-            f'{changed}purpose = "order_entry"\nhome_partition = "sym-1"',
-            f'{changed}purpose = "order_entry"\nhome_partition = "sym-2"',
-        )
+def test_settings_that_can_never_change_are_rejected_together(tmp_path: Path) -> None:
+    file = write_demo(
+        tmp_path,
+        ('symbol = "ALFA"', 'symbol = "ALFA"\nbase = "A"'),
+        ('name = "BOLT"\nuser_partition = "user-2"', 'name = "BOLT"\nuser_partition = "user-1"'),
+        append='[[account]]\nname = "HOUSE"\nparticipant = "ACME"\n',
     )
-    assert rejected(file, DUNE, DUNE_1) == [
-        'venue.toml: session[DUNE-1].home_partition: changed to "sym-2"; must keep the published value "sym-1"',
+    assert rejected(file, AccountAdded("HOUSE", "BOLT")) == [
+        'venue.toml: instrument[ALFA].base: changed to "A"; must keep the published value "ALFA", '
+        "so add an instrument with a new symbol",
+        'venue.toml: participant[BOLT].user_partition: changed to "user-1"; must keep the published value "user-2"',
+        'venue.toml: account[HOUSE].participant: changed to "ACME"; must keep the published value "BOLT"',
     ]
+
+
+def test_session_keeps_its_participant_and_home_until_it_is_removed(tmp_path: Path) -> None:
+    file = with_dune_1(tmp_path)
+    before = SessionConfigured("DUNE-1", "ACME", "order_entry")
+    with pytest.raises(ConfigError) as caught:
+        plan_start(load_venue(file), published(sym_2=[before]))
+    remedy = ", or remove the session first and then add it again"
+    assert caught.value.lines == (
+        f'{file}: session[DUNE-1].participant: changed to "DUNE"; must keep the published value "ACME"{remedy}',
+        f'{file}: session[DUNE-1].home_partition: changed to "sym-1"; must keep the published value "sym-2"{remedy}',
+    )
+    plan = plan_start(load_venue(file), published(sym_2=[before, SessionRemoved("DUNE-1")]))
+    assert plan.records["sym-1"][-1] == SessionConfigured("DUNE-1", "DUNE", "order_entry")
 
 
 def test_removing_a_published_entry_is_rejected(tmp_path: Path) -> None:
-    file = write_demo(
-        tmp_path,
-        ('day_end = "00:00"', ""),
-        (
-            '[[instrument]]\nsymbol = "ALFA"\npartition = "sym-1"\ntick = "0.01"\nlot = "1"\nlargest_order = 1000000\n',
-            "",
-        ),
-    )
-    assert rejected(file) == [
-        'venue.toml: venue.day_end: missing; restore it as published in sym-1: day_end = "00:00"',
-        "venue.toml: instrument[ALFA]: missing; restore it as published in sym-1: "
-        'tick = "0.01", lot = "1", largest_order = 1000000, base = "ALFA", quote = "USD"',
+    assert rejected(write_demo(tmp_path, (ALFA_TEXT, "")), ParticipantAdded("DUNE", "user-2")) == [
+        'venue.toml: instrument[ALFA]: missing; restore it as published: partition = "sym-1", tick = "0.01", lot = "1", '
+        'largest_order = 1000000, base = "ALFA", quote = "USD"; it can be removed after `instrument delist`',
+        'venue.toml: participant[DUNE]: missing; restore it as published: user_partition = "user-2", '
+        "credit_check = false",
     ]
 
 
-def test_an_entry_moved_to_another_partition_is_rejected(tmp_path: Path) -> None:
-    file = write_demo(
-        tmp_path,
-        ('symbol = "ALFA"\npartition = "sym-1"', 'symbol = "ALFA"\npartition = "sym-2"'),
-        append=EPSI_TEXT.replace("sym-1", "sym-2"),
-    )
-    assert rejected(file, EPSI) == [
-        'venue.toml: instrument[ALFA].partition: changed to "sym-2"; must keep the published value "sym-1"',
-        'venue.toml: instrument[EPSI].partition: changed to "sym-2"; must keep the published value "sym-1"',
-    ]
+def test_operator_entries_may_be_absent_from_the_config(tmp_path: Path) -> None:
+    data = published(EPSI, DUNE, DUNE_1, sym_2=[DUNE])
+    assert plan_start(demo_venue(), data).records == NOTHING
+    assert plan_start(load_venue(write_demo(tmp_path, append=EPSI_TEXT)), data).records == NOTHING
 
 
-def test_operator_entries_may_be_absent_from_the_config_but_not_changed(tmp_path: Path) -> None:
-    published = [*SYM_1, EPSI, DUNE, DUNE_1]
-    assert missing_entries(demo_venue(), "sym-1", published) == []
-    assert missing_entries(load_venue(write_demo(tmp_path, append=EPSI_TEXT)), "sym-1", published) == []
-    changed = write_demo(tmp_path, append=EPSI_TEXT.replace("2.5", "3"))
-    assert rejected(changed, EPSI, DUNE) == [
-        'venue.toml: instrument[EPSI].price_band: changed to "3"; must keep the published value "2.5"'
-    ]
+def test_price_band_changes_without_a_halt(tmp_path: Path) -> None:
+    plan = plan_reload(load_venue(write_demo(tmp_path, append=EPSI_TEXT.replace("2.5", "3"))), published(EPSI))
+    changed = InstrumentChanged("EPSI", (5, 2, 1, 0), 1_000, "ana", "ticket 7", InstrumentOptions(300))
+    assert (plan.records["sym-1"], plan.interruptions) == ([changed], [])
+    assert [*map(str, plan.market_changes)] == ['instrument[EPSI].price_band: "2.5" -> "3"']
+
+
+def test_delisted_instrument_is_not_listed_again_from_the_config(tmp_path: Path) -> None:
+    data = published(InstrumentDelisted("ALFA", "ana"))
+    for replacements, delisted in (([], ["ALFA"]), ([MOVE_ALFA], ["ALFA"]), ([(ALFA_TEXT, "")], [])):
+        venue = load_venue(write_demo(tmp_path, *replacements))
+        for plan in (plan_start(venue, data), plan_reload(venue, data)):
+            assert (plan.records, plan.moves, plan.delisted) == (NOTHING, [], delisted)
+
+
+def test_interrupted_move_allows_a_start_and_is_completed_by_a_reload(tmp_path: Path) -> None:
+    venue = load_venue(write_demo(tmp_path, MOVE_ALFA))
+    delisting = InstrumentDelisted("ALFA", "ana", "ticket 7", "sym-2")
+    listing = InstrumentRelisted("ALFA", CENTS, 1_000_000, "config", "reload by ana: ticket 7")
+    assert plan_reload(venue, published()).moves == [Move("sym-1", "sym-2", delisting, listing)]
+    start = plan_start(venue, published(delisting))
+    assert (start.records, start.moves) == (NOTHING, [])
+    assert plan_reload(venue, published(delisting)).moves == [Move(None, "sym-2", delisting, listing)]
+    assert plan_reload(venue, published(delisting, sym_2=[listing])).moves == []
+    delisted_later = plan_reload(venue, published(delisting, sym_2=[listing, InstrumentDelisted("ALFA", "ana")]))
+    assert (delisted_later.moves, delisted_later.delisted) == ([], ["ALFA"])
 
 
 def test_partition_of_an_added_participant_must_stay_in_the_config(tmp_path: Path) -> None:
@@ -228,15 +278,15 @@ def test_partition_of_an_added_participant_must_stay_in_the_config(tmp_path: Pat
 def test_echo_venue_rejects_the_data_of_a_trading_venue() -> None:
     file = CONFIGS / "certification.toml"
     with pytest.raises(ConfigError) as rejected:
-        missing_entries(load_venue(file), "sym-1", [EPSI])
+        plan_start(load_venue(file), PublishedData({"sym-1": [EPSI]}))
     why = "is listed in this data directory; use a separate one for --echo"
     assert rejected.value.lines == (f"{file}: instrument[EPSI]: {why}",)
 
 
-def test_reference_data_of_a_later_version_is_rejected(tmp_path: Path) -> None:
+def test_reference_data_of_a_later_version_is_rejected() -> None:
     venue = demo_venue()
     with pytest.raises(ConfigError) as caught:
-        read_entries(venue, "sym-1", [*map(encode, SYM_1), encode((39, "halt"))])
+        decode_records(venue, "sym-1", [*map(encode, SYM_1), encode((39, "halt"))])
     assert caught.value.lines == (f"{venue.file}: sym-1 holds reference data that this version cannot read",)
 
 
@@ -246,34 +296,28 @@ def test_changed_drop_copy_scope_is_published() -> None:
     crux = DropCopyScopeSet("CRUX-DC", ("CRUX",), (), (), CONFIG, "")
     assert missing_scopes(venue, "sym-1", []) == [acme, crux]
     other = DropCopyScopeSet("ACME-DC", ("ACME", "BOLT"), (), (), "ada", "")
-    assert missing_scopes(venue, "sym-1", [*map(encode, (acme, crux))]) == []
-    assert missing_scopes(venue, "sym-1", [*map(encode, (acme, crux, other))]) == [acme]
+    assert missing_scopes(venue, "sym-1", [acme, crux]) == []
+    assert missing_scopes(venue, "sym-1", [acme, crux, other]) == [acme]
 
 
-def test_changed_reset_schedule_is_published(tmp_path: Path) -> None:
+def test_changed_reset_schedule_is_published() -> None:
     without, daily = demo_venue(), replace(demo_venue(), session_reset="daily 17:00 UTC")
-    recorded = {name: [*map(encode, configured_entries(without, name))] for name in ("sym-1", "sym-2")}
-    recorded["sym-1"] += map(encode, missing_scopes(without, "sym-1", []))
-    recorded["sym-2"] += map(encode, missing_scopes(without, "sym-2", []))
-    for payloads in recorded.values():
-        payloads.append(encode(LimitSet("stall_timeout_ms", 3_000)))
-    assert missing_records(without, recorded) == {"sym-1": [], "sym-2": []}
     schedule = ResetScheduleSet("daily 17:00 UTC")
-    assert missing_records(daily, recorded) == {"sym-1": [schedule], "sym-2": [schedule]}
-    recorded["sym-1"].append(encode(schedule))
-    assert missing_records(daily, recorded) == {"sym-1": [], "sym-2": [schedule]}
-    assert missing_records(without, recorded) == {"sym-1": [ResetScheduleSet("")], "sym-2": []}
+    assert plan_start(daily, published()).records == {"sym-1": [schedule], "sym-2": [schedule]}
+    assert plan_start(daily, published(schedule)).records == {"sym-1": [], "sym-2": [schedule]}
+    assert plan_start(without, published(schedule)).records == {"sym-1": [ResetScheduleSet("")], "sym-2": []}
 
 
-@pytest.mark.parametrize(("name", "value"), [("stall_timeout_ms", 900), ("tick_interval_ms", 1000)])
+@pytest.mark.parametrize(
+    ("name", "value"), [("stall_timeout_ms", 900), ("tick_interval_ms", 1000), ("remembered_orders", 5)]
+)
 def test_a_changed_limit_is_published(name: str, value: int) -> None:
     venue = demo_venue()
-    published = {"sym-1": [*map(encode, missing_records(venue, {"sym-1": []})["sym-1"])]}
     changed = replace(venue, limits=LimitTable({**venue.limits.values, name: value}))
-    assert missing_records(changed, published) == {"sym-1": [LimitSet(name, value)]}
-    published["sym-1"].append(encode(LimitSet(name, value)))
-    assert missing_records(changed, published) == {"sym-1": []}
-    assert missing_records(venue, published) == {"sym-1": [LimitSet(name, venue.limits.values[name])]}
+    assert plan_start(changed, published()).records["sym-1"] == [LimitSet(name, value)]
+    data = published(LimitSet(name, value))
+    assert plan_start(changed, data).records["sym-1"] == []
+    assert plan_start(venue, data).records["sym-1"] == [LimitSet(name, venue.limits.values[name])]
 
 
 def test_drop_copy_of_projections_gets_their_combined_scope(tmp_path: Path) -> None:

@@ -27,13 +27,13 @@ from exchange.streams.local.storage.log_reader import open_log
 from exchange.streams.retention import REMOVE
 from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.user_partitioner import UserPartitioner
-from operations.admin.reference_data import configured_entries
 from operations.audit.replay import AuditedStream, DifferenceError, PartitionAudit, audit_venue, log_ends
 from operations.errors import UnreachableError, UsageError
 from operations.history.record_text import describe_payload, payload_text
 from tests.exchange.decoding.rederive import rederive
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.exchange.streams.local.storage.test_retention import SEALED, retain, write
+from tests.operations.admin.test_reference_data import SYM_1
 from tests.operations.running_demo import ordinal
 from tests.operations.venues import DEMO, demo_venue
 from tests.operations.written_log import Writes, write_log
@@ -46,7 +46,7 @@ def order(number: int, side: Side, quantity: int) -> bytes:
     )
 
 
-REFDATA = [encode(entry) for entry in configured_entries(demo_venue(), "sym-1")]
+REFDATA = [encode(entry) for entry in SYM_1]
 INPUT: Writes = [
     ("sym-1", "refdata", None, REFDATA),
     ("sym-1", "orders/ACME/ACME-1", None, [order(1, Side.SELL, 100)]),

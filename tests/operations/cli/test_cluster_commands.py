@@ -194,6 +194,29 @@ def test_admin(run: Run, venue: RunningVenue, order_ids: list[str], monkeypatch:
     )
 
 
+def test_reload_changes_only_reference_data(run: Run, venue: RunningVenue) -> None:
+    before = venue.config.read_text()
+    throttled = before.replace('comp_id = "ACME-2"', 'comp_id = "ACME-2"\nthrottle = true')
+    changed = throttled.replace(
+        '"GAMA"\npartition = "sym-2"\ntick = "0.01"', '"GAMA"\npartition = "sym-2"\ntick = "0.05"'
+    )
+    venue.config.write_text(changed.replace('"auditor:user-1", ', ""))
+    assert run("admin reload", 2) == (
+        f"{venue.config}: process.auditor: changed since the start of node n1, node n2, node n3; "
+        "apply it with a rolling restart (docs/operators/cluster.md)\n"
+    )
+    venue.config.write_text(changed)
+    run("admin instrument halt GAMA")
+    assert mask(run("admin reload")).splitlines() == [
+        'instrument[GAMA].tick: "0.01" -> "0.05"',
+        "instrument[GAMA]: cancels 0 resting orders",
+        "session[ACME-2].throttle: false -> true",
+        "published: sym-1 position N, sym-2 position N",
+    ]
+    run("admin instrument resume GAMA")
+    assert run("admin reload") == "nothing to change: the venue already matches the config\n"
+
+
 def test_commands_work_after_a_node_is_lost(run: Run, venue: RunningVenue) -> None:
     """Runs last. n1 has the server, the indexer, the ledger service and the monitor that commands try first."""
     pids = {event["child"]: event["pid"] for event in venue.events() if event["event"] == "process started"}

@@ -49,13 +49,8 @@ def test_jetstream_data_is_rejected_after_the_config_changes_to_local(
             f"{DEMO}: uses the local engine; start it with ordinal run, or use config/cluster.toml",
         ),
         (["nats-config", CLUSTER, "--node", "n9"], "--node n9: not a node with a nats_port; allowed: n1, n2, n3"),
-        (
-            ["admin", CLUSTER, "reload"],
-            f"{CLUSTER}: a JetStream venue cannot be reloaded; update the config on every node, and restart the nodes "
-            "one at a time (docs/operators/cluster.md)",
-        ),
     ],
-    ids=["no node", "local node", "local trial", "unknown node", "reload"],
+    ids=["no node", "local node", "local trial", "unknown node"],
 )
 def test_wrong_use_is_one_line(arguments: list[object], expected: str) -> None:
     done = ordinal(*map(str, arguments))

@@ -56,7 +56,7 @@ def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
         venue.stop()
         published = [event for event in venue.events() if event["event"] == "reference data published"]
     assert [(event["partition"], event["records"], event["end"]) for event in published] == [
-        ("sym-1", 10, 10), ("sym-2", 9, 9), ("sym-1", 0, 10), ("sym-2", 0, 9),
+        ("sym-1", 18, 18), ("sym-2", 12, 12), ("sym-1", 0, 18), ("sym-2", 0, 12),
     ]  # fmt: skip
     continued = open_log(data).partitions
     assert {name: partition.epochs for name, partition in continued.items()} == {
@@ -73,7 +73,8 @@ def test_changed_reference_data_is_rejected_before_any_port_opens(tmp_path: Path
     rejected = ordinal("run", str(changed), "--data", str(tmp_path / "data"), "--port-base", base)
     assert (rejected.returncode, rejected.stdout) == (2, "")
     assert rejected.stderr.splitlines()[-1] == (
-        f'{changed}: instrument[ALFA].tick: changed to "0.05"; must keep the published value "0.01"'
+        f'{changed}: instrument[ALFA].tick: changed to "0.05", but the published value is "0.01"; '
+        f"restore it, or start with --defer-changes, then run: ordinal admin {changed} reload"
     )
     assert "gateway-1" not in rejected.stderr
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -115,10 +116,11 @@ async def test_reload_adds_partitions_a_member_and_a_gateway_during_trading(tmp_
         code, output = await reloading
         assert (code, output.splitlines()) == (0, [
             "partition.sym-3, partition.user-3, projection.hotl, process.matcher-3a, process.matcher-3b, "
-            "process.projector, session[DUNE-1], process.gateway-2, process.partitioner-a.runs, "
+            "process.projector, process.gateway-2, process.partitioner-a.runs, "
             "process.partitioner-b.runs added",
-            "participant[DUNE], instrument[HOTL] added: " + ", ".join(
-                f"{partition} position N" for partition in ["sym-1", "sym-2"] + ["sym-3"] * 8
+            "instrument[HOTL], participant[DUNE], session[DUNE-1] added",
+            "published: " + ", ".join(
+                f"{partition} position N" for partition in ["sym-1", "sym-2"] + ["sym-3"] * 9
             ),
         ])  # fmt: skip
         assert trades > 1
@@ -132,7 +134,7 @@ async def test_reload_adds_partitions_a_member_and_a_gateway_during_trading(tmp_
         await crux.log_on("98=0|108=30|141=Y|554=demo|")
         assert "35=A|" in (await crux.frames(1))[0]
         await trade(crux, dune, 1004, "HOTL")
-        assert admin(venue, "reload") == (0, "nothing to add: the venue already matches the config\n")
+        assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
         wait_until_healthy(venue.port_base + 80)
         names = {check["name"] for check in json.loads(http(venue.port_base + 80, "/health/ready")[1])["checks"]}
         assert names >= {"sym-3", "user-3", "matcher:sym-3:a", "partitioner:sym-3:b", "clock:sym-3:a", "gateway-2"}
@@ -185,11 +187,11 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> RunningVenue:  # type: 
 
 
 def test_reload_sets_and_clears_the_reset_schedule(running: RunningVenue) -> None:
-    for schedule in ("sunday 17:00 America/New_York", ""):
+    for old, schedule in pairwise(("", "sunday 17:00 America/New_York", "")):
         write_demo(running.config.parent, ("[venue]", f'[venue]\nsession_reset = "{schedule}"'))
-        expected = f'venue.session_reset = "{schedule}" added: sym-1 position N, sym-2 position N\n'
+        expected = f'venue.session_reset: "{old}" -> "{schedule}"\npublished: sym-1 position N, sym-2 position N\n'
         assert admin(running, "reload") == (0, expected)
-    assert admin(running, "reload") == (0, "nothing to add: the venue already matches the config\n")
+    assert admin(running, "reload") == (0, "nothing to change: the venue already matches the config\n")
 
 
 @pytest.mark.parametrize(
@@ -206,8 +208,9 @@ def test_reload_sets_and_clears_the_reset_schedule(running: RunningVenue) -> Non
          '["clock:sym-1:a", "clock:sym-2:a"]'),
         ([('runs = ["monitor"]\nhttp_port = 9080', 'runs = ["gateway"]\norder_entry_port = 9001')], "",
          'process.monitor.runs: changed to ["gateway"]; while the venue is running it must stay ["monitor"]'),
-        ([('comp_id = "ACME-2"', 'comp_id = "ACME-2"\ncancel_on_disconnect = true')], "",
-         "session[ACME-2].cancel_on_disconnect: changed to true; while the venue is running it must stay false"),
+        ([('comp_id = "ACME-2"\nparticipant = "ACME"', 'comp_id = "ACME-2"\nparticipant = "BOLT"')], "",
+         'session[ACME-2].participant: changed to "BOLT"; must keep the published value "ACME", '
+         "or remove the session first and then add it again"),
         ([('name = "BOLT"\nuser_partition = "user-2"', 'name = "BOLT"\nuser_partition = "user-1"')], "",
          'participant[BOLT].user_partition: changed to "user-1"; must keep the published value "user-2"'),
     ],

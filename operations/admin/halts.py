@@ -1,0 +1,74 @@
+"""Checks that an instrument is halted before a command cancels all of its orders."""
+
+import asyncio
+import shlex
+import time
+from collections.abc import Collection
+from pathlib import Path
+from typing import NamedTuple
+
+from exchange.records.positions import End
+from exchange.records.trading import operator_commands
+from exchange.records.trading.trade_tape import TradingPhase
+from exchange.streams.api import History
+from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer
+from operations.config.process_plan import default_data_dir
+from operations.config.venue import Venue
+from operations.errors import UnreachableError
+from operations.history.venue_log import observer_config, read_log
+from operations.inspection.book import replay_matcher
+
+_POLL_S = 0.05
+
+
+class BookState(NamedTuple):
+    """Whether an instrument is halted, and the number of its resting orders."""
+
+    halted: bool
+    resting: int
+
+
+async def lock_books(
+    venue: Venue, data_dir: Path, peer: OperatorPeer, partitions: Collection[str]
+) -> dict[str, dict[str, BookState]]:
+    """Return the state of each instrument of `partitions`. No command can resume one until the peer closes.
+
+    Raises UnreachableError if the earlier commands do not settle.
+    """
+    books = {}
+    for partition in (name for name in venue.symbol_partitions if name in partitions):
+        await peer.open(partition, operator_commands.STREAM)
+        books[partition] = await _read_books(venue, data_dir, peer, partition)
+    return books
+
+
+async def _read_books(venue: Venue, data_dir: Path, peer: OperatorPeer, partition: str) -> dict[str, BookState]:
+    # A resume whose command timed out may be sequenced but not settled yet.
+    sequenced = await peer.partition_end(partition)
+    config, deadline = observer_config(venue, data_dir), time.monotonic() + TIMEOUT_S
+    while (log := await asyncio.to_thread(read_log, config)).partitions[partition].end < sequenced:
+        if time.monotonic() > deadline:
+            raise UnreachableError(f"{partition}: not settled after {TIMEOUT_S:g} s; nothing was published")
+        await asyncio.sleep(_POLL_S)
+    return await asyncio.to_thread(_replay_books, log, partition, sequenced)
+
+
+def _replay_books(log: History, partition: str, end: End) -> dict[str, BookState]:
+    matcher = replay_matcher(log, partition, end, lambda *_: None)
+    return {
+        symbol: BookState(instrument.phase is TradingPhase.HALTED, sum(1 for _ in instrument.book.orders()))
+        for symbol, instrument in matcher.instruments.items()
+    }
+
+
+def format_resting(count: int) -> str:
+    """Return `1 resting order` or `2 resting orders`."""
+    return f"{count} resting order{'' if count == 1 else 's'}"
+
+
+def explain_halt(venue: Venue, data_dir: Path, symbol: str, book: BookState) -> str:
+    """Return the end of the error for an action that needs a halt, with the command to run."""
+    command = ["ordinal", "admin", str(venue.file), "instrument", "halt", symbol]
+    if data_dir != default_data_dir(venue.file):
+        command += ["--data", str(data_dir)]
+    return f"needs a halt and cancels {format_resting(book.resting)}; first run: {shlex.join(command)}"
