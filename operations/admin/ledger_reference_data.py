@@ -17,7 +17,7 @@ from exchange.records.clearing.operations import DefineAsset, LedgerRefdata, dec
 from exchange.records.codec import encode, try_decode
 from exchange.records.partitions import CLEARING
 from exchange.records.positions import Position
-from exchange.records.trading.reference_data import STREAM, LimitSet, Listing, RefdataRecord
+from exchange.records.trading.reference_data import STREAM, LimitSet, Listing
 from operations.admin.operator_peer import OperatorPeer
 from operations.config.assets import resolve_scales
 from operations.config.venue import Venue
@@ -46,16 +46,16 @@ def missing_limits(venue: Venue, published: Sequence[LedgerRefdata]) -> list[Lim
 
 
 async def find_missing_assets(
-    venue: Venue, data_dir: Path, published: Sequence[LedgerRefdata], market: Iterable[RefdataRecord | None]
+    venue: Venue, data_dir: Path, published: Sequence[LedgerRefdata], listings: Iterable[Listing]
 ) -> list[DefineAsset]:
-    """Return the definitions that the stream lacks, for the config and for the instruments among the `market` records.
+    """Return the definitions that the stream lacks, for the config and for the instruments of `listings`.
 
-    The last listing of each symbol counts. Call this before publishing a listing or a change: it raises ConfigError if
-    the lot is finer than its asset's scale (see `resolve_assets`), and CheckFailedError if the ledger is unreadable.
+    Call this before publishing a listing or a change: it raises ConfigError if the lot is finer than its asset's scale
+    (see `resolve_assets`), and CheckFailedError if the ledger is unreadable.
     """
     if not venue.has_clearing:
         return []
-    listed = [entry for entry in market if isinstance(entry, Listing)]
+    listed = list(listings)
     defined = {record.asset: record.scale for record in published if isinstance(record, DefineAsset)}
     scales = resolve_assets(venue, defined, listed)
     missing = [name for name in scales if name not in defined]

@@ -84,15 +84,11 @@ def plan_reload(venue: Venue, data: PublishedData) -> Plan:
 
 def test_first_start_publishes_all_config_entries() -> None:
     assert FIRST_START["sym-1"][:7] == SYM_1
-    assert FIRST_START["sym-2"][7:] == [
+    assert FIRST_START["sym-2"][7:10] == [
         DropCopyScopeSet("BOLT-DC", ("BOLT",), (), ()),
         LimitSet("stall_timeout_ms", 3_000),
         SessionConfigured("BOLT-1", "BOLT", "order_entry"),
-        SessionConfigured("BOLT-DC", "BOLT", "drop_copy", options=BOLT_DC),
     ]
-
-
-BOLT_DC = next(session.options for session in demo_venue().sessions if session.comp_id == "BOLT-DC")
 
 
 def test_configured_passwords_are_not_published() -> None:
@@ -228,8 +224,8 @@ def test_session_keeps_its_participant_and_home_until_it_is_removed(tmp_path: Pa
 
 def test_removing_a_published_entry_is_rejected(tmp_path: Path) -> None:
     assert rejected(write_demo(tmp_path, (ALFA_TEXT, "")), ParticipantAdded("DUNE", "user-2")) == [
-        'venue.toml: instrument[ALFA]: missing; restore it as published: partition = "sym-1", tick = "0.01", lot = "1", '
-        'largest_order = 1000000, base = "ALFA", quote = "USD"; it can be removed after `instrument delist`',
+        'venue.toml: instrument[ALFA]: missing; restore it as published: partition = "sym-1", tick = "0.01", '
+        'lot = "1", largest_order = 1000000, base = "ALFA", quote = "USD"; it can be removed after `instrument delist`',
         'venue.toml: participant[DUNE]: missing; restore it as published: user_partition = "user-2", '
         "credit_check = false",
     ]

@@ -52,7 +52,6 @@ async def test_tick_size_changes_only_during_a_halt(venue: RunningVenue) -> None
     assert [(kind, fields["who"], fields["why"]) for _, kind, fields in records(venue, "sym-1", "refdata")[-2:]] == [
         ("instrument_changed", "ana", "wider"), ("session_configured", "ana", "wider"),
     ]  # fmt: skip
-    # MATCHER
     await acme.log_off()
 
 
@@ -66,15 +65,15 @@ def test_lot_that_the_ledger_cannot_book_is_rejected(venue: RunningVenue) -> Non
 
 
 async def test_session_is_disabled_and_removed(venue: RunningVenue) -> None:
-    assert admin(venue, "session", "disable", "CRUX-2") == (0, "CRUX-2 disabled: sym-1 position N\n")
+    assert admin(venue, "session", "disable", "CRUX-2") == (0, "CRUX-2 disabled: sym-2 position N\n")
     status = json.loads(ordinal("status", str(venue.config), "--data", str(venue.data), "--json").stdout)
     assert [session["name"] for session in status["sessions"] if session["disabled"]] == ["CRUX-2"]
-    assert admin(venue, "session", "enable", "CRUX-2") == (0, "CRUX-2 enabled: sym-1 position N\n")
+    assert admin(venue, "session", "enable", "CRUX-2") == (0, "CRUX-2 enabled: sym-2 position N\n")
     crux = await logged_on(venue, "CRUX-2")
     table = next(part for part in venue.config.read_text().split("\n\n") if 'comp_id = "CRUX-2"' in part)
     edit(venue, table, "")
     credentials = venue.config.parent / "demo.credentials.toml"
     credentials.write_text("".join(line for line in credentials.read_text().splitlines(True) if "CRUX-2" not in line))
-    assert admin(venue, "reload") == (0, "session[CRUX-2] removed: logs out its client\npublished: sym-1 position N\n")
+    assert admin(venue, "reload") == (0, "session[CRUX-2] removed: logs out its client\npublished: sym-2 position N\n")
     assert values(await crux.frames(1), 58) == ["SESSION_REMOVED: the operator revoked the session or its password"]
     crux.close()
