@@ -329,7 +329,7 @@ def test_only_one_of_three_concurrent_adds_succeeds(tmp_path: Path) -> None:
         (["session", "add", "GNU-1", "--participant", "GNU"],
          'admin: session[GNU-1].participant: "GNU" is not allowed; allowed: ACME, BOLT, CRUX'),
         (["session", "remove", "ACME-1"],
-         "session[ACME-1]: defined in the config; remove it there and restart the venue"),
+         "session[ACME-1]: defined in the config; remove it there and run `reload`"),
         (["session", "reset", "NOPE"], "no session NOPE; allowed: ACME-1, ACME-2, BOLT-1, CRUX-1, CRUX-2, "
          "ACME-DC, BOLT-DC, CRUX-DC"),
         (["session", "password", "NOPE"], "no session NOPE; allowed: ACME-1, ACME-2, BOLT-1, CRUX-1, CRUX-2, "
