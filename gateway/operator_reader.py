@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from exchange.records.positions import End, Position, StreamEnd
 from exchange.records.trading import operator_commands, reference_data
 from exchange.records.trading.reference_data import (
+    CalendarRecord,
     DropCopyScopeSet,
     InstrumentAdded,
     LimitSet,
@@ -21,6 +22,7 @@ from exchange.symbol_partition.session_directory import SessionDirectory
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from gateway.messages.trade_dates import TradeDates
 from gateway.sessions.journal import SCHEDULE, Resets
 from gateway.sessions.reset_schedule import ScheduledResets
 
@@ -38,8 +40,15 @@ class OperatorReader:
     """
 
     def __init__(
-        self, partition: str, client: StreamClient, on_changed: OnSession, on_reset: Callable[[], None]
+        self,
+        partition: str,
+        client: StreamClient,
+        on_changed: OnSession,
+        on_reset: Callable[[], None],
+        dates: TradeDates,
     ) -> None:
+        self._dates = dates
+        self._created = 0
         self._partition = partition
         self._on_changed = on_changed
         self._on_reset = on_reset
@@ -88,6 +97,7 @@ class OperatorReader:
     def _apply_reference_data(self, run: ReadRun) -> None:
         if run.first != self.end:
             raise ReadGapError(f"{self._partition} {run.stream}: {run.first} follows {self.end}")
+        self._created = self._created or run.sequencing_time
         for added in map(decode_reference_data, run.payloads):
             if isinstance(added, InstrumentAdded):
                 self.instruments.setdefault(added.symbol, added.units)
@@ -101,6 +111,8 @@ class OperatorReader:
                 self._on_changed(added.session)
             elif isinstance(added, LimitSet) and added.name == reference_data.STALL_TIMEOUT_MS:
                 self.stall_timeout_ms = added.value
+            elif isinstance(added, CalendarRecord):
+                self._dates.apply(self._partition, self._created, added, run.sequencing_time)
             elif isinstance(added, ResetScheduleSet):
                 self._schedule(added.schedule, run.sequencing_time // NANOSECONDS_PER_SECOND)
         self.end = run.first + len(run.payloads)

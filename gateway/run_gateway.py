@@ -35,6 +35,7 @@ from gateway.limits import GatewayLimits
 from gateway.market_data.application import MarketDataApplication
 from gateway.message_log.limits import MessageLogLimits
 from gateway.message_log.writer import MessageLog
+from gateway.messages.trade_dates import TradeDates
 from gateway.operator_reader import OperatorReader, wait_for_reference_data
 from gateway.order_entry.application import OrderEntryApplication
 from gateway.order_entry.converter import RequestConverter
@@ -71,6 +72,7 @@ class Gateway:
         self.failures = [self._failed, *(client.failed for client in self._distinct_clients)]
         self._configured = {session.comp_id: session for session in entry.served_sessions}
         self._opening: dict[str, asyncio.Task[None]] = {}
+        self._dates = TradeDates()
         self._references = {name: self._create_reader(name) for name in entry.symbol_partitions}
         self._feed_names: list[str] = []
         self._stalled_partitions: list[str] = []
@@ -122,7 +124,9 @@ class Gateway:
 
     def _create_dispatcher(self, user_partition: str) -> ReportDispatcher:
         stalls = StallDetector(self._references)
-        return ReportDispatcher(user_partition, self._clients[user_partition], self._feed_names, stalls, self._limits)
+        return ReportDispatcher(
+            user_partition, self._clients[user_partition], self._feed_names, stalls, self._limits, self._dates
+        )
 
     def _add_session(self, entry: SessionEntry, user_partition: str) -> None:
         session = SessionContext(entry, user_partition, self._limits.in_flight_orders, self._level_of(entry))
@@ -270,7 +274,9 @@ class Gateway:
             await self.market_data.follow(config.market_data_partitions)
 
     def _create_reader(self, partition: str) -> OperatorReader:
-        return OperatorReader(partition, self._clients[partition], self._session_changed, self.reset_sessions)
+        return OperatorReader(
+            partition, self._clients[partition], self._session_changed, self.reset_sessions, self._dates
+        )
 
     def start(self) -> None:
         """Connect to the sequencers. The clients reconnect automatically."""

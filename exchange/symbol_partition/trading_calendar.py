@@ -77,7 +77,10 @@ class TradingCalendar:
         """Return the trading day that contains a time."""
         return self._rules[bisect_right(self._changes, time)].find_day(time)[0]
 
-    def find_end(self, day: int) -> int:
-        """Return the first time that belongs to a later day. A date that a change skipped ends with the day before."""
+    def find_span(self, day: int) -> tuple[int, int]:
+        """Return the start and the end of a trading day. They are equal for a date that a change skipped."""
+        return self._find_end(day - 1), self._find_end(day)
+
+    def _find_end(self, day: int) -> int:
         low, high = (day - 1) * DAY, (day + 2) * DAY  # the bounds of all offsets and day ends
         return low + bisect_right(range(low, high), day, key=self.find_day)

@@ -106,8 +106,9 @@ class DropCopyApplication:
         scopes = self._scopes_of(session.entry)
         if scopes.latest.projections:
             session.in_flight = 0  # the previous connection's status requests are dropped
-        dispatcher = DropCopyDispatcher(session, owned, scopes, self._dispatcher_of)
-        backlog = DropCopyBacklog(session, owned, dispatcher, self._dispatchers[session.user_partition], self._levels)
+        reports = self._dispatchers[session.user_partition]
+        dispatcher = DropCopyDispatcher(session, owned, scopes, self._dispatcher_of, reports.dates)
+        backlog = DropCopyBacklog(session, owned, dispatcher, reports, self._levels)
         self.handlers[session] = DropCopyHandler(self, session, owned, dispatcher, backlog)
         return self.handlers[session]
 
@@ -203,11 +204,11 @@ class DropCopyHandler(SessionHandler):
             self._owned.catch_up()
 
     def _create_replay(self, drop_copy: DropCopyDispatcher, message: ApplicationMessage) -> AnyReplay | Message:
-        scopes, in_progress = drop_copy.feed_state.scopes, drop_copy.replay is not None
+        state, in_progress = drop_copy.feed_state, drop_copy.replay is not None
         if message.msg_type == APPLICATION_MESSAGE_REQUEST:
-            return create_application_replay(message, scopes, drop_copy.sent_ends(), in_progress)
+            return create_application_replay(message, state.scopes, drop_copy.sent_ends(), in_progress, state.dates)
         return create_trade_replay(
-            message.fields, scopes, drop_copy.replayable_ends(), in_progress, drop_copy.feed_state.dialect
+            message.fields, state.scopes, drop_copy.replayable_ends(), in_progress, state.dialect, state.dates
         )
 
     def _reject_request(self, message: ApplicationMessage, reject_reason: GatewayRejectReason, now: Instant) -> None:

@@ -32,6 +32,7 @@ from gateway.messages.application_sequencing import (
 )
 from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.news import LostRange, format_lost_range
+from gateway.messages.trade_dates import UTC_DATES, TradeDates
 
 _RESEND_FLAG: Final = b"1352=Y\x01"
 """ApplResendFlag, which follows ApplSeqNum(1181)."""
@@ -68,8 +69,11 @@ class ApplicationReplay(Replay[Message | ReplayedCopies]):
     `ends` gives how far each user stream has been sent. Later records are delivered normally.
     """
 
-    def __init__(self, request: ApplicationRequest, scope: Scope | ScopeHistory, ends: Mapping[str, StreamEnd]) -> None:
+    def __init__(
+        self, request: ApplicationRequest, scope: Scope | ScopeHistory, ends: Mapping[str, StreamEnd], dates: TradeDates
+    ) -> None:
         super().__init__()
+        self._dates = dates
         self._request = request
         self._scope = scope
         known = {stream: int(end) for stream, end in ends.items() if scope.reads(stream)}
@@ -132,7 +136,7 @@ class ApplicationReplay(Replay[Message | ReplayedCopies]):
         return self._scope.on(stream).in_scope(record)
 
     def _emit(self, found: MatchedRange) -> Steps[None]:
-        stream, scope = DropCopyEncoder(found.stream, Dialect.EXTENDED), self._scope.on(found.stream)
+        stream, scope = DropCopyEncoder(found.stream, Dialect.EXTENDED, self._dates), self._scope.on(found.stream)
         position = found.first
         while position < found.end:
             copies = ReplayedCopies(found.stream, [], [])
@@ -179,7 +183,11 @@ def _overlaps_removed(result: RangeResult, lost: Iterable[LostRange]) -> bool:
 
 
 def create_application_replay(
-    message: ApplicationMessage, scope: Scope | ScopeHistory, ends: Mapping[str, StreamEnd], in_progress: bool
+    message: ApplicationMessage,
+    scope: Scope | ScopeHistory,
+    ends: Mapping[str, StreamEnd],
+    in_progress: bool,
+    dates: TradeDates = UTC_DATES,
 ) -> ApplicationReplay | Message:
     """Return the replay for an ApplicationMessageRequest(BW), or the BX that rejects it.
 
@@ -189,7 +197,7 @@ def create_application_replay(
     if reject_reason is None and in_progress and request.request_type == RETRANSMISSION:
         reject_reason = ApplicationRejectReason.REPLAY_UNDER_WAY
     return (
-        ApplicationReplay(request, scope, ends)
+        ApplicationReplay(request, scope, ends, dates)
         if reject_reason is None
         else build_request_reject(request, reject_reason)
     )

@@ -16,6 +16,7 @@ from gateway.drop_copy.trade_replay import TradeReplay
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.instant import Instant
+from gateway.messages.trade_dates import TradeDates
 from gateway.reports.dispatcher import Batch, Feed, Records, ReportDispatcher, send_reports
 from gateway.sessions.context import SessionContext
 from gateway.sessions.owned_session import OwnedSession
@@ -32,10 +33,11 @@ class DropCopyDispatcher:
         owned: OwnedSession,
         scopes: ScopeHistory,
         dispatcher_of: Callable[[str], ReportDispatcher | None],
+        dates: TradeDates,
     ) -> None:
         journal, options = owned.journal, session.entry.options
         self.feed_state = DropCopyFeedState(
-            session.name, scopes, options.feed_heartbeat_s > 0, journal.state.application_state, options.dialect
+            session.name, scopes, options.feed_heartbeat_s > 0, journal.state.application_state, options.dialect, dates
         )
         self.replay: AnyReplay | None = None
         """The replay in progress, if the client has requested one."""

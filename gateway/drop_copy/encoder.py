@@ -31,6 +31,7 @@ from gateway.fix.dictionary.tags import (
 from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.execution_report import render
 from gateway.messages.gateway_rejects import GatewayRejectReason
+from gateway.messages.trade_dates import UTC_DATES, TradeDates
 from gateway.reports.mass_requests import MAX_STATE_BYTES, MassRequests
 
 DROP_COPY_REQUEST_TYPES: Final = frozenset(
@@ -62,9 +63,10 @@ _SEQUENCE_FIELDS: Mapping[str, bytes] = {
 class DropCopyEncoder:
     """Encodes the drop copies of one user stream, `<symbol partition>/<participant>`, in one dialect."""
 
-    __slots__ = ("_heads", "_sequence_fields", "name", "participant", "symbol_partition")
+    __slots__ = ("_dates", "_heads", "_sequence_fields", "name", "participant", "symbol_partition")
 
-    def __init__(self, name: str, dialect: str = Dialect.STRICT) -> None:
+    def __init__(self, name: str, dialect: str = Dialect.STRICT, dates: TradeDates = UTC_DATES) -> None:
+        self._dates = dates
         self.name = name
         self.symbol_partition, _, self.participant = name.partition("/")
         self._heads: dict[str, bytes] = {}
@@ -75,7 +77,7 @@ class DropCopyEncoder:
 
         A drop copy uses those tags to identify the originating session.
         """
-        return render(record, self.symbol_partition, session, routed=False)
+        return render(record, self.symbol_partition, session, False, self._dates)
 
     def add_sequence_fields(self, position: int, message: Message) -> Message:
         """Add ApplID and ApplSeqNum to a message that is not a session's report."""

@@ -23,6 +23,7 @@ from gateway.drop_copy.encoder import DropCopyEncoder, MassCancelCopies
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.fix.codec.messages import Message
 from gateway.messages.news import FEED_HEARTBEAT_BUILDERS, RunningTotals, TotalsState, not_delivered_news
+from gateway.messages.trade_dates import UTC_DATES, TradeDates
 from gateway.reports.mass_requests import MassRequests
 
 _StatusResponse = StatusReport | StatusUnknown
@@ -50,7 +51,10 @@ class DropCopyBatch(msgspec.Struct, frozen=True, gc=False):
 class DropCopyFeedState:
     """The feed state of session `name` in one dialect. `counts` enables the totals for feed heartbeats."""
 
-    def __init__(self, name: str, scopes: ScopeHistory, counts: bool, state: bytes, dialect: str) -> None:
+    def __init__(
+        self, name: str, scopes: ScopeHistory, counts: bool, state: bytes, dialect: str, dates: TradeDates = UTC_DATES
+    ) -> None:
+        self.dates = dates
         self.scopes = scopes
         self.completed_requests = 0
         """The number of status requests completed since the caller last cleared this counter."""
@@ -92,7 +96,7 @@ class DropCopyFeedState:
         """Return the cached encoder for a user stream."""
         stream = self._streams.get(name)
         if stream is None:
-            stream = self._streams[name] = DropCopyEncoder(name, self.dialect)
+            stream = self._streams[name] = DropCopyEncoder(name, self.dialect, self.dates)
         return stream
 
     def on_records(
@@ -180,7 +184,7 @@ class DropCopyFeedState:
 
     def render_resend(self, name: str, position: int, record: UserFeedPayload, dialect: str, replayed: bool) -> Message:
         """Render a record's message again, in the dialect in which it was first sent."""
-        stream = self.encoder_for(name) if dialect == self.dialect else DropCopyEncoder(name, dialect)
+        stream = self.encoder_for(name) if dialect == self.dialect else DropCopyEncoder(name, dialect, self.dates)
         return self._render(stream, position, record, replayed)
 
     def _render(

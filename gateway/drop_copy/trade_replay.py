@@ -33,6 +33,7 @@ from gateway.messages.trade_capture import (
     parse_trade_request,
     trade_capture_report,
 )
+from gateway.messages.trade_dates import UTC_DATES, TradeDates
 
 RECORDS_PER_READ = 500
 """Maximum records per read, so that a replay does not starve other sessions."""
@@ -131,12 +132,18 @@ class TradeReplay(Replay[Message]):
     """
 
     def __init__(
-        self, request: TradeRequest, scope: Scope | ScopeHistory, ends: Mapping[str, StreamEnd], dialect: str
+        self,
+        request: TradeRequest,
+        scope: Scope | ScopeHistory,
+        ends: Mapping[str, StreamEnd],
+        dialect: str,
+        dates: TradeDates,
     ) -> None:
         super().__init__()
         self._request = request
         self._scope = scope
         self._dialect = dialect
+        self._dates = dates
         self._ends = {
             stream: end
             for stream, end in ends.items()
@@ -200,7 +207,9 @@ class TradeReplay(Replay[Message]):
             for payload in (yield from self._read(found.stream, position, found.end, RECORDS_PER_READ)):
                 record = decode_user_feed(payload)
                 if type(record) is Fill and request.matches(record) and (session := scope.reporting_session(record)):
-                    capture = trade_capture_report(record, stream.symbol_partition, request, trades, remaining == 1)
+                    capture = trade_capture_report(
+                        record, stream.symbol_partition, request, trades, remaining == 1, self._dates
+                    )
                     msg_type, body = stream.wrap(position, session, capture)
                     self._output.append((msg_type, POSS_RESEND + body))
                     remaining -= 1
@@ -216,14 +225,15 @@ def create_trade_replay(
     ends: Mapping[str, StreamEnd],
     in_progress: bool,
     dialect: str = Dialect.STRICT,
+    dates: TradeDates = UTC_DATES,
 ) -> TradeReplay | Message:
     """Return the replay for a TradeCaptureReportRequest(AD), or the AQ that rejects it.
 
     `ends` are the ends of the user streams that the scope reads. `in_progress` is true if the session already has a
     replay running; only one is allowed at a time.
     """
-    request = parse_trade_request(fields)
+    request = parse_trade_request(fields, dates)
     if isinstance(request, TradeRequest) and not in_progress:
-        return TradeReplay(request, scope, ends, dialect)
+        return TradeReplay(request, scope, ends, dialect, dates)
     reject_reason = request if isinstance(request, TradeRejectReason) else TradeRejectReason.REPLAY_UNDER_WAY
     return build_request_reject(TradeRequest(fields[b"568"], fields[b"569"]), reject_reason)

@@ -44,6 +44,7 @@ from gateway.fix.dictionary.tags import (
 )
 from gateway.fix.reject_reasons import OTHER
 from gateway.messages.order_rejects import REJECT_MAPPINGS, UNKNOWN_ORDER, format_request_reject
+from gateway.messages.trade_dates import UTC_DATES, TradeDates
 from gateway.messages.value_texts import TIME_TEXTS, UNIT_TEXTS, UnitTexts, average_price, format_optional
 
 # ExecRestatementReason(378): 8 is Market Option. Only 99, Other, fits an unfilled remainder (FIX 4.4 vol. 2).
@@ -70,7 +71,7 @@ _DIGITS: Final = "0123456789ABCDEF"
 """The FIX character of an OrdStatus or Liquidity, by value. Indexing is faster than formatting an enum."""
 
 
-def render(report: Report, partition: str, session: str, routed: bool = True) -> Message:
+def render(report: Report, partition: str, session: str, routed: bool = True, dates: TradeDates = UTC_DATES) -> Message:
     """Render a report of the symbol partition `partition` as (MsgType, body) for `session`.
 
     The body starts with any reply routing fields, unless `routed` is False. Raises ValueError for a kind of record that
@@ -106,7 +107,7 @@ def render(report: Report, partition: str, session: str, routed: bool = True) ->
             f"{text}\x01{texts.price_fields[order.price]}32={quantities[report.last_qty]}\x01"
             f"31={texts.prices[report.last_px]}\x01851={_DIGITS[report.liquidity]}\x01"
             f"151={quantities[report.leaves_qty]}\x0114={quantities[cum_qty]}\x016={avg_px}\x01"
-            f"60={TIME_TEXTS[report.transact_time]}\x01"
+            f"75={dates.format(report.transact_time)}\x0160={TIME_TEXTS[report.transact_time]}\x01"
         )
     elif type(report) is OrderCanceled:
         text = _format_canceled(report, partition, session)

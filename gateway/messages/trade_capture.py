@@ -10,15 +10,14 @@ from gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, parse_timestamp
 from gateway.fix.codec.groups import group_entries
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE_CAPTURE_REPORT_REQUEST_ACK, Tag
-from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.reject_reasons import OTHER
 from gateway.messages.execution_report import derive_ord_status
+from gateway.messages.trade_dates import UTC_DATES, TradeDates
 from gateway.messages.value_texts import TIME_TEXTS, UNIT_TEXTS, average_price, format_optional
 
 FOREVER: Final = 2**63
 """A time later than that of any record, in nanoseconds UTC."""
 
-_DAY = 86_400 * NANOSECONDS_PER_SECOND
 _CRITERIA = frozenset((b"568", b"569", b"263", b"17", b"880", b"55", Tag.NO_DATES, b"58", b"354", b"355"))
 _ACCEPTED, _COMPLETED, _REJECTED = 0, 1, 2
 _SUCCESSFUL = 0
@@ -71,7 +70,7 @@ class TradeRequest(NamedTuple):
         )
 
 
-def parse_trade_request(fields: Fields) -> TradeRequest | TradeRejectReason:
+def parse_trade_request(fields: Fields, dates: TradeDates) -> TradeRequest | TradeRejectReason:
     """Parse an AD that has its required tags. Return the request or the reject reason."""
     request = TradeRequest(fields[b"568"], fields[b"569"])
     if request.request_type not in (b"0", b"1"):
@@ -82,7 +81,7 @@ def parse_trade_request(fields: Fields) -> TradeRequest | TradeRejectReason:
     if not (_CRITERIA | HEADER_TAGS).issuperset(fields):
         return TradeRejectReason.UNSUPPORTED_CRITERION
     if Tag.NO_DATES in fields:
-        span = _parse_time_range(group_entries(fields, Tag.NO_DATES))
+        span = _parse_time_range(group_entries(fields, Tag.NO_DATES), dates)
         if span is None:
             return TradeRejectReason.MALFORMED_DATES
         request = request._replace(since=span[0], until=span[1])
@@ -93,19 +92,19 @@ def parse_trade_request(fields: Fields) -> TradeRequest | TradeRejectReason:
     return request
 
 
-def _parse_time_range(dates: Sequence[Fields]) -> tuple[int, int] | None:
+def _parse_time_range(entries: Sequence[Fields], dates: TradeDates) -> tuple[int, int] | None:
     """Parse a NoDates group into [since, until), in nanoseconds; None if it is malformed.
 
-    Each value spans its own resolution, such as a microsecond, a second or a day. A single date selects that day, and a
-    single time selects everything from then on.
+    Each value spans its own resolution, such as a microsecond, a second or a trading day. A single date selects that
+    day, and a single time selects everything from then on.
     """
     spans: list[tuple[int, int]] = []
     previous = b""
-    for tag, value in (field for entry in dates for field in entry.items()):
+    for tag, value in (field for entry in entries for field in entry.items()):
         begin = parse_timestamp(value + b"-00:00:00" if tag == b"75" else value)
         if begin < 0:
             return None
-        span = begin, begin + (_DAY if tag == b"75" else TIMESTAMP_UNITS[len(value)])
+        span = dates.find_span(begin) if tag == b"75" else (begin, begin + TIMESTAMP_UNITS[len(value)])
         if tag == b"60" and previous == b"75":
             spans[-1] = span  # the time narrows the date in the same entry
         else:
@@ -151,20 +150,23 @@ def _acknowledgement(request: TradeRequest, result: int, status: int, total: byt
     )  # fmt: skip
 
 
-def trade_capture_report(fill: Fill, partition: str, request: TradeRequest, trades: int, is_last: bool) -> Message:
+def trade_capture_report(
+    fill: Fill, partition: str, request: TradeRequest, trades: int, is_last: bool, dates: TradeDates = UTC_DATES
+) -> Message:
     """Build the (MsgType, body) of an AE for a fill of a symbol partition. `trades` is the total in the reply.
 
     The IDs and values equal those in the fill's ExecutionReport.
     """
     attributes, texts, time = fill.attributes, UNIT_TEXTS[fill.units], TIME_TEXTS[fill.transact_time]
     exec_id, trade_id = f"{partition}-{fill.cause}-{fill.ordinal}", f"{partition}-{fill.cause}-T{fill.trade_number}"
+    trade_date = dates.format(fill.transact_time)
     last = "912=Y\x01" if is_last else ""
     # FIX 4.4 has no LastLiquidityInd in an AE, so the side's Text(58) carries it.
     return TRADE_CAPTURE_REPORT, (
         f"571={exec_id}\x01487=0\x01568={request.request_id.decode('latin-1')}\x01150=F\x01748={trades}\x01{last}"
         f"880={trade_id}\x0117={exec_id}\x0139={derive_ord_status(fill)}\x01527={trade_id}\x01570=Y\x01"
         f"55={attributes.symbol}\x0138={texts.quantities[attributes.quantity]}\x01"
-        f"32={texts.quantities[fill.last_qty]}\x0131={texts.prices[fill.last_px]}\x0175={time[:8]}\x01"
+        f"32={texts.quantities[fill.last_qty]}\x0131={texts.prices[fill.last_px]}\x0175={trade_date}\x01"
         f"6={average_price(fill.notional, fill.cum_qty, fill.units)}\x0160={time}\x01"
         f"552=1\x0154={attributes.side}\x0137={partition}-{fill.order_position}\x0111={fill.cl_ord_id}\x01"
         f"{format_optional('1', attributes.account)}40={attributes.order_type}\x01"

@@ -81,7 +81,7 @@ class OrderReports:
             return None
         report = decode_user_feed(payload)
         assert isinstance(report, Report)
-        return render(report, run.stream.partition("/")[0], self._session.name)
+        return render(report, run.stream.partition("/")[0], self._session.name, dates=self._dispatcher.dates)
 
     async def send_backlog(self) -> bool:
         """See ReportSource. The list of live orders is requested once the backlog is empty."""

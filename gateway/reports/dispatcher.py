@@ -37,6 +37,7 @@ from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.instant import Instant
 from gateway.limits import GatewayLimits
 from gateway.messages.execution_report import render
+from gateway.messages.trade_dates import UTC_DATES, TradeDates
 from gateway.reports.recipients import ControlReport, RejectReport, recipients
 from gateway.reports.stall_detector import StallDetector
 from gateway.sessions.context import SessionContext
@@ -62,6 +63,7 @@ class Feed:
     """Sessions that are logging on and waiting for connection state reports."""
     drop_copies: "dict[SessionContext, DropCopyReader]"
     """The live drop copy sessions that cover the participant."""
+    dates: TradeDates = UTC_DATES
     symbol_partition_name: str = field(init=False)
     is_heartbeat_stream: bool = field(init=False)
 
@@ -107,8 +109,15 @@ class ReportDispatcher:
     """
 
     def __init__(
-        self, partition: str, client: StreamClient, feed_names: list[str], stalls: StallDetector, limits: GatewayLimits
+        self,
+        partition: str,
+        client: StreamClient,
+        feed_names: list[str],
+        stalls: StallDetector,
+        limits: GatewayLimits,
+        dates: TradeDates = UTC_DATES,
     ) -> None:
+        self.dates = dates
         self.stalls = stalls
         self.partition = partition
         self.ready = asyncio.Event()
@@ -236,7 +245,7 @@ class ReportDispatcher:
     def _add_feed(self, stream: str, end: int) -> Feed:
         participant = stream.partition("/")[2]
         live, watched = self._live.setdefault(participant, {}), self._watched.setdefault(participant, {})
-        feed = Feed(stream, len(self._feed_names), end, live, watched, self.drop_copies_of(participant))
+        feed = Feed(stream, len(self._feed_names), end, live, watched, self.drop_copies_of(participant), self.dates)
         self._feed_names.append(stream)
         self._feeds[stream] = feed
         self._feeds_of.setdefault(participant, []).append(feed)
@@ -324,7 +333,7 @@ def render_reports(
             if batch is None:
                 batch = batches[name] = Batch(session, [], [], [])
             batch.positions.append(position)
-            batch.messages.append(message := render(record, partition, name))
+            batch.messages.append(message := render(record, partition, name, True, feed.dates))
             batch.causes.append(record.cause)
             if name == record.session and not record.route:
                 reports[position - first] = message

@@ -8,7 +8,7 @@ import json
 import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Generic, TypeVar
@@ -348,7 +348,7 @@ def _status() -> _Query[responses.Status]:
 def statement(
     context: typer.Context,
     account: Annotated[str | None, typer.Argument(metavar="[ACCOUNT]", help="Default: all accounts.")] = None,
-    date: Annotated[datetime | None, typer.Option(formats=["%Y-%m-%d"], help="A day in UTC. Default: today.")] = None,
+    date: Annotated[datetime | None, typer.Option(formats=["%Y-%m-%d"], help="Trading day. Default: today.")] = None,
     data: Data = None,
     port_base: PortBase = None,
 ) -> None:
@@ -356,7 +356,7 @@ def statement(
 
     Example: ordinal ledger config/demo.toml statement ACME --date 2026-06-30
     """
-    _open_target(context, data, port_base).print_statement((date or datetime.now(UTC)).date(), account)
+    _open_target(context, data, port_base).print_statement(date.date() if date else None, account)
 
 
 @ledger_app.command()

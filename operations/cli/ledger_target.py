@@ -19,6 +19,7 @@ from exchange.records.partitions import CLEARING
 from operations.config.loader import load_venue
 from operations.config.process_plan import OPERATOR, default_data_dir, peer_config, run_dir
 from operations.errors import CheckFailedError, UnreachableError, UsageError
+from operations.history.calendar import read_calendar
 from operations.history.venue_log import (
     DATA_DIR_HINT,
     fetch_partitions,
@@ -90,10 +91,11 @@ class LedgerTarget:
 
         self.query(poll)
 
-    def print_statement(self, day: date, account: str | None) -> None:
-        """Write a statement to stdout, and warn if it is not final."""
+    def print_statement(self, day: date | None, account: str | None) -> None:
+        """Write the statement of `day`, or of the current trading day, to stdout. Warn if it is not final."""
         log, settled = uvloop.run(read_settled_log(self._venue, self._data_dir))
         with _translate_errors():
+            day = day or read_calendar(log).find_day(time.time_ns())
             if not write_statement(log, day, sys.stdout, account, settled.get(CLEARING)):
                 print(f"not final: the ledger has not yet passed the end of {day}", file=sys.stderr)
 

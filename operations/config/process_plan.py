@@ -187,7 +187,10 @@ def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permissio
     if role.kind == "monitor":
         return _market_data_permissions(venue)
     if role.kind == "ledger":
+        # Statements need the trading calendar, which the local engine's history reads from the log files.
+        calendars = venue.symbol_partitions if venue.jetstream is not None else ()
         return [
+            *((name, (reference_data.STREAM,), ()) for name in calendars),
             (CLEARING, (TRANSACTIONS,), (operations_stream(process),)),
             (COMMAND, (checkpoint_stream(TRANSACTOR, CLEARING, "*"),), ()),
             (STATE, (snapshot_stream(TRANSACTOR, CLEARING, "*"),), ()),

@@ -23,8 +23,7 @@ class Calendar:
 
     def find_span(self, day: date) -> tuple[int, int]:
         """Return the start and the end of a trading day."""
-        number = (day - _EPOCH).days
-        return self._calendar.find_end(number - 1), self._calendar.find_end(number)
+        return self._calendar.find_span((day - _EPOCH).days)
 
 
 def read_calendar(history: History) -> Calendar:

@@ -82,7 +82,7 @@ class LedgerClient:
         return await self._get(Status, "status")
 
     async def get_statement(self, day: date, account: str = "", final: bool = False) -> str:
-        """Return the CSV statement of a UTC day for one account or all. With `final`, fail if it may still change."""
+        """Return the CSV statement of a trading day for one account or all. With `final`, fail if it may change."""
         query = urlencode({"account": account, "final": str(final).lower()})
         return (await self._send(f"/v1/statements/{day}?{query}", None)).decode()
 

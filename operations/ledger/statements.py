@@ -19,10 +19,9 @@ from exchange.records.decimal_text import decimal_text
 from exchange.records.partitions import CLEARING
 from exchange.records.positions import End, Position
 from exchange.streams.api import History, HistoryRemovedError, LogError
+from operations.history.calendar import read_calendar
 from operations.history.record_text import escape_cell, time_text
 from operations.history.time_search import find_by_time
-
-_DAY_NS = 86_400 * 1_000_000_000
 
 
 class _Row(NamedTuple):
@@ -49,7 +48,7 @@ def write_statement(
     settled: End | None = None,
     submitter: str | None = None,
 ) -> bool:
-    """Write the statement of one account, or of all, for a day in UTC. Return whether it is final.
+    """Write the statement of one account, or of all, for a trading day. Return whether it is final.
 
     It is final once the log shows that the transactor has passed the day's end. For a running venue, `settled` is the
     clearing partition's settled end, taken before `history` was opened. Raises NotFoundError, before any output, if the
@@ -57,9 +56,8 @@ def write_statement(
     If `submitter` is given, the references of other submitters are left out.
     """
     end = clearing_end(history) if settled is None else min(settled, clearing_end(history))
-    start_ns = (day - date(1970, 1, 1)).days * _DAY_NS
-    end_ns = start_ns + _DAY_NS
     try:
+        start_ns, end_ns = read_calendar(history).find_span(day)
         view, records = restore_stored_view(history, _count_records_before(history, start_ns, end))
         statement = _Statement(view.state, day, out, account, submitter)
         next_day = _count_records_before(history, end_ns, end)

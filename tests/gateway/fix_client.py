@@ -10,6 +10,8 @@ import time
 DEADLINE_S = 60
 _FRAME = re.compile(rb"8=(?:FIX\.4\.2|FIX\.4\.4|FIXT\.1\.1)\x019=(\d+)\x01(35=.*?\x01)10=(\d{3})\x01", re.DOTALL)
 _VARYING = re.compile(r"\|(52|60|122)=\d{8}-\d\d:\d\d:\d\d\.\d{3}(?:\d{3})?(?=\|)")
+_UTC_TRADE_DATE = re.compile(r"\|75=(\d{8})(?=\|60=\1)")
+"""A fill's TradeDate varies like its TransactTime, so frames show it only if the two dates differ."""
 _NUMBER = re.compile(r"\|34=(\d+)\|")
 
 
@@ -119,7 +121,7 @@ class FixClient:
             assert int(match[3]) == sum(data[: -len(b"10=000|")]) % 256
             text = match[2].decode("latin-1").replace("\x01", "|")
             assert f"|49=ORDINAL|56={self.comp_id}|" in text, "frame for another session"
-            found.append(_VARYING.sub(r"|\1=T", text))
+            found.append(_VARYING.sub(r"|\1=T", _UTC_TRADE_DATE.sub("", text)))
         return found
 
     def last_received(self) -> int:

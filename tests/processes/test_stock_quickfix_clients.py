@@ -11,8 +11,8 @@ BUY, SELL, LIMIT, DAY, GTC = "1", "2", "2", "0", "1"
 
 
 def stripped(report: dict[int, str]) -> dict[int, str]:
-    """Remove the IDs and TransactTime, which depend on sequencing and are checked separately."""
-    return {tag: value for tag, value in report.items() if tag not in (17, 37, 60, 527)}
+    """Remove the IDs, TransactTime and TradeDate, which depend on sequencing and are checked separately."""
+    return {tag: value for tag, value in report.items() if tag not in (17, 37, 60, 75, 527)}
 
 
 async def test_two_stock_clients_cross_an_order_and_cancel_the_rest(scratch: Path) -> None:

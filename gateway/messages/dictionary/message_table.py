@@ -149,7 +149,7 @@ x~45 SecurityListRequest 320* 559* 55 263
 """Requests, with the tags that the venue acts on. To accept another order tag, add it to rows D and G."""
 _OUTBOUND: Final = """
 8 ExecutionReport 37* 17* 20~2* 527~45 150* 39* 103 11 41 790~45 584~45 911~45 912~45 1 55* 54* 40 59 110 38 44
-  32 31 851~45 151* 14* 6* 638~45 60 378 58 797~45
+  32 31 851~45 151* 14* 6* 638~45 75 60 378 58 797~45
 9 OrderCancelReject 37* 11* 41* 39* 1 434* 102 60 58
 B News 148* 33*(58*)
 j BusinessMessageReject 45 372* 379 380* 58

@@ -151,7 +151,7 @@ async def get_transaction(context: Context, parameters: _Id) -> Transaction:
 
 
 async def get_statement(context: Context, parameters: _Statement) -> CsvFile:
-    """Return the statement of a day in UTC.
+    """Return the statement of a trading day.
 
     With `final`, the request fails if transactions may still be added to the day.
     """

@@ -99,7 +99,7 @@ def copy(record: UserFeedPayload, scope: Scope = WHOLE, reports: list[Message | 
     [
         (FILL,
          "35=8|115=CL1|627=1|628=sym-1/ACME|630=7|37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=1|11=A1|"
-         f"{ORDER}32=3|31=9.89|851=1|151=6|14=4|6=9.8925|{AT}797=Y|"),
+         f"{ORDER}32=3|31=9.89|851=1|151=6|14=4|6=9.8925|75=20260105|{AT}797=Y|"),
         (CANCEL_REJECTED,
          "35=9|115=CL1|627=1|628=sym-1/ACME|630=7|37=sym-1-41|11=C1|41=A1|39=2|1=acc|434=1|102=0|"
          f"{AT}58=ORDER_ENDED: the order is no longer open|"),
@@ -279,7 +279,7 @@ def validate_extended(dictionaries: ExtendedDictionaries, msg_type: bytes, body:
     [
         (FILL,
          "35=8|115=CL1|1180=sym-1/ACME|1181=7|37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=1|11=A1|"
-         f"{ORDER}32=3|31=9.89|851=1|151=6|14=4|6=9.8925|{AT}797=Y|"),
+         f"{ORDER}32=3|31=9.89|851=1|151=6|14=4|6=9.8925|75=20260105|{AT}797=Y|"),
         (CANCEL_REJECTED,
          "35=9|115=CL1|1180=sym-1/ACME|1181=7|37=sym-1-41|11=C1|41=A1|39=2|1=acc|434=1|102=0|"
          f"{AT}58=ORDER_ENDED: the order is no longer open|"),

@@ -95,12 +95,12 @@ BODIES = [
      f"37=sym-1-41|17=sym-1-41-0|150=8|39=8|103=3|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "58=QUANTITY_TOO_LARGE: OrderQty(38) exceeds the maximum size|"),
     (FILL, "CL1", "8",
-     f"37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=1|11=A1|{ORDER}32=3|31=9.89|851=1|151=6|14=4|6=9.8925|{AT}"),
+     f"37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=1|11=A1|{ORDER}32=3|31=9.89|851=1|151=6|14=4|6=9.8925|75=20260105|{AT}"),
     (amend(UNSOLICITED, reason=CancelReason.MIN_QTY_NOT_MET), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=99|58=MIN_QTY_NOT_MET: the minimum quantity could not trade at once|"),
     (LAST_FILL, "CL1", "8",
-     f"37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=2|11=A1|{ORDER}32=6|31=9.90|851=2|151=0|14=10|6=9.9|{AT}"),
+     f"37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=2|11=A1|{ORDER}32=6|31=9.90|851=2|151=0|14=10|6=9.9|75=20260105|{AT}"),
     (CANCELED, "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=C1|41=A1|{ORDER}151=0|14=4|6=9.8925|{AT}"),
     (BY_ANOTHER, "CL1", "8",

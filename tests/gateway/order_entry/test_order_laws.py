@@ -42,7 +42,7 @@ def test_late_cancel_is_rejected_with_the_filled_status() -> None:
     venue.send("CL3", "D", order("B1", "sell 10 9.90"))
     assert venue.send("CL1", "F", cancel("C1", "A1")) == [
         f"35=8|37=sym-1-7|17=sym-1-9-1|527=sym-1-9-T1|150=F|39=2|11=A1|55=ABC|54=1|40=2|59=1|38=10|44=9.90|32=10|31=9.90|"
-        f"851=1|151=0|14=10|6=9.9|{AT}",
+        f"851=1|151=0|14=10|6=9.9|75=20260105|{AT}",
         f"35=9|37=sym-1-7|11=C1|41=A1|39=2|434=1|102=0|{AT}58=ORDER_ENDED: the order is no longer open|",
     ]
 
