@@ -5,14 +5,14 @@ from collections.abc import Callable, Mapping
 
 from exchange.records.positions import End, Position, StreamEnd
 from exchange.records.trading import operator_commands, reference_data
+from exchange.records.trading.listings import Listings
 from exchange.records.trading.reference_data import (
     CalendarRecord,
     DropCopyScopeSet,
-    InstrumentAdded,
     LimitSet,
+    Listing,
     ParticipantAdded,
     ResetScheduleSet,
-    Units,
     decode_reference_data,
 )
 from exchange.streams.api import ReadGapError, ReadRun, StreamClient
@@ -36,7 +36,8 @@ class OperatorReader:
     """Reads the settled records of one partition's `refdata` and `operator` streams from the beginning.
 
     Tracks instruments, participants, sessions and sequence resets. Calls `on_changed` for each record about a
-    session or its scope, and `on_reset` for each new reset command.
+    session or its scope, `on_reset` for each new reset command, and `on_listing` when an instrument is listed, changed
+    or delisted.
     """
 
     def __init__(
@@ -45,6 +46,7 @@ class OperatorReader:
         client: StreamClient,
         on_changed: OnSession,
         on_reset: Callable[[], None],
+        on_listing: Callable[[], None],
         dates: TradeDates,
     ) -> None:
         self._dates = dates
@@ -52,7 +54,9 @@ class OperatorReader:
         self._partition = partition
         self._on_changed = on_changed
         self._on_reset = on_reset
-        self.instruments: dict[str, Units] = {}
+        self._on_listing = on_listing
+        self.listings = Listings()
+        self.instruments: Mapping[str, Listing] = self.listings.listed
         self.participants: dict[str, str] = {}
         self.sessions = SessionDirectory()
         self.drop_copy_scopes: dict[str, list[tuple[int, Scope]]] = {}
@@ -99,8 +103,8 @@ class OperatorReader:
             raise ReadGapError(f"{self._partition} {run.stream}: {run.first} follows {self.end}")
         self._created = self._created or run.sequencing_time
         for added in map(decode_reference_data, run.payloads):
-            if isinstance(added, InstrumentAdded):
-                self.instruments.setdefault(added.symbol, added.units)
+            if self.listings.apply(added):
+                self._on_listing()
             elif isinstance(added, ParticipantAdded):
                 self.participants.setdefault(added.participant, added.user_partition)
             elif (session := self.sessions.apply(added)) is not None:

@@ -274,9 +274,13 @@ class Gateway:
             await self.market_data.follow(config.market_data_partitions)
 
     def _create_reader(self, partition: str) -> OperatorReader:
+        client = self._clients[partition]
         return OperatorReader(
-            partition, self._clients[partition], self._session_changed, self.reset_sessions, self._dates
+            partition, client, self._session_changed, self.reset_sessions, self._on_listing, self._dates
         )
+
+    def _on_listing(self) -> None:
+        self.order_entry.converter.forget_listings()
 
     def start(self) -> None:
         """Connect to the sequencers. The clients reconnect automatically."""

@@ -2,9 +2,17 @@
 
 from typing import Any
 
+from msgspec import structs
 from msgspec.structs import replace
 
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.records.trading.order_entry import (
+    NewOrder,
+    NewOrderInUnits,
+    OrderAttributes,
+    ReplaceOrder,
+    ReplaceOrderInUnits,
+)
+from exchange.records.trading.reference_data import Units
 
 
 def new_order(sequence_index: int, msg_seq_num: int, cl_ord_id: str, *attributes: Any) -> NewOrder:
@@ -18,3 +26,9 @@ def amend(record: Any, **changes: Any) -> Any:
     if nested:
         changes["attributes"] = replace(record.attributes, **nested)
     return replace(record, **changes)
+
+
+def in_units(request: NewOrder | ReplaceOrder, units: Units) -> NewOrderInUnits | ReplaceOrderInUnits:
+    """Return an order or replace that names the units with which it was converted."""
+    kind = NewOrderInUnits if isinstance(request, NewOrder) else ReplaceOrderInUnits
+    return kind(**structs.asdict(request), units=units)

@@ -20,6 +20,7 @@ from exchange.records.trading.market_data import (
     BookChanged,
     InputSkipped,
     InstrumentDefined,
+    InstrumentRedefined,
     LevelUpdate,
     MarketDataRecord,
     MarketHeartbeat,
@@ -37,6 +38,7 @@ from exchange.records.trading.reference_data import (
 )
 from exchange.records.trading.trade_tape import (
     InstrumentStateChanged,
+    ListingChanged,
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
@@ -48,13 +50,19 @@ from exchange.records.trading.trade_tape import (
 )
 from exchange.symbol_partition.matching.trading_day import TradingDay
 
-VERSION = 2
+VERSION = 3
 """Increment when the output or snapshot bytes of the decoder change (docs/internals/decoder-versions.md)."""
 
 _INPUT_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, reference_data.STREAM)
 _HEARTBEAT_INTERVAL_MS = 1_000
 _RESTING_TIMES_IN_FORCE = (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)
-_BULK_CANCELS = (CancelReason.MASS_CANCEL, CancelReason.CANCEL_ON_DISCONNECT)
+_BULK_CANCELS = (
+    CancelReason.MASS_CANCEL,
+    CancelReason.CANCEL_ON_DISCONNECT,
+    CancelReason.INSTRUMENT_CHANGED,
+    CancelReason.DELISTED,
+    CancelReason.INSTRUMENT_MOVED,
+)
 _PRIVATE_PART = "orders"
 _CLOCK_PART = "clock"
 
@@ -168,6 +176,12 @@ class MarketDataDecoder:
             self._emit(MarketHeartbeat(record.transact_time))
         if isinstance(record, InstrumentStateChanged) and record.symbol in self.state.instruments:
             self._emit(PhaseChanged(record.symbol, record.cause, record.transact_time, record.phase))
+        elif isinstance(record, ListingChanged):  # its `refdata` record precedes the cancels in the old units
+            definition = InstrumentDefined(
+                record.symbol, record.units, record.max_order_qty, record.price_band_bps, record.base_asset,
+                record.quote_asset,
+            )  # fmt: skip
+            self._emit(InstrumentRedefined(definition, record.cause, record.transact_time, record.phase))
 
     def _on_order_record(
         self, instrument: InstrumentState, record: OrderAccepted | OrderReplaced | OrderCanceled | OrderExpired | Trade

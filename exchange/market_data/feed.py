@@ -6,7 +6,7 @@ snapshot taken at any other time joins the next update exactly.
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 
 from exchange.decoding.checkpoints.snapshot_reader import restore_latest_part
@@ -19,10 +19,12 @@ from exchange.records.trading.market_data import (
     STREAM,
     BookChanged,
     InputSkipped,
+    InstrumentRedefined,
     MarketDataRecord,
     MarketHeartbeat,
     decode_market_data,
 )
+from exchange.records.trading.trade_tape import TradingPhase
 from exchange.streams.api import ReadGapError, ReadRun, StreamClient, retry_until_connected
 from exchange.streams.levels import SETTLED
 from exchange.telemetry.log import logger
@@ -50,7 +52,7 @@ class MarketDataFeed:
         self._next_publish_s = 0.0
         self.markets: dict[str, MarketState] = {}
         self.instruments: dict[str, InstrumentState] = {}
-        """By symbol, in the order of loading."""
+        """By symbol, in the order of loading. An instrument that has moved has the state of its latest partition."""
         self.listeners: list[Listener] = []
 
     async def follow(self, partitions: Iterable[str]) -> None:
@@ -71,10 +73,7 @@ class MarketDataFeed:
             await reader.caught_up.wait()
             reader.on_pending = self._schedule
             self.markets[partition] = reader.state
-            updates = {symbol: InstrumentUpdate(each) for symbol, each in reader.state.instruments.items()}
-            for update in updates.values():
-                update.is_new_instrument = True
-            self._notify(updates)
+            self._notify([InstrumentUpdate(each) for each in reader.state.instruments.values()])
             self._schedule()
 
     def stale_partitions(self, now_ns: int) -> list[str]:
@@ -99,17 +98,37 @@ class MarketDataFeed:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        updates: dict[str, InstrumentUpdate] = {}
-        for partition in self.markets:
-            updates |= self._readers[partition].apply_events()
-        if updates:
-            self._next_publish_s = time.monotonic() + self._limits.conflation_ms / 1000
-            self._notify(updates)
+        readers = [self._readers[partition] for partition in self.markets]
+        while readers := [reader for reader in readers if reader.has_events]:
+            if updates := [update for reader in readers for update in reader.apply_events().values()]:
+                self._next_publish_s = time.monotonic() + self._limits.conflation_ms / 1000
+                self._notify(updates)
 
-    def _notify(self, updates: Mapping[str, InstrumentUpdate]) -> None:
-        self.instruments |= {symbol: update.instrument for symbol, update in updates.items()}
+    def _notify(self, changes: Iterable[InstrumentUpdate]) -> None:
+        updates = select_updates(self.instruments, self.markets.values(), changes)
         for listener in tuple(self.listeners):
             listener(updates)
+
+
+def select_updates(
+    served: dict[str, InstrumentState], markets: Collection[MarketState], changes: Iterable[InstrumentUpdate]
+) -> dict[str, InstrumentUpdate]:
+    """Set `served` to the state of each changed symbol in its latest partition, and return the updates of those states.
+
+    The two halves of a move arrive in either order. A listed instrument ranks above a delisted one, and then the one
+    that changed last.
+    """
+    updates: dict[str, InstrumentUpdate] = {}
+    for update in changes:
+        symbol = update.instrument.definition.symbol
+        states = (market.instruments[symbol] for market in markets if symbol in market.instruments)
+        latest = max(states, key=lambda state: (state.phase is not TradingPhase.DELISTED, state.time))
+        if latest is not served.get(symbol):
+            served[symbol], updates[symbol] = latest, InstrumentUpdate(latest)
+            updates[symbol].is_new_instrument = True
+        elif latest is update.instrument:
+            updates.setdefault(symbol, update)
+    return updates
 
 
 class _PartitionReader:
@@ -155,16 +174,24 @@ class _PartitionReader:
 
     def on_level(self, end: End) -> None:
         if self.on_pending is None:
-            self.apply_events()
+            while self.has_events:
+                self.apply_events()
             self._check_caught_up()
         elif self._complete_count:
             self.on_pending(self._complete_count)
 
+    @property
+    def has_events(self) -> bool:
+        """Whether there are records to apply."""
+        return self._complete_count > 0
+
     def apply_events(self) -> dict[str, InstrumentUpdate]:
-        """Apply the pending records up to the end of the last complete event."""
-        records = self._pending[: self._complete_count]
-        del self._pending[: self._complete_count]
-        self._complete_count = 0
+        """Apply the pending records up to the end of the last complete event, or up to the next change of units."""
+        redefinitions = (at for at in range(1, self._complete_count) if type(self._pending[at]) is InstrumentRedefined)
+        count = next(redefinitions, self._complete_count)
+        records = self._pending[:count]
+        del self._pending[:count]
+        self._complete_count -= count
         return apply_records(self.state, records)
 
     def _check_caught_up(self) -> None:

@@ -5,6 +5,8 @@ ticks, quantities in lots, and times in nanoseconds UTC.
 """
 
 from bisect import bisect_left, insort
+from itertools import chain
+from math import gcd
 from typing import NamedTuple
 
 import msgspec
@@ -12,6 +14,7 @@ import msgspec
 from exchange.records.trading.market_data import (
     BookChanged,
     InstrumentDefined,
+    InstrumentRedefined,
     MarketDataRecord,
     MarketHeartbeat,
     PhaseChanged,
@@ -19,6 +22,7 @@ from exchange.records.trading.market_data import (
     TradingDayStarted,
 )
 from exchange.records.trading.order_entry import Side
+from exchange.records.trading.reference_data import Units
 from exchange.records.trading.trade_tape import TradingPhase
 
 FULL_DEPTH = 0
@@ -96,15 +100,23 @@ class Candle(msgspec.Struct, array_like=True, gc=False):
         self.volume += trade.quantity
         self.trades += 1
 
+    def scale(self, price_factor: int, quantity_factor: int) -> None:
+        """Convert the candle to smaller units."""
+        self.open, self.high, self.low, self.close = (
+            price * price_factor for price in (self.open, self.high, self.low, self.close)
+        )
+        self.volume *= quantity_factor
+
 
 class InstrumentState(msgspec.Struct):
     """Everything that is public about one instrument.
 
     - `sequence`: the book sequence number, which counts the instrument's records. It is the same in every reader and
-      never resets.
+      never resets, but each partition has its own.
     - `time`: the time of the latest such record, or 0.
     - `statistics`: the current trading day as one candle that starts at its first trade, or None before that trade.
     - `trades`, `candles`: the latest ones, oldest first. `candles` has the keys of CANDLES_KEPT.
+    - `common_units`: set once the units have changed; see `trade_units`.
     """
 
     partition: str
@@ -117,6 +129,22 @@ class InstrumentState(msgspec.Struct):
     statistics: Candle | None = None
     trades: list[PublicTrade] = []
     candles: dict[int, list[Candle]] = msgspec.field(default_factory=lambda: {each: [] for each in CANDLES_KEPT})
+    common_units: Units | msgspec.UnsetType = msgspec.UNSET
+
+    @property
+    def trade_units(self) -> Units:
+        """The units of `statistics`, `trades` and `candles`: the largest that divide all units the instrument had."""
+        return self.definition.units if self.common_units is msgspec.UNSET else self.common_units
+
+    def redefine(self, definition: InstrumentDefined) -> None:
+        """Replace the definition. Past trades keep their exact prices and quantities."""
+        if definition.units != self.definition.units:
+            old, new = self.trade_units, definition.units
+            self.common_units = (*_find_common_unit(old[:2], new[:2]), *_find_common_unit(old[2:], new[2:]))
+            self.trades = [_scale_trade(trade, old, self.common_units) for trade in self.trades]
+            for candle in filter(None, chain([self.statistics], *self.candles.values())):
+                candle.scale(*_find_factors(old, self.common_units))
+        self.definition = definition
 
     def ladder(self, side: int) -> PriceLadder:
         """Return the bids for BUY, and the asks for any kind of sell."""
@@ -128,6 +156,8 @@ class InstrumentState(msgspec.Struct):
 
     def add_trade(self, trade: PublicTrade) -> None:
         """Add a trade to the statistics, the recent trades and the candles."""
+        if self.common_units is not msgspec.UNSET:
+            trade = _scale_trade(trade, self.definition.units, self.common_units)
         if self.statistics is None:
             self.statistics = Candle.opened_at(trade.time, trade.price)
         self.statistics.add(trade)
@@ -141,8 +171,25 @@ class InstrumentState(msgspec.Struct):
             candles[-1].add(trade)
 
 
+def _find_common_unit(first: tuple[int, int], second: tuple[int, int]) -> tuple[int, int]:
+    """Return the greatest common divisor of two sizes, each a mantissa and its decimals."""
+    decimals = max(first[1], second[1])
+    return gcd(*(mantissa * 10 ** (decimals - own) for mantissa, own in (first, second))), decimals
+
+
+def _find_factors(units: Units, common: Units) -> tuple[int, int]:
+    """Return the size of a tick and of a lot of `units` in `common` units, which must divide them."""
+    price, quantity = (units[at] * 10 ** (common[at + 1] - units[at + 1]) // common[at] for at in (0, 2))
+    return price, quantity
+
+
+def _scale_trade(trade: PublicTrade, units: Units, common: Units) -> PublicTrade:
+    price_factor, quantity_factor = _find_factors(units, common)
+    return msgspec.structs.replace(trade, price=trade.price * price_factor, quantity=trade.quantity * quantity_factor)
+
+
 class MarketState(msgspec.Struct):
-    """The instruments of one partition, in creation order.
+    """The instruments of one partition, in creation order, including the delisted ones.
 
     Between events, every book equals the matcher's book after all of its input below `position`.
     `time` is the sequencing time up to which the state is known to be complete.
@@ -170,6 +217,11 @@ class MarketState(msgspec.Struct):
             self._advance(record).phase = record.phase
         elif isinstance(record, InstrumentDefined):
             self.instruments[record.symbol] = InstrumentState(self.partition, record)
+        elif isinstance(record, InstrumentRedefined):
+            self.instruments.setdefault(record.symbol, InstrumentState(self.partition, record.definition))
+            instrument = self._advance(record)
+            instrument.redefine(record.definition)
+            instrument.phase = record.phase
         elif isinstance(record, TradingDayStarted):
             for instrument in self.instruments.values():
                 if instrument.statistics is not None:
@@ -177,7 +229,7 @@ class MarketState(msgspec.Struct):
                     instrument.sequence += 1
                     instrument.time = record.time
 
-    def _advance(self, record: BookChanged | PhaseChanged) -> InstrumentState:
+    def _advance(self, record: BookChanged | PhaseChanged | InstrumentRedefined) -> InstrumentState:
         instrument = self.instruments[record.symbol]
         instrument.sequence += 1
         instrument.time = record.time

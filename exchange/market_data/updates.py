@@ -8,12 +8,14 @@ from exchange.market_data.state import FULL_DEPTH, InstrumentState, Level, Marke
 from exchange.records.trading.market_data import (
     BookChanged,
     InstrumentDefined,
+    InstrumentRedefined,
     MarketDataRecord,
     PhaseChanged,
     PublicTrade,
     TradingDayStarted,
 )
 from exchange.records.trading.order_entry import Side
+from exchange.records.trading.trade_tape import TradingPhase
 
 
 class UpdateAction(IntEnum):
@@ -37,6 +39,9 @@ class InstrumentUpdate:
 
     `instrument` is the live state, so an update is valid only until the next records are applied. `trades` has every
     trade, in order. The statistics have changed if there are trades or `is_new_day` is set.
+
+    `is_new_instrument` means that the update continues no earlier one, so a subscriber needs a snapshot.
+    `is_new_definition` is set if the instrument was listed, changed or delisted.
     """
 
     def __init__(self, instrument: InstrumentState) -> None:
@@ -44,6 +49,7 @@ class InstrumentUpdate:
         self.previous_sequence = instrument.sequence
         self.trades: list[PublicTrade] = []
         self.is_new_instrument = False
+        self.is_new_definition = False
         self.is_new_day = False
         self.is_new_phase = False
         self._previous_levels: dict[Side, dict[int, Level | None]] = {Side.BUY: {}, Side.SELL: {}}
@@ -107,7 +113,10 @@ class InstrumentUpdate:
 
 
 def apply_records(state: MarketState, records: Iterable[MarketDataRecord]) -> dict[str, InstrumentUpdate]:
-    """Apply records to `state`, and return an update for each instrument that they affect, by symbol."""
+    """Apply records to `state`, and return an update for each instrument that they affect, by symbol.
+
+    An update has one set of units, so an InstrumentRedefined must precede all other records about its instrument.
+    """
     updates: dict[str, InstrumentUpdate] = {}
 
     def get_update(symbol: str) -> InstrumentUpdate:
@@ -117,12 +126,18 @@ def apply_records(state: MarketState, records: Iterable[MarketDataRecord]) -> di
         if isinstance(record, BookChanged):
             get_update(record.symbol).add(record)
         elif isinstance(record, PhaseChanged):
-            get_update(record.symbol).is_new_phase = True
+            update = get_update(record.symbol)
+            update.is_new_phase = True
+            update.is_new_definition |= record.phase is TradingPhase.DELISTED
+        elif isinstance(record, InstrumentRedefined) and record.symbol in state.instruments:
+            update = get_update(record.symbol)
+            update.is_new_phase |= record.phase is not update.instrument.phase
+            update.is_new_definition = True
         elif isinstance(record, TradingDayStarted):
             for symbol, instrument in state.instruments.items():
                 if instrument.statistics is not None:
                     get_update(symbol).is_new_day = True
         state.apply(record)
-        if isinstance(record, InstrumentDefined):
+        if isinstance(record, InstrumentDefined | InstrumentRedefined) and record.symbol not in updates:
             get_update(record.symbol).is_new_instrument = True
     return updates

@@ -24,6 +24,7 @@ from exchange.records.platform.session_journal import JournalRecord
 from exchange.records.trading.connection_state import GatewayAlive
 from exchange.records.trading.heartbeat import MatcherHeartbeat
 from exchange.records.trading.market_data import MarketDataRecord
+from exchange.records.trading.moved_orders import ClOrdIdsMoved
 from exchange.records.trading.operator_commands import OperatorCommand
 from exchange.records.trading.order_stream import OrderStreamPayload
 from exchange.records.trading.reference_data import RefdataRecord
@@ -34,9 +35,10 @@ _PlatformRecord = (
     Binding | Checkpoint | SnapshotPart | DamageAccepted | Decision | EpochRecord | JournalRecord | PasswordSet
 )
 _TradingRecord = OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartbeat | UserFeedPayload | MarketDataRecord
+_OperatorRecord = RefdataRecord | OperatorCommand | ClOrdIdsMoved
 _ClearingRecord = Submission | AnyOperation | Transaction | Effect | BudgetInstruction
 
-AnyRecord = _PlatformRecord | Projected | _TradingRecord | RefdataRecord | OperatorCommand | _ClearingRecord
+AnyRecord = _PlatformRecord | Projected | _TradingRecord | _OperatorRecord | _ClearingRecord
 
 SCHEMAS: Mapping[Kind, type[Payload]] = {Kind(schema.__struct_config__.tag): schema for schema in get_args(AnyRecord)}
 """The schema of each kind except TICK, whose payload is empty."""

@@ -25,9 +25,9 @@ from exchange.records.record import Outputs
 from exchange.records.trading import reference_data, trade_tape
 from exchange.records.trading.order_entry import BOOK_SIDES, Side
 from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded, decode_reference_data
-from exchange.records.trading.trade_tape import Trade, decode_tape
+from exchange.records.trading.trade_tape import ListingChanged, Trade, decode_tape
 
-VERSION = 1
+VERSION = 2
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
 _INPUT_STREAMS = (trade_tape.STREAM, reference_data.STREAM, BUDGETS)
@@ -78,6 +78,8 @@ class ClearingPartitioner:
             trade = decode_tape(payload)
         except DECODE_ERRORS:
             return TradeNotCleared(position)
+        if isinstance(trade, ListingChanged):  # its `refdata` record can precede trades under the old listing
+            return self._list(trade)
         if type(trade) is not Trade:
             return None
         instrument = self._instruments.get(trade.symbol)
@@ -108,9 +110,14 @@ class ClearingPartitioner:
             return ParticipantListed(added.participant)
         if not isinstance(added, InstrumentAdded) or added.symbol in self._instruments:
             return None
-        *_, quantity_decimals = added.units
-        listed = InstrumentListed(added.symbol, added.base_asset, added.quote_asset, quantity_decimals)
-        self._instruments[added.symbol] = listed
+        return self._list(added)
+
+    def _list(self, listing: InstrumentAdded | ListingChanged) -> InstrumentListed | None:
+        *_, quantity_decimals = listing.units
+        listed = InstrumentListed(listing.symbol, listing.base_asset, listing.quote_asset, quantity_decimals)
+        if self._instruments.get(listing.symbol) == listed:
+            return None
+        self._instruments[listing.symbol] = listed
         return listed
 
     def snapshot(self) -> Iterator[Part]:

@@ -4,7 +4,15 @@ Checks follow the declaration order of `RejectReason`: if several fail, the firs
 """
 
 from exchange.records.codec import MAX_INT
-from exchange.records.trading.order_entry import OrderType, TimeInForce
+from exchange.records.trading.order_entry import (
+    NewOrder,
+    NewOrderInUnits,
+    OrderType,
+    ReplaceOrder,
+    ReplaceOrderInUnits,
+    TimeInForce,
+)
+from exchange.records.trading.reference_data import Units
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import TradingPhase
 from exchange.symbol_partition.book.instrument import Instrument
@@ -20,6 +28,19 @@ FILL_OR_KILL = int(TimeInForce.FILL_OR_KILL)
 _TIMES_IN_FORCE = tuple(int(time_in_force) for time_in_force in TimeInForce)
 _RESTING_TIMES_IN_FORCE = (None, DAY, GOOD_TILL_CANCEL)
 _HALTED = TradingPhase.HALTED
+_DELISTED = TradingPhase.DELISTED
+
+
+def units_of(request: NewOrder | ReplaceOrder, instrument: Instrument) -> Units:
+    """Return the units with which the gateway converted a request."""
+    return request.units if isinstance(request, (NewOrderInUnits, ReplaceOrderInUnits)) else instrument.original_units
+
+
+def validate_listing(request: NewOrder | ReplaceOrder, instrument: Instrument) -> RejectReason | None:
+    """Check that the instrument is listed, with the request's units. Return the reject reason, or None."""
+    if instrument.phase is _DELISTED:
+        return RejectReason.INSTRUMENT_DELISTED
+    return None if units_of(request, instrument) == instrument.units else RejectReason.UNITS_CHANGED
 
 
 def validate_order_attributes(

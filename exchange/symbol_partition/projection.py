@@ -36,6 +36,7 @@ from exchange.records.trading.order_entry import (
 )
 from exchange.records.trading.trade_tape import (
     InstrumentStateChanged,
+    ListingChanged,
     MassResponse,
     OrderRejected,
     OrderReport,
@@ -46,7 +47,7 @@ from exchange.records.trading.trade_tape import (
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry, kind_of_projection
 
-VERSION = 1
+VERSION = 2
 """Increment when the output or snapshot bytes of any projection change (docs/internals/decoder-versions.md)."""
 
 _STATE = "state"
@@ -148,7 +149,7 @@ def _matches_instrument(symbol: str, record: Payload) -> bool:
     match record:
         case OrderReport() | NewOrder():
             return record.attributes.symbol == symbol
-        case Trade() | OrderRejected() | StatusUnknown() | MassResponse() | InstrumentStateChanged():
+        case Trade() | OrderRejected() | StatusUnknown() | MassResponse() | InstrumentStateChanged() | ListingChanged():
             return record.symbol == symbol
         case ChangeRequest() | StatusRequest() | InvalidOrder() | MassRequest():
             return record.symbol == symbol
@@ -177,7 +178,7 @@ def _is_fill_of(participant: str, record: Payload) -> bool:
 
 
 def _matches_kind(name: str, record: Payload) -> bool:
-    return type(record) is SCHEMAS.get(Kind[name.upper()])
+    return isinstance(record, SCHEMAS.get(Kind[name.upper()], ()))  # `new_order` includes `new_order_in_units`
 
 
 def _matches_scope(scope: Scope, record: Payload) -> bool:

@@ -23,7 +23,7 @@ from exchange.records.trading.user_feed import (
     user_stream,
 )
 
-VERSION = 2
+VERSION = 3
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
 _ADDED = Liquidity.ADDED

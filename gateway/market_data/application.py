@@ -51,6 +51,7 @@ class MarketDataApplication:
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._feed = feed
         self._references = references
+        self._refdata_records = 0
         self._encoders: dict[WireFormat, MarketDataEncoder] = {}
         self._loading: dict[str, asyncio.Task[None]] = {}
         feed.listeners.append(self._publish)
@@ -93,10 +94,11 @@ class MarketDataApplication:
                 self.failed.set_exception(error)
 
     def update_listed(self) -> None:
-        """Add the symbols that are new in reference data. Instruments are never removed."""
-        if len(self.market.listed) < sum(len(reader.instruments) for reader in self._references.values()):
-            for partition, reader in self._references.items():
-                self.market.listed |= dict.fromkeys(reader.instruments, partition)
+        """Update the listed symbols if there is new reference data."""
+        if (records := sum(reader.end for reader in self._references.values())) != self._refdata_records:
+            self._refdata_records = records
+            readers = self._references.items()
+            self.market.listed = {symbol: partition for partition, reader in readers for symbol in reader.instruments}
 
     def check_staleness(self, now: Instant) -> None:
         """Notify the clients of partitions that have become stale or current. Call this periodically."""

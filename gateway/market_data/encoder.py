@@ -8,10 +8,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from typing import Final
 
-from exchange.market_data.state import Candle, InstrumentState, Level
+from exchange.market_data.state import InstrumentState, Level
 from exchange.market_data.updates import InstrumentUpdate, UpdateAction
 from exchange.records.trading.market_data import PublicTrade
 from exchange.records.trading.order_entry import Side
+from exchange.records.trading.reference_data import Units
 from exchange.records.trading.trade_tape import TradingPhase
 from gateway.fix.codec.fields import timestamp_text
 from gateway.fix.codec.messages import Message
@@ -26,8 +27,8 @@ from gateway.messages.value_texts import UNIT_TEXTS, UnitTexts
 
 _ENTRY_TYPE_OF_SIDE: Final = {Side.BUY: EntryType.BID, Side.SELL: EntryType.OFFER}
 _STATISTICS: Final = (EntryType.OPEN, EntryType.HIGH, EntryType.LOW, EntryType.VOLUME)
-_TRADING_STATUS: Final = {TradingPhase.CONTINUOUS: 17, TradingPhase.HALTED: 2}
-"""SecurityTradingStatus(326): ready to trade, and trading halt."""
+_TRADING_STATUS: Final = {TradingPhase.CONTINUOUS: 17, TradingPhase.HALTED: 2, TradingPhase.DELISTED: 18}
+"""SecurityTradingStatus(326): ready to trade, trading halt, and not available for trading."""
 _CONTINUED: Final = "\x0158=CONTINUED"
 
 
@@ -87,10 +88,11 @@ class MarketDataEncoder:
             head += f"779={self._format_time(instrument.time or now_ns)}\x01"
         if EntryType.TRADE in view.entry_types:
             head += _format_total_volume(instrument, self._snapshot_tags)
-            summary += [self._format_trade(instrument, it, "", self._snapshot_tags) for it in instrument.trades[-1:]]
+            units, tags = instrument.trade_units, self._snapshot_tags
+            summary += [self._format_trade(instrument, it, units, "", tags) for it in instrument.trades[-1:]]
         if instrument.statistics is not None:
-            for entry_type in filter(view.entry_types.__contains__, _STATISTICS):
-                summary.append(f"269={entry_type}\x01{_format_statistic(entry_type, instrument.statistics, texts)}")
+            wanted = filter(view.entry_types.__contains__, _STATISTICS)
+            summary += [f"269={entry_type}\x01{_format_statistic(entry_type, instrument)}" for entry_type in wanted]
         levels = [
             (f"269={entry_type}\x01", instrument.ladder(side).top(view.depth))
             for side, entry_type in _ENTRY_TYPE_OF_SIDE.items()
@@ -119,8 +121,8 @@ class MarketDataEncoder:
         texts, symbol = UNIT_TEXTS[instrument.definition.units], f"55={instrument.definition.symbol}\x01"
         entries = []
         if EntryType.TRADE in wanted and update.trades:
-            tags = self._increment_tags
-            entries += ["279=0\x01" + self._format_trade(instrument, trade, symbol, tags) for trade in update.trades]
+            tags, units = self._increment_tags, instrument.definition.units
+            entries += ["279=0\x01" + self._format_trade(instrument, it, units, symbol, tags) for it in update.trades]
             entries[-1] += _format_total_volume(instrument, tags)
         for action, side, level in update.level_changes(view.depth):
             if (entry_type := _ENTRY_TYPE_OF_SIDE[side]) in wanted:
@@ -128,11 +130,10 @@ class MarketDataEncoder:
                 values = f"270={texts.prices[level.price]}\x01" if is_delete else _format_level(level, texts)
                 entries.append(f"279={action}\x01269={entry_type}\x01{symbol}{values}")
         if update.trades or update.is_new_day:
-            day = instrument.statistics
             entries += [
                 f"279=2\x01269={entry_type}\x01{symbol}"
-                if day is None
-                else f"279=0\x01269={entry_type}\x01{symbol}{_format_statistic(entry_type, day, texts)}"
+                if instrument.statistics is None
+                else f"279=0\x01269={entry_type}\x01{symbol}{_format_statistic(entry_type, instrument)}"
                 for entry_type in _STATISTICS
                 if entry_type in wanted
             ]
@@ -142,8 +143,10 @@ class MarketDataEncoder:
         parts = list(split_by_size(entries, self.entries_bytes))
         return [(INCREMENTAL_REFRESH, _encode_entries(part, is_continued=part is not parts[-1])) for part in parts]
 
-    def _format_trade(self, instrument: InstrumentState, trade: PublicTrade, symbol: str, tags: frozenset[int]) -> str:
-        texts = UNIT_TEXTS[instrument.definition.units]
+    def _format_trade(
+        self, instrument: InstrumentState, trade: PublicTrade, units: Units, symbol: str, tags: frozenset[int]
+    ) -> str:
+        texts = UNIT_TEXTS[units]
         date, _, time = self._format_time(trade.time).partition("-")
         trade_id = f"278={instrument.format_trade_id(trade)}\x01" if 278 in tags else ""
         aggressor = f"2446={trade.aggressor}\x01" if 2446 in tags else ""
@@ -183,6 +186,8 @@ class MarketDataEncoder:
         tick, largest = texts.prices[1], texts.quantities[definition.max_order_qty]
         rules = f"969={tick}\x011140={largest}\x01" if 969 in self._list_tags else ""
         text = f"tick size {tick}; largest order {largest}; quoted in {definition.quote_asset}"
+        if instrument.phase is TradingPhase.DELISTED:
+            text = "delisted"
         return f"55={definition.symbol}\x01{rules}561={texts.quantities[1]}\x0158={text}\x01"
 
 
@@ -223,7 +228,9 @@ def _format_level(level: Level, texts: UnitTexts) -> str:
     return f"270={texts.prices[level.price]}\x01271={texts.quantities[level.quantity]}\x01346={level.orders}\x01"
 
 
-def _format_statistic(entry_type: EntryType, day: Candle, texts: UnitTexts) -> str:
+def _format_statistic(entry_type: EntryType, instrument: InstrumentState) -> str:
+    day, texts = instrument.statistics, UNIT_TEXTS[instrument.trade_units]
+    assert day is not None
     if entry_type is EntryType.VOLUME:
         return f"271={texts.quantities[day.volume]}\x01"
     price = day.open if entry_type is EntryType.OPEN else day.high if entry_type is EntryType.HIGH else day.low
@@ -235,4 +242,4 @@ def _format_total_volume(instrument: InstrumentState, tags: frozenset[int]) -> s
     if 387 not in tags:
         return ""
     volume = 0 if instrument.statistics is None else instrument.statistics.volume
-    return f"387={UNIT_TEXTS[instrument.definition.units].quantities[volume]}\x01"
+    return f"387={UNIT_TEXTS[instrument.trade_units].quantities[volume]}\x01"

@@ -9,6 +9,7 @@ from typing import Final
 
 from exchange.market_data.state import InstrumentState
 from exchange.market_data.updates import InstrumentUpdate
+from exchange.records.trading.trade_tape import TradingPhase
 from gateway.fix.codec.fields import Fields, encode_fields, printable_value
 from gateway.fix.codec.messages import ApplicationMessage, Message
 from gateway.fix.codec.routing import encode_reply_routing
@@ -176,7 +177,9 @@ class FixSubscriber:
                     continue
                 elif room_bytes <= 0:
                     self._invalidate(subscription, symbol, _CONFLATED_NEWS)
-                elif subscription.book is not None and not subscription.book.is_incremental:
+                elif subscription.book is not None and (
+                    not subscription.book.is_incremental or updates[symbol].is_new_instrument
+                ):
                     subscription.sequences[symbol] = self._pending[subscription, symbol] = None
                 else:
                     rendered = self._render_update(subscription, symbol, updates, now_ns)
@@ -188,9 +191,9 @@ class FixSubscriber:
         self, subscription: _Subscription, symbol: str, updates: Mapping[str, InstrumentUpdate], now_ns: int
     ) -> list[Message]:
         encoder, book = self._encoder, subscription.book
-        if symbol == _ALL_SYMBOLS:
-            added = [update.instrument for update in updates.values() if update.is_new_instrument]
-            return encoder.render_list(subscription.request_id, added, ListResult.VALID, now_ns)
+        if subscription.msg_type == SECURITY_LIST_REQUEST:
+            changed = _select_definitions(symbol, updates)
+            return encoder.render_list(subscription.request_id, changed, ListResult.VALID, now_ns)
         if book is None:  # a status subscription
             return [encoder.render_status(subscription.request_id, updates[symbol].instrument, is_unsolicited=True)]
         return encoder.render_increments(updates[symbol], book.view)
@@ -250,7 +253,9 @@ class FixSubscriber:
             return encoder.render_snapshot(instruments[symbol], subscription.book.view, now_ns)
         if subscription.msg_type != SECURITY_LIST_REQUEST:
             return [encoder.render_status(subscription.request_id, instruments[symbol], is_unsolicited=False)]
-        symbols = sorted(instruments) if symbol == _ALL_SYMBOLS else [symbol]
+        symbols = [symbol]
+        if symbol == _ALL_SYMBOLS:
+            symbols = sorted(name for name, it in instruments.items() if it.phase is not TradingPhase.DELISTED)
         return encoder.render_list(
             subscription.request_id, [instruments[it] for it in symbols], ListResult.VALID, now_ns
         )
@@ -270,12 +275,20 @@ class FixSubscriber:
 
 
 def _is_affected(subscription: _Subscription, symbol: str, updates: Mapping[str, InstrumentUpdate]) -> bool:
-    if symbol == _ALL_SYMBOLS:
-        return any(update.is_new_instrument for update in updates.values())
+    if subscription.msg_type == SECURITY_LIST_REQUEST:
+        return bool(_select_definitions(symbol, updates))
     update = updates.get(symbol)
-    if update is None or subscription.msg_type == SECURITY_LIST_REQUEST:
+    if update is None:
         return False
+    if update.is_new_instrument:
+        return True
     return update.is_new_phase if subscription.book is None else affects_view(update, subscription.book.view)
+
+
+def _select_definitions(symbol: str, updates: Mapping[str, InstrumentUpdate]) -> list[InstrumentState]:
+    """Return the instruments of a security list subscription that were listed, changed or delisted."""
+    selected = updates.values() if symbol == _ALL_SYMBOLS else [updates[symbol]] if symbol in updates else []
+    return [update.instrument for update in selected if update.is_new_instrument or update.is_new_definition]
 
 
 def _add_route(route: bytes, messages: list[Message]) -> list[Message]:

@@ -54,6 +54,9 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     CancelReason.MARKET_REMAINDER: "378=99\x0158=MARKET_REMAINDER: unfilled quantity of a market order\x01",
     CancelReason.FILL_OR_KILL: "378=99\x0158=FILL_OR_KILL: the whole quantity could not trade at once\x01",
     CancelReason.MIN_QTY_NOT_MET: "378=99\x0158=MIN_QTY_NOT_MET: the minimum quantity could not trade at once\x01",
+    CancelReason.INSTRUMENT_CHANGED: "378=8\x0158=INSTRUMENT_CHANGED: the tick size or lot size was changed\x01",
+    CancelReason.DELISTED: "378=8\x0158=DELISTED: the instrument was delisted\x01",
+    CancelReason.INSTRUMENT_MOVED: "378=8\x0158=INSTRUMENT_MOVED: the instrument was moved to another partition\x01",
     CancelReason.OPERATOR: "378=8\x0158=OPERATOR: canceled by the operator of the venue\x01",
     CancelReason.CANCEL_ON_DISCONNECT: "378=99\x0158=CANCEL_ON_DISCONNECT: "
     "the session that entered the order was disconnected\x01",

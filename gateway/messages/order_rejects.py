@@ -74,6 +74,18 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.UNKNOWN_SYMBOL: RejectMapping(
         1, OTHER, "Symbol(55) is not listed on this venue", "Use a symbol that the venue trades."
     ),
+    RejectReason.INSTRUMENT_DELISTED: RejectMapping(
+        1,
+        OTHER,
+        "the instrument was delisted, or is moving to another partition",
+        "Its orders were canceled. If it is listed again, send the order with a new ClOrdID.",
+    ),
+    RejectReason.UNITS_CHANGED: RejectMapping(
+        OTHER,
+        OTHER,
+        "the tick size or lot size changed while the request was in transit",
+        "Check the price and quantity against the new sizes, and send the request with a new ClOrdID.",
+    ),
     RejectReason.UNSUPPORTED_SCOPE: RejectMapping(
         None,
         None,
@@ -127,6 +139,12 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         None,
         "the participant has no such Account(1)",
         "Use one of the participant's accounts, or ask the operator to add this one.",
+    ),
+    RejectReason.ORDER_MOVED: RejectMapping(
+        None,
+        None,
+        "the order ended before its instrument moved to another partition; request its status by OrderID(37)",
+        "The order was accepted, so do not send it again. Its reports are in the drop copy too.",
     ),
     RejectReason.UNKNOWN_ORDER: RejectMapping(
         None,

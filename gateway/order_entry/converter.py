@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import NamedTuple, Protocol, TypeVar
 
 from exchange.records.decimal_text import decimal_text
+from exchange.records.trading.listings import Listings
 from exchange.records.trading.order_entry import (
     NO_ORDER,
     SIDE_CODES,
@@ -23,18 +24,20 @@ from exchange.records.trading.order_entry import (
     MassScope,
     MassStatusRequest,
     NewOrder,
+    NewOrderInUnits,
     OrderAttributes,
     OrderOptions,
     OrderType,
     PossDupRequest,
     ReplaceOrder,
+    ReplaceOrderInUnits,
     Route,
     Side,
     StatusRequest,
     TimeInForce,
 )
-from exchange.records.trading.reference_data import Units
-from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.reference_data import InstrumentAdded
+from exchange.records.trading.reject_reasons import UNIT_REJECTS, RejectReason
 from gateway.fix.codec.fields import (
     DECIMAL_DIGITS,
     MAX_ECHO_BYTES,
@@ -90,11 +93,11 @@ class SessionReject:
 
 
 class ReferenceView(Protocol):
-    """The instruments of one symbol partition. Entries are added but never changed."""
+    """The instruments of one symbol partition. After a change, call `RequestConverter.forget_listings`."""
 
     @property
-    def instruments(self) -> Mapping[str, Units]:
-        """Tick and lot sizes by symbol."""
+    def listings(self) -> Listings:
+        """The listed and the delisted instruments."""
 
 
 class _NumberRejections(NamedTuple):
@@ -185,10 +188,13 @@ class _UnitParser(dict[bytes | None, int]):
 class _Listing:
     """A symbol's partition, and the parsers of its prices and quantities."""
 
-    def __init__(self, partition: str, symbol: bytes, units: Units) -> None:
-        tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = units
+    def __init__(self, partition: str, symbol: bytes, listings: Listings) -> None:
         self.partition = partition
         self.symbol = symbol.decode("latin-1")
+        latest = listings.latest[self.symbol]
+        tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = self.units = latest.units
+        self.has_original_units = latest.units == listings.original_units[self.symbol]
+        self.is_revised = self.symbol in listings.delisted or not isinstance(latest, InstrumentAdded)
         self.ticks = _UnitParser(tick_mantissa, tick_decimals, _PRICE_REJECTIONS)
         self.lots = _UnitParser(lot_mantissa, lot_decimals, _QUANTITY_REJECTIONS)
         pair = _CURRENCY_PAIR.fullmatch(symbol)
@@ -209,6 +215,10 @@ class RequestConverter:
         self._references = references
         self._identifier_bytes = identifier_bytes
         self._listings: dict[bytes, _Listing] = {}
+
+    def forget_listings(self) -> None:
+        """Discard the cached routes and units, because an instrument was listed, changed or delisted."""
+        self._listings.clear()
 
     def convert(
         self, home_partition: str, message: ApplicationMessage, route: Route = b"", unsupported: bytes | None = None
@@ -357,13 +367,20 @@ class RequestConverter:
             quantity = listing.lots[fields.get(b"38")]
             options = _parse_options(fields, listing) if b"110" in fields else None
         except _InvalidRequestError as error:
-            invalid = _build_invalid_request(home_partition, message, route, error.reject_reason, error.detail)
-            return home_partition, invalid
+            partition = home_partition
+            if error.reject_reason in UNIT_REJECTS and self._listings[symbol].is_revised:
+                # This may be a resend of an order that was valid before. The symbol's partition knows its ClOrdID.
+                partition = self._listings[symbol].partition
+            return partition, _build_invalid_request(partition, message, route, error.reject_reason, error.detail)
         account_text = None if account is None else account.decode("latin-1")
         attributes = OrderAttributes(
             account_text, listing.symbol, side, order_type, time_in_force, quantity, price, options
         )
         order = NewOrder(message.sequence_index, message.msg_seq_num, route, cl_ord_id.decode("latin-1"), attributes)
+        if not listing.has_original_units:
+            order = NewOrderInUnits(
+                order.sequence_index, order.msg_seq_num, route, order.cl_ord_id, attributes, listing.units
+            )
         return listing.partition, order
 
     def _validate_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
@@ -397,14 +414,19 @@ class RequestConverter:
         return None
 
     def _find_listing(self, symbol: bytes) -> _Listing | None:
-        """Look up a symbol's listing. Only known symbols are cached, so unknown ones use no memory."""
+        """Look up a symbol's listing. Only known symbols are cached, so unknown ones use no memory.
+
+        A delisted symbol keeps a partition, which rejects orders and knows the earlier ones. While the gateway has read
+        only the second half of a move, two partitions list the symbol, and the old one rejects orders likewise.
+        """
         if listing := self._listings.get(symbol):
             return listing
-        for partition, reference in self._references.items():
-            units = reference.instruments.get(symbol.decode("latin-1"))
-            if units is not None:
-                return self._listings.setdefault(symbol, _Listing(partition, symbol, units))
-        return None
+        name = symbol.decode("latin-1")
+        known = {partition: it.listings for partition, it in self._references.items() if name in it.listings.latest}
+        if not known:
+            return None
+        partition = max(known, key=lambda each: _rank_listing(known[each], name))
+        return self._listings.setdefault(symbol, _Listing(partition, symbol, known[partition]))
 
     def _require_listing(self, symbol: bytes) -> _Listing:
         if listing := self._find_listing(symbol):
@@ -412,6 +434,12 @@ class RequestConverter:
         if self._find_listing(symbol.upper()):
             symbol = b"%b; %b is one" % (symbol, symbol.upper())
         raise _InvalidRequestError(RejectReason.UNKNOWN_SYMBOL, symbol)
+
+
+def _rank_listing(listings: Listings, symbol: str) -> tuple[bool, bool]:
+    """Rank a partition that lists a symbol above one that delisted it, and that above one from which it moved."""
+    delisting = listings.delisted.get(symbol)
+    return delisting is None, delisting is not None and delisting.moved_to is None
 
 
 def _build_change_request(
@@ -429,7 +457,10 @@ def _build_change_request(
     price = listing.ticks[fields[b"44"]] if b"44" in fields else None
     quantity = listing.lots[fields[b"38"]] if b"38" in fields else None
     options = _parse_options(fields, listing)
-    return ReplaceOrder(*shared, _get_text(fields, b"1"), side, order_type, time_in_force, quantity, price, options)
+    values = *shared, _get_text(fields, b"1"), side, order_type, time_in_force, quantity, price, options
+    if listing.has_original_units and partition == listing.partition:  # OrderID(37) can name another partition
+        return ReplaceOrder(*values)
+    return ReplaceOrderInUnits(*values, units=listing.units)
 
 
 def _parse_options(fields: Fields, listing: _Listing) -> OrderOptions | None:

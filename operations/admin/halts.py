@@ -12,11 +12,11 @@ from exchange.records.trading import operator_commands
 from exchange.records.trading.trade_tape import TradingPhase
 from exchange.streams.api import History
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer
+from operations.audit.matcher_replay import replay_matcher
 from operations.config.process_plan import default_data_dir
 from operations.config.venue import Venue
 from operations.errors import UnreachableError
 from operations.history.venue_log import observer_config, read_log
-from operations.inspection.book import replay_matcher
 
 _POLL_S = 0.05
 

@@ -210,6 +210,9 @@ def book(
         int | None,
         typer.Option(min=0, help="Show the book just before this partition position. Default: now."),
     ] = None,
+    partition: Annotated[
+        str | None, typer.Option(help="An earlier partition of an instrument that has moved. Default: its latest.")
+    ] = None,
     as_json: Json = False,
     data: Data = None,
     port_base: PortBase = None,
@@ -223,7 +226,7 @@ def book(
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     log, settled = uvloop.run(read_settled_log(venue, data_dir))
     with progress_bars() as progress:
-        view = view_book(venue, log, settled, symbol, as_of, progress)
+        view = view_book(venue, log, settled, symbol, as_of, progress, partition)
     if as_json:
         print(json.dumps(msgspec.to_builtins(view)))
     else:

@@ -22,7 +22,7 @@ from exchange.records.clearing.streams import TRANSACTIONS, TRANSACTOR, operatio
 from exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE
 from exchange.records.platform import damage, decoder_commands, passwords
 from exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
-from exchange.records.trading import clock, market_data, operator_commands, reference_data
+from exchange.records.trading import clock, market_data, moved_orders, operator_commands, reference_data
 from exchange.streams.access import Access
 from exchange.streams.address import JETSTREAM, JetStreamAddress, SequencerAddress
 from operations.config.venue import AUDITOR, INDEXER, Process, Venue
@@ -145,7 +145,8 @@ def access_table(venue: Venue) -> tuple[Access, ...]:
         CLEARING: (reference_data.STREAM,),
         SESSION: (f"{passwords.STREAMS}*",),
     }
-    operator_writes |= dict.fromkeys(venue.symbol_partitions, (operator_commands.STREAM, reference_data.STREAM))
+    operator_streams = (moved_orders.STREAM, operator_commands.STREAM, reference_data.STREAM)
+    operator_writes |= dict.fromkeys(venue.symbol_partitions, operator_streams)
     for partition in venue.partitions:
         allow(OPERATOR, partition, ("*",), operator_writes.get(partition, ()))
         allow(OBSERVER, partition, ("*",), ())

@@ -27,7 +27,7 @@ from operations.console.operator_responses import OrderList, OrderRow, PastBook,
 from operations.console.public.messages import Level
 from operations.errors import CheckFailedError, UnreachableError, UsageError
 from operations.history.record_text import price_text, printable, quantity_text, time_text
-from operations.history.venue_log import listings, read_log_with_ends
+from operations.history.venue_log import find_partitions, read_log_with_ends
 from operations.inspection.book import view_book
 from operations.inspection.trace import trace_order
 from operations.ledger.api.errors import ApiError
@@ -66,24 +66,24 @@ class _SettledLog:
         return Trace(query.order_id, rows, len(entries) - len(rows))
 
     def replay_book(self, query: BookQuery) -> PastBook:
-        listing = listings(self, self.log).get(query.symbol)
-        if listing and query.position is not None and query.position > (end := self.ends[listing.partition]):
+        partition = find_partitions(self, self.log).get(query.symbol)
+        if partition and query.position is not None and query.position > (end := self.ends[partition]):
             allowed = f"allowed: 0 to {end}"
-            raise UsageError(f"position: {query.position} is beyond the end of {listing.partition}; {allowed}")
+            raise UsageError(f"position: {query.position} is beyond the end of {partition}; {allowed}")
         view = view_book(self, self.log, self.ends, query.symbol, query.position, _ignore_progress)
-        assert listing is not None  # view_book rejects an unknown symbol
-        last = next(self.log.records(listing.partition, Position(max(view.position - 1, 0)), view.position), None)
+        assert partition is not None  # view_book rejects an unknown symbol
+        last = next(self.log.records(partition, Position(max(view.position - 1, 0)), view.position), None)
         bids, asks = (
             [Level(level.price, level.quantity, level.orders) for level in side[: query.depth]]
             for side in (view.bids, view.asks)
         )
         return PastBook(
             symbol=view.symbol,
-            partition=listing.partition,
+            partition=partition,
             position=view.position,
-            end=self.ends[listing.partition],
+            end=self.ends[partition],
             time=None if last is None else time_text(last.sequencing_time),
-            status="halted" if view.halted else "continuous",
+            status="delisted" if view.delisted else "halted" if view.halted else "continuous",
             bids=bids,
             asks=asks,
         )

@@ -4,15 +4,16 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
 from exchange.hosting.history import open_history
 from exchange.hosting.process_config import ProcessConfig
 from exchange.hosting.status_client import StatusClient, open_status_client
 from exchange.records.positions import End, Position
 from exchange.records.trading import reference_data
+from exchange.records.trading.listings import Listings
 from exchange.records.trading.order_entry import NO_ORDER
-from exchange.records.trading.reference_data import InstrumentAdded, Units, decode_reference_data
+from exchange.records.trading.reference_data import Listing, decode_reference_data
 from exchange.streams.api import History, LogError, LogNotFoundError
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import PartitionStatus
@@ -135,18 +136,22 @@ def parse_order_id(venue: VenueLayout, order_id: str) -> tuple[str, Position]:
     return partition, Position(position)
 
 
-class Listing(NamedTuple):
-    """An instrument's partition, and its price and quantity units."""
+def read_listings(log: History, partition: str) -> Listings:
+    """Return the instruments of a symbol partition."""
+    records = log.stream_records(partition, reference_data.STREAM)
+    return Listings(decode_reference_data(record.payload) for record in records)
 
-    partition: str
-    units: Units
 
-
-def listings(venue: VenueLayout, log: History) -> dict[str, Listing]:
-    """Return every instrument in the published reference data, by symbol."""
-    return {
-        added.symbol: Listing(partition, added.units)
-        for partition in venue.symbol_partitions
-        for record in log.stream_records(partition, reference_data.STREAM)
-        if isinstance(added := decode_reference_data(record.payload), InstrumentAdded)
-    }
+def find_partitions(venue: VenueLayout, log: History) -> dict[str, str]:
+    """Return the partition that listed each symbol last, including the symbols that were delisted since."""
+    latest: dict[str, tuple[tuple[bool, int], str]] = {}
+    for partition in venue.symbol_partitions:
+        listings, times = Listings(), {}
+        for record in log.stream_records(partition, reference_data.STREAM):
+            entry = decode_reference_data(record.payload)
+            if listings.apply(entry) and isinstance(entry, Listing):
+                times[entry.symbol] = record.sequencing_time
+        for symbol, time in times.items():
+            candidate = (symbol in listings.listed, time), partition
+            latest[symbol] = max(candidate, latest.get(symbol, candidate))
+    return {symbol: partition for symbol, (_, partition) in latest.items()}

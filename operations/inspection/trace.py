@@ -28,8 +28,10 @@ from exchange.records.trading.order_entry import (
     ChangeRequest,
     InvalidOrder,
     NewOrder,
+    NewOrderInUnits,
     PossDupRequest,
     ReplaceOrder,
+    ReplaceOrderInUnits,
     SessionRecord,
     StatusRequest,
     order_stream,
@@ -55,7 +57,7 @@ from operations.audit.workers import Progress
 from operations.errors import CheckFailedError
 from operations.history.record_text import RecordJson, price_text, quantity_text, record_to_json, time_text, value_text
 from operations.history.time_search import find_by_time
-from operations.history.venue_log import VenueLayout, listings, parse_order_id
+from operations.history.venue_log import VenueLayout, parse_order_id, read_listings
 
 _HEADINGS = (
     "partition",
@@ -123,6 +125,8 @@ class TraceEntry(NamedTuple):
     def describe(self, units: Units | None) -> dict[str, str]:
         """Return the main fields of the subject as printable text, with prices and quantities in `units`."""
         subject = self.subject
+        if isinstance(subject, ReplaceOrderInUnits):  # a replace of an order that a change of units had canceled
+            units = subject.units
         fields = asdict(subject) | (asdict(subject.attributes) if isinstance(subject, NewOrder) else {})
         if subject.kind.name.lower() != self.kind:
             fields["kind"] = subject.kind.name.lower()
@@ -133,7 +137,7 @@ class TraceEntry(NamedTuple):
 def trace_order(
     venue: VenueLayout, log: History, settled: Mapping[str, End], order_id: str, progress: Progress
 ) -> tuple[list[TraceEntry], Units | None]:
-    """Return the settled records about an order, and its instrument's units (None if the symbol is unknown).
+    """Return the settled records about an order, and the order's units (None if the symbol is unknown).
 
     For `settled`, see `read_settled_log`. Raises UsageError for a malformed OrderID(37), and CheckFailedError if no
     order has it.
@@ -147,8 +151,10 @@ def trace_order(
         if isinstance(order, NewOrder | InvalidOrder) and (
             traced := _Search(log, partition, record).run(ends, progress)
         ):
-            listing = listings(venue, log).get(order.attributes.symbol if isinstance(order, NewOrder) else order.symbol)
-            return traced, None if listing is None else listing.units
+            if isinstance(order, NewOrderInUnits):
+                return traced, order.units
+            symbol = order.attributes.symbol if isinstance(order, NewOrder) else order.symbol
+            return traced, read_listings(log, partition).original_units.get(symbol)
     raise CheckFailedError(f"{order_id}: no order has this OrderID")
 
 

@@ -199,6 +199,8 @@ def _writer_of(partition: str, stream: str, decoders: Mapping[str, DecoderSpec])
     known = {"heartbeat": "heartbeat", "clock": "clock", "refdata": "operator", "operator": "operator"}
     if stream in known:
         return known[stream]
+    if stream == "moved-orders":
+        return "operator"
     if stream.startswith(("orders/", "gateways/")):
         return "gateway"
     return next((kind for kind, spec in decoders.items() if spec.writes(partition, stream)), "other")

@@ -41,6 +41,8 @@ _IMMEDIATE = (TimeInForce.IMMEDIATE_OR_CANCEL, TimeInForce.FILL_OR_KILL)
 class OrderToTradeRatio(msgspec.Struct, frozen=True):
     """A participant's activity in one instrument. The positions are those of its first and last counted tape record.
 
+    An instrument has a separate row for each partition, tick size and lot size that it had.
+
     `transactions` counts the orders with at least one fill. Volumes and ratios are decimal text. A ratio is orders
     divided by transactions, minus 1, rounded to two decimals; it is None if there is no transaction.
     """
@@ -68,7 +70,7 @@ class Findings(msgspec.Struct, frozen=True):
 def analyze_events(events: Iterable[TapeEvent]) -> Findings:
     """Find the self-trades and compute the ratios. Memory grows with the live orders and the self-trades."""
     self_trades = []
-    activities: dict[tuple[str, str], _Activity] = {}
+    activities: dict[tuple[str, str, str, Units], _Activity] = {}
     for event in events:
         record = event.record
         reports: Sequence[OrderReport] = ()
@@ -79,12 +81,12 @@ def analyze_events(events: Iterable[TapeEvent]) -> Findings:
         elif isinstance(record, OrderAccepted | OrderReplaced | OrderCanceled | OrderExpired):
             reports = (record,)
         for report in reports:
-            key = report.participant, report.attributes.symbol
+            key = report.participant, report.attributes.symbol, event.partition, report.units
             if key not in activities:
                 activities[key] = _Activity(event.partition, report.units)
             activities[key].apply(event.position, report)
-    ratios = [activity.summarize(*key) for key, activity in sorted(activities.items()) if activity.last_position]
-    return Findings(self_trades, ratios)
+    ratios = [activity.summarize(*key[:2]) for key, activity in activities.items() if activity.last_position]
+    return Findings(self_trades, sorted(ratios, key=lambda ratio: (ratio.participant, ratio.symbol)))
 
 
 @dataclass(slots=True)

@@ -10,14 +10,18 @@ from typing import NamedTuple
 
 from exchange.decoding.quarantine import under_quarantine
 from exchange.records.codec import Payload, encode
-from exchange.records.trading import clock, operator_commands, reference_data
-from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted
+from exchange.records.trading import clock, moved_orders, operator_commands, reference_data
+from exchange.records.trading.listings import Listings
+from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from exchange.records.trading.reference_data import (
     DayEndSet,
     InstrumentAdded,
+    InstrumentDelisted,
     InstrumentOptions,
+    InstrumentRelisted,
     ParticipantAdded,
     Units,
+    decode_reference_data,
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import MassResponse
@@ -45,7 +49,7 @@ _HEADER = re.compile(r"^8=FIXT?\.\d\.\d\|9=\d+\|(35=[^|]*\|)49=XCHG\|56=CL\d\|34
 class Instruments(NamedTuple):
     """The gateway's reference data for a symbol partition."""
 
-    instruments: dict[str, Units]
+    listings: Listings
 
 
 class SansIoVenue:
@@ -53,7 +57,8 @@ class SansIoVenue:
 
     `unanswered` counts each session's open requests, once per target partition. Matchers skip the `quarantined`
     positions. `admission_reject` makes admission fail with that reason. Mass requests of `entitled` sessions cover
-    their whole participant. The partition named by `is_down` processes nothing until `bring_up`.
+    their whole participant. The partition named by `is_down` processes nothing until `bring_up`. The gateway does not
+    read the reference data of the partitions in `lags_on`.
     """
 
     def __init__(self, quarantined: Collection[int] = (), begin_string: str = "FIX.4.4") -> None:
@@ -64,12 +69,16 @@ class SansIoVenue:
         self.admission_reject: RejectReason | None = None
         self.entitled: Collection[str] = ()
         self.is_down = ""
+        self.lags_on: Collection[str] = ()
         self.mass_requests = {name: MassRequests(name) for name in PARTICIPANTS}
         self._waiting: list[tuple[str, str, bytes]] = []
         self._ends = dict.fromkeys(listed, 0)
-        self._matchers = {name: under_quarantine(Matcher(name), quarantined) for name in listed}
+        self._plain_matchers = {name: Matcher(name) for name in listed}
+        self._matchers = {name: under_quarantine(it, quarantined) for name, it in self._plain_matchers.items()}
         self._partitioners = {name: UserPartitioner(name) for name in listed}
-        self._entry = RequestConverter({name: Instruments(symbols) for name, symbols in listed.items()})
+        self._references = {name: Instruments(Listings()) for name in listed}
+        self._unread: list[tuple[str, bytes]] = []
+        self._entry = RequestConverter(self._references)
         self._sessions = {name: _logged_on(name, begin_string) for name in PARTICIPANTS}
         for name, symbols in listed.items():
             self.sequence(name, reference_data.STREAM, encode(DayEndSet(0)))
@@ -91,6 +100,8 @@ class SansIoVenue:
             return
         record = (self._ends[partition], stream, 0, self.now, self.now, payload)
         self._ends[partition] += 1
+        if stream == reference_data.STREAM:
+            self._unread.append((partition, payload))
         for (_, to_stream), caused in self._matchers[partition].apply(*record):
             self.sequence(partition, to_stream, caused)
         for _, user_record in self._partitioners[partition].apply(*record):
@@ -122,6 +133,7 @@ class SansIoVenue:
 
     def send(self, name: str, msg_type: str, body: str) -> list[str]:
         """Send a message from a member, and return the messages that it has received."""
+        self._read_reference_data()
         session = self._sessions[name]
         header = f"35={msg_type}|49={name}|56=XCHG|34={session.next_in}|52={stamp(0)}|"
         for event in session.receive(framed(header + body, self._begin_string), at(0)):
@@ -137,6 +149,22 @@ class SansIoVenue:
                 for partition in partitions:
                     self.sequence(partition, f"orders/{PARTICIPANTS[name]}/{name}", encode(request))
         return self.receive(name)
+
+    def _read_reference_data(self) -> None:
+        for partition, payload in self._unread:
+            if partition not in self.lags_on and self._references[partition].listings.apply(
+                decode_reference_data(payload)
+            ):
+                self._entry.forget_listings()
+        self._unread = [unread for unread in self._unread if unread[0] in self.lags_on]
+
+    def move(self, symbol: str, source: str, target: str, units: Units = CENT) -> None:
+        """Publish the records of a move, as `operations.admin.instrument_move` does, and resume trading."""
+        self.sequence(source, reference_data.STREAM, encode(InstrumentDelisted(symbol, moved_to=target)))
+        for record in self._plain_matchers[source].export_cl_ord_ids(symbol):
+            self.sequence(target, moved_orders.STREAM, encode(record))
+        self.sequence(target, reference_data.STREAM, encode(InstrumentRelisted(symbol, units, 1_000)))
+        self.sequence(target, operator_commands.STREAM, encode(InstrumentResumed(symbol, "ops", "test")))
 
     def _convert(self, name: str, message: ApplicationMessage) -> tuple[tuple[str, ...], Payload] | SessionReject:
         if message.msg_type in MASS_REQUEST_TYPES:

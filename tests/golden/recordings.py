@@ -13,6 +13,7 @@ from exchange.clearing.risk.decoder import RiskDecoder
 from exchange.clearing.transactor.transactor import Transactor
 from exchange.decoding.decoder import Decoder
 from exchange.hosting.decoders import DECODERS
+from exchange.market_data.decoder import MarketDataDecoder
 from exchange.records.record import Record
 from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
 from exchange.symbol_partition.matching.matcher import Matcher
@@ -35,6 +36,9 @@ def _projection(entry: ProjectionEntry) -> tuple[str, Callable[[], Decoder]]:
 CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     **{spec.kind: ("sym-1", partial(spec.factory, "sym-1")) for spec in DECODERS if spec.reads("sym-1")},
     "matcher-full-page": ("full-page", partial(Matcher, "sym-1")),
+    "matcher-listings": ("listings", partial(Matcher, "sym-1")),
+    "clearer-listings": ("listings", partial(ClearingPartitioner, "sym-1")),
+    "marketdata-listings": ("listings", partial(MarketDataDecoder, "sym-1")),
     "transactor": ("clearing", partial(Transactor, "clearing")),
     "matcher-credit": ("credit-sym-1", partial(Matcher, "sym-1")),
     "clearer-credit": ("credit-sym-1", partial(ClearingPartitioner, "sym-1")),

@@ -24,6 +24,7 @@ from exchange.records.trading.connection_state import (
     SessionConnected,
     SessionDisconnected,
 )
+from exchange.records.trading.moved_orders import ClOrdIdsMoved
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from exchange.records.trading.order_entry import (
     CancelOrder,
@@ -43,7 +44,10 @@ from exchange.records.trading.order_entry import (
 from exchange.records.trading.reference_data import (
     DayEndSet,
     InstrumentAdded,
+    InstrumentChanged,
+    InstrumentDelisted,
     InstrumentOptions,
+    InstrumentRelisted,
     LimitSet,
     ParticipantAdded,
     SessionAdded,
@@ -60,6 +64,7 @@ from exchange.symbol_partition.user_partitioner import UserPartitioner
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
+from tests.records import in_units
 
 
 class Case(NamedTuple):
@@ -73,7 +78,7 @@ class Case(NamedTuple):
 SESSIONS = ("ACME-1", "ACME-2", "BOLT-1", "CRUX-1", "NOBODY-1")
 STREAMS = (
     "refdata", "clock", "epochs", "gateways/gateway-1", "tape", "operator", "streams", "elsewhere", "orders/ACME",
-    "heartbeat", "credit", "budgets", "market-data",
+    "heartbeat", "credit", "budgets", "market-data", "moved-orders",
     *(f"orders/{session.split('-')[0]}/{session}" for session in SESSIONS),
 )  # fmt: skip
 
@@ -162,6 +167,40 @@ def program(seed: int, length: int) -> list[Record]:
             if choice.random() < 0.04:
                 payload = corrupt(choice, payload)
             sequence.put(f"orders/{session.split('-')[0]}/{session}", payload)
+    return sequence.records
+
+
+def listing_program(seed: int, length: int) -> list[Record]:
+    """Generate a seeded partition in which ALFA is changed, delisted and listed again, and a gateway sometimes lags."""
+    choice = random.Random(seed)
+    sequence = SequencedPartition()
+    all_units = ((1, 2, 1, 0), (5, 2, 1, 0), (2, 3, 25, 2))
+    units = all_units[0]
+    sequence.put("refdata", encode(InstrumentAdded("ALFA", units, 50)))
+    sequence.put("refdata", encode(ParticipantAdded("ACME", "user-1")))
+    sequence.put("refdata", encode(LimitSet("remembered_orders", 10)))
+    for number in range(length):
+        position, phase = len(sequence.records), number % 40
+        if phase in (15, 33):
+            units, options = choice.choice(all_units), InstrumentOptions(choice.choice((None, 500)))
+            kind = InstrumentChanged if phase == 15 else InstrumentRelisted
+            sequence.put("refdata", encode(kind("ALFA", units, choice.choice((40, 50)), options=options)))
+        elif phase in (17, 35):
+            sequence.put("operator", encode(InstrumentResumed("ALFA", "", "")))
+        elif phase == 30:
+            sequence.put("refdata", encode(InstrumentDelisted("ALFA", moved_to=choice.choice((None, "sym-2")))))
+        elif phase == 32:
+            orders, others = (f"N{number + 4}", f"N{number - 9}"), (f"N{number + 5}",)
+            sequence.put("moved-orders", encode(ClOrdIdsMoved("ALFA", "sym-2", "ACME", orders, others)))
+        else:
+            if sequence.accepted and choice.random() < 0.25:
+                request = _request_on(choice, position, f"N{number}", choice.choice(sequence.accepted[-12:]))
+            else:
+                terms = choice.choice((1, 2)), 2, 1, choice.randrange(1, 45), choice.randrange(98, 103)
+                request = NewOrder(1, position, b"", f"N{number}", OrderAttributes(None, "ALFA", *terms))
+            if isinstance(request, NewOrder | ReplaceOrder) and units != all_units[0] and choice.random() < 0.9:
+                request = in_units(request, units)
+            sequence.put("orders/ACME/ACME-1", encode(request))
     return sequence.records
 
 
@@ -288,6 +327,9 @@ CASES = (
     Case("transactor", lambda: Transactor("clearing"), function_program),
     Case("clearer", lambda: ClearingPartitioner("sym-1"), program),
     Case("marketdata", lambda: MarketDataDecoder("sym-1"), program),
+    Case("matcher", lambda: Matcher("sym-1"), listing_program),
+    Case("clearer", lambda: ClearingPartitioner("sym-1"), listing_program),
+    Case("marketdata", lambda: MarketDataDecoder("sym-1"), listing_program),
     Case(
         "projection.alfa",
         lambda: Projection("alfa", ProjectionEntry("sym-1", "user-1", "instrument", "ALFA")),

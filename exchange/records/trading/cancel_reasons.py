@@ -22,3 +22,9 @@ class CancelReason(IntEnum):
     """The session that entered the order disconnected and did not log on again within its grace period."""
     MIN_QTY_NOT_MET = 8
     """Less than MinQty(110) could trade on entry. The order has no fills."""
+    INSTRUMENT_CHANGED = 60
+    """The operator changed the instrument's tick size, lot size or assets."""
+    DELISTED = 61
+    """The operator delisted the instrument."""
+    INSTRUMENT_MOVED = 62
+    """The operator moved the instrument to another symbol partition."""

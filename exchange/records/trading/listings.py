@@ -20,6 +20,8 @@ class Listings:
         self.listed: dict[str, Listing] = {}
         """The current settings of each listed instrument, by symbol."""
         self.delisted: dict[str, InstrumentDelisted] = {}
+        self.latest: dict[str, Listing] = {}
+        """The latest settings of each listed or delisted instrument."""
         self.original_units: dict[str, Units] = {}
         """The units with which each symbol was first listed in this partition."""
         for record in records:
@@ -29,11 +31,11 @@ class Listings:
         """Apply the next record of the stream. Return whether it listed, changed or delisted an instrument."""
         match record:
             case InstrumentAdded() | InstrumentRelisted() if record.symbol not in self.listed:
-                self.listed[record.symbol] = record
+                self.listed[record.symbol] = self.latest[record.symbol] = record
                 self.delisted.pop(record.symbol, None)
                 self.original_units.setdefault(record.symbol, record.units)
             case InstrumentChanged() if record.symbol in self.listed:
-                self.listed[record.symbol] = record
+                self.listed[record.symbol] = self.latest[record.symbol] = record
             case InstrumentDelisted() if record.symbol in self.listed:
                 del self.listed[record.symbol]
                 self.delisted[record.symbol] = record

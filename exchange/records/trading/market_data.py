@@ -26,7 +26,7 @@ A quantity above 64 bits is stored as digits, like a Notional. Read it with `int
 
 
 class InstrumentDefined(Payload, frozen=True, tag=Kind.INSTRUMENT_DEFINED.value):
-    """The public reference data of an instrument. It precedes all other records about the instrument."""
+    """The public reference data of an instrument. This or an InstrumentRedefined is the first record about it."""
 
     symbol: str
     units: Units
@@ -34,6 +34,20 @@ class InstrumentDefined(Payload, frozen=True, tag=Kind.INSTRUMENT_DEFINED.value)
     price_band_bps: int | None
     base_asset: str
     quote_asset: str
+
+
+class InstrumentRedefined(Payload, frozen=True, tag=Kind.INSTRUMENT_REDEFINED.value):
+    """An instrument was changed or relisted, possibly in a new partition. If its units change, its book is empty."""
+
+    definition: InstrumentDefined
+    cause: int
+    time: int
+    phase: TradingPhase
+
+    @property
+    def symbol(self) -> str:
+        """The instrument's symbol."""
+        return self.definition.symbol
 
 
 class PublicTrade(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
@@ -88,7 +102,15 @@ class InputSkipped(Payload, frozen=True, tag=Kind.INPUT_SKIPPED.value):
     position: int
 
 
-MarketDataRecord = InstrumentDefined | BookChanged | PhaseChanged | TradingDayStarted | MarketHeartbeat | InputSkipped
+MarketDataRecord = (
+    InstrumentDefined
+    | InstrumentRedefined
+    | BookChanged
+    | PhaseChanged
+    | TradingDayStarted
+    | MarketHeartbeat
+    | InputSkipped
+)
 
 decode_market_data: Callable[[bytes], MarketDataRecord] = msgspec.msgpack.Decoder(MarketDataRecord).decode
 """Decode and validate a market data record. Raises one of DECODE_ERRORS if it is malformed."""

@@ -12,6 +12,7 @@ import msgspec
 
 from exchange.records.codec import MAX_INT, Options, Payload
 from exchange.records.kinds import Kind
+from exchange.records.trading.reference_data import ValidUnits
 from exchange.records.trading.reject_reasons import RejectReason
 
 NO_ORDER = -1
@@ -121,10 +122,16 @@ class Request(SessionRecord, frozen=True):
 
 
 class NewOrder(Request, frozen=True, tag=Kind.NEW_ORDER.value):
-    """NewOrderSingle(D), converted."""
+    """NewOrderSingle(D), converted with the units with which the partition first listed the instrument."""
 
     cl_ord_id: str
     attributes: OrderAttributes
+
+
+class NewOrderInUnits(NewOrder, frozen=True, tag=Kind.NEW_ORDER_IN_UNITS.value):
+    """A NewOrder that was converted with other units. The matcher rejects it unless they are the current ones."""
+
+    units: ValidUnits
 
 
 class ChangeRequest(Request, frozen=True):
@@ -159,6 +166,12 @@ class ReplaceOrder(ChangeRequest, frozen=True, tag=Kind.REPLACE_ORDER.value):
     quantity: int | None
     price: int | None
     options: OrderOptions | None = None
+
+
+class ReplaceOrderInUnits(ReplaceOrder, frozen=True, kw_only=True, tag=Kind.REPLACE_ORDER_IN_UNITS.value):
+    """A ReplaceOrder that names the units with which it was converted; see NewOrderInUnits."""
+
+    units: ValidUnits
 
 
 class StatusRequest(Request, frozen=True, tag=Kind.STATUS_REQUEST.value):
@@ -259,7 +272,7 @@ class PossDupRequest(Payload, frozen=True, tag=Kind.POSS_DUP_REQUEST.value):
     sending_time: Unsigned
     stale_after: Unsigned
     poss_resend: bool
-    request: NewOrder | InvalidOrder | ReplaceOrder | InvalidReplace
+    request: NewOrder | NewOrderInUnits | InvalidOrder | ReplaceOrder | ReplaceOrderInUnits | InvalidReplace
 
 
 def order_stream(participant: str, session: str) -> str:

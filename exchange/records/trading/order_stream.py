@@ -14,8 +14,10 @@ from exchange.records.trading.order_entry import (
     MassScope,
     MassStatusRequest,
     NewOrder,
+    NewOrderInUnits,
     PossDupRequest,
     ReplaceOrder,
+    ReplaceOrderInUnits,
     Request,
     ScopedStatusRequest,
     SessionRecord,
@@ -26,6 +28,8 @@ OrderStreamPayload = (
     NewOrder
     | CancelOrder
     | ReplaceOrder
+    | NewOrderInUnits
+    | ReplaceOrderInUnits
     | StatusRequest
     | InvalidOrder
     | InvalidCancel

@@ -37,6 +37,9 @@ _TimeOfDay = Annotated[int, msgspec.Meta(ge=0, le=86_399)]
 _Decimals = Annotated[int, msgspec.Meta(ge=0, le=18)]
 """10**18 is the largest power of ten that fits in a record."""
 
+ValidUnits = tuple[_Positive, _Decimals, _Positive, _Decimals]
+"""`Units` in an input record, where they are validated."""
+
 
 class InstrumentOptions(Options, frozen=True):
     """The optional settings of an instrument.
@@ -54,7 +57,7 @@ class Listing(Payload, frozen=True):
     """The base of the records with all settings of an instrument. `units` is a `Units`; `max_order_qty` is in lots."""
 
     symbol: _Text
-    units: tuple[_Positive, _Decimals, _Positive, _Decimals]
+    units: ValidUnits
     max_order_qty: _Positive
     who: str = CONFIG
     why: str = ""

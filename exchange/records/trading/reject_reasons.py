@@ -27,6 +27,10 @@ class RejectReason(IntEnum):
     """The request was resent too long after it was first sent, or after a cancel on disconnect."""
     UNKNOWN_SYMBOL = 3
     """Symbol(55) is not an instrument of this venue, or not one of the partition it was sent to."""
+    INSTRUMENT_DELISTED = 60
+    """The instrument was delisted from the partition that the request was sent to."""
+    UNITS_CHANGED = 61
+    """The gateway converted the request with a tick size or lot size that is no longer in effect."""
     UNSUPPORTED_SCOPE = 13
     """The scope of a mass cancel or mass status request is neither one symbol nor all orders."""
     UNSUPPORTED_SIDE = 19
@@ -53,6 +57,8 @@ class RejectReason(IntEnum):
     """OrderQty(38) exceeds the instrument's maximum order size."""
     UNKNOWN_ACCOUNT = 14
     """Account(1) belongs to another participant, or is not one of this participant's registered accounts."""
+    ORDER_MOVED = 62
+    """A status request by ClOrdID is for an order that was entered before the instrument moved to this partition."""
     UNKNOWN_ORDER = 20
     """This partition has no such live or remembered order for the participant."""
     ORDER_MISMATCH = 21
@@ -75,3 +81,6 @@ class RejectReason(IntEnum):
 
 ADMISSION_REJECTS = frozenset((RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED))
 """Rejects by the gateway's admission checks, whose result depends on timing. They do not consume the ClOrdID."""
+
+UNIT_REJECTS = frozenset((RejectReason.PRICE_OFF_TICK, RejectReason.QUANTITY_OFF_LOT))
+"""Rejects by the gateway that depend on an instrument's tick size or lot size, which can change."""

@@ -12,7 +12,7 @@ from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Route, Side
-from exchange.records.trading.reference_data import Units
+from exchange.records.trading.reference_data import Units, ValidUnits
 from exchange.records.trading.reject_reasons import RejectReason
 
 STREAM = "tape"
@@ -36,6 +36,8 @@ class TradingPhase(IntEnum):
     """Orders match on arrival."""
     HALTED = 2
     """No order may enter the book. Resting orders may be reduced or canceled."""
+    DELISTED = 3
+    """The instrument is no longer listed in this partition, and has no orders."""
 
 
 class TapeRecord(Payload, frozen=True):
@@ -275,6 +277,18 @@ class InstrumentStateChanged(TapeRecord, frozen=True, tag=Kind.INSTRUMENT_STATE_
     phase: TradingPhase
 
 
+class ListingChanged(TapeRecord, frozen=True, tag=Kind.LISTING_CHANGED.value):
+    """An instrument was changed or relisted. Later records about its live orders and trades are in `units`."""
+
+    symbol: str
+    phase: TradingPhase
+    units: ValidUnits
+    max_order_qty: int
+    price_band_bps: int | None
+    base_asset: str
+    quote_asset: str
+
+
 class CommandRejected(TapeRecord, frozen=True, tag=Kind.COMMAND_REJECTED.value):
     """An operator command was rejected with `reject_reason`."""
 
@@ -307,7 +321,7 @@ ReportPayload = (
 )
 """The records that appear both on the tape and in user streams."""
 
-TapePayload = ReportPayload | Trade | InstrumentStateChanged | CommandRejected | InputRejected
+TapePayload = ReportPayload | Trade | InstrumentStateChanged | ListingChanged | CommandRejected | InputRejected
 
 decode_tape: Callable[[bytes], TapePayload] = msgspec.msgpack.Decoder(TapePayload).decode
 """Decode and validate a tape record. Raises one of DECODE_ERRORS if it is malformed."""

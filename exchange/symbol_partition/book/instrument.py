@@ -2,7 +2,7 @@
 
 from exchange.records.codec import MAX_INT
 from exchange.records.trading.order_entry import BOOK_SIDES, Side
-from exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, Units
+from exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, Listing, Units
 from exchange.records.trading.trade_tape import TradingPhase
 from exchange.symbol_partition.book.order_book import Book
 
@@ -20,9 +20,11 @@ class Instrument:
         "base_asset",
         "book",
         "highest_price",
+        "is_revised",
         "last_price",
         "lowest_price",
         "max_order_qty",
+        "original_units",
         "phase",
         "price_band",
         "quote_asset",
@@ -35,6 +37,10 @@ class Instrument:
         self.symbol = symbol
         self.base_asset, self.quote_asset = symbol, DEFAULT_QUOTE_ASSET
         self.units = units
+        self.original_units = units
+        """The units of the first listing in this partition, which apply to a request that does not name its units."""
+        self.is_revised = False
+        """Whether the instrument is delisted or has other units than the original ones. Derived, for speed."""
         self.max_order_qty = max_order_qty
         """In lots."""
         self.price_band = price_band
@@ -51,9 +57,21 @@ class Instrument:
         self.sides = {side: sides[book_side] for side, book_side in BOOK_SIDES.items()}
         """Maps an order's side to (the book side it rests on, the book side it matches against)."""
 
+    def apply_listing(self, listing: Listing) -> None:
+        """Take the settings of a listing. Before a change of units, empty the book and lift the band."""
+        self.units, self.max_order_qty = listing.units, listing.max_order_qty
+        self.base_asset, self.quote_asset = listing.base_asset, listing.quote_asset
+        self.is_revised = self.units != self.original_units
+        self.price_band = listing.options.price_band_bps
+        if self.price_band is None or self.last_price is None:
+            self.lift_band()
+        else:
+            self.move_band(self.last_price)
+
     def enter_phase(self, phase: TradingPhase) -> None:
         """Change the trading phase."""
         self.phase = phase
+        self.is_revised = phase is TradingPhase.DELISTED or self.units != self.original_units
         if phase is TradingPhase.CONTINUOUS:
             # Otherwise one outlier trade would block orders at the true price (docs/members/rules.md, halts).
             self.lift_band()

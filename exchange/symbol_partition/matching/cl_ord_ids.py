@@ -5,7 +5,7 @@ requests and IDs superseded by a replace. It lets the matcher detect duplicates 
 and report an order's final status to a late cancel.
 """
 
-from collections.abc import Iterator, Mapping, Reversible
+from collections.abc import Iterable, Iterator, Mapping, Reversible
 from itertools import compress, islice, repeat
 from typing import TypeVar
 
@@ -17,6 +17,9 @@ from exchange.symbol_partition.book.order_book import Order
 
 REMEMBERED_ORDERS = 100_000
 """The minimum number of ClOrdIDs remembered per participant (limit `remembered_orders`)."""
+
+MOVED_ORDER = -2
+"""The order position of a ClOrdID whose order was entered in another partition, before its instrument moved."""
 
 PAGE = 512
 """ClOrdIDs per snapshot page. Changing it changes the snapshot format."""
@@ -46,7 +49,7 @@ class Generation:
     `number` counts the participant's generations.
     """
 
-    __slots__ = ("_paged_count", "number", "pages", "positions", "terminal_records")
+    __slots__ = ("_paged_count", "adopted", "number", "pages", "positions", "terminal_records")
 
     def __init__(self, number: int) -> None:
         self.number = number
@@ -56,6 +59,8 @@ class Generation:
         """Maps order position to the encoded tape record that made the order terminal."""
         self.pages: list[bytes] = []
         """The encoded snapshot pages, which hold all but the newest entries of both maps."""
+        self.adopted = 0
+        """The number of entries that came from other partitions. They do not count towards the limit."""
         self._paged_count = 0
 
     def close_page(self) -> None:
@@ -153,8 +158,22 @@ class ClOrdIds:
             if evicted.terminal_records:
                 evicted.terminal_records.popitem()
         remembered = len(younger.positions)
-        if not remembered % PAGE or remembered >= limit:
-            self._close_page(remembered >= limit)
+        if not remembered % PAGE or remembered - younger.adopted >= limit:
+            self._close_page(remembered - younger.adopted >= limit)
+
+    def adopt(self, cl_ord_ids: Iterable[str], order_position: int) -> None:
+        """Add ClOrdIDs from another partition with MOVED_ORDER or NO_ORDER. This evicts nothing.
+
+        Each is remembered for at least N further IDs. One that identifies an order here continues to do so.
+        """
+        younger = self.younger
+        for cl_ord_id in cl_ord_ids:
+            if cl_ord_id not in self.live and cl_ord_id not in younger.positions:
+                known = self.older.positions.get(cl_ord_id, NO_ORDER)
+                younger.positions[cl_ord_id] = order_position if known == NO_ORDER else known
+                younger.adopted += 1
+                if not len(younger.positions) % PAGE:
+                    younger.close_page()
 
     def _close_page(self, full: bool) -> None:
         """Close a page of the younger generation, which becomes the older one when it is full."""
@@ -167,7 +186,7 @@ class ClOrdIds:
             self.younger = Generation(self.older.number + 1)
 
     def position_of(self, cl_ord_id: str) -> int:
-        """Return the position of the order that a remembered ClOrdID refers to, or NO_ORDER."""
+        """Return the position of the order that a remembered ClOrdID refers to, MOVED_ORDER or NO_ORDER."""
         for generation in (self.younger, self.older):
             position = generation.positions.get(cl_ord_id)
             if position is not None:

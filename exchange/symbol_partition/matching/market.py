@@ -14,7 +14,6 @@ from exchange.records.trading.reference_data import (
     AccountAdded,
     CalendarSet,
     DayEndSet,
-    InstrumentAdded,
     LimitSet,
     ParticipantAdded,
     RefdataRecord,
@@ -47,7 +46,7 @@ class Market:
 
     def __init__(self) -> None:
         self.instruments: dict[str, Instrument] = {}
-        """By symbol, in creation order."""
+        """By symbol, in creation order, including the delisted ones."""
         self.participants: dict[str, ClOrdIds] = {}
         """Each participant's orders, in creation order of the participants."""
         self.budgets: dict[str, Budgets] = {}
@@ -59,12 +58,8 @@ class Market:
         self.stall_timeout_ns = MAX_INT
 
     def apply_reference_data(self, record: RefdataRecord | None, now: int) -> None:
-        """Apply a `refdata` record sequenced at `now`. Ignore duplicates, gateway settings and None (malformed)."""
+        """Apply a `refdata` record sequenced at `now`. Ignore listings, duplicates, gateway settings and None."""
         match record:
-            case InstrumentAdded(symbol=symbol) if symbol not in self.instruments:
-                instrument = Instrument(symbol, record.units, record.max_order_qty, record.options.price_band_bps)
-                instrument.base_asset, instrument.quote_asset = record.base_asset, record.quote_asset
-                self.instruments[symbol] = instrument
             case ParticipantAdded() if record.participant not in self.participants:
                 self.participants[record.participant] = ClOrdIds()
                 if record.options.credit_check:

@@ -11,8 +11,17 @@ from exchange.records.clearing.credit import BUDGETS, CREDIT
 from exchange.records.codec import encode, try_decode
 from exchange.records.platform import epochs, projection
 from exchange.records.record import Destination, Outputs
-from exchange.records.trading import clock, heartbeat, market_data, operator_commands, reference_data, trade_tape
+from exchange.records.trading import (
+    clock,
+    heartbeat,
+    market_data,
+    moved_orders,
+    operator_commands,
+    reference_data,
+    trade_tape,
+)
 from exchange.records.trading.connection_state import GATEWAY_STREAMS, decode_gateway_alive
+from exchange.records.trading.moved_orders import ClOrdIdsMoved
 from exchange.records.trading.operator_commands import decode_operator_command
 from exchange.records.trading.order_entry import (
     CancelOrder,
@@ -27,12 +36,13 @@ from exchange.records.trading.order_entry import (
     StatusRequest,
 )
 from exchange.records.trading.order_stream import decode_order_stream
-from exchange.records.trading.reference_data import decode_reference_data
+from exchange.records.trading.reference_data import InstrumentDelisted, Listing, decode_reference_data
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.matching.budgets import Budgets
 from exchange.symbol_partition.matching.executor import Executor
 from exchange.symbol_partition.matching.handlers.connections import ConnectionStateHandler
 from exchange.symbol_partition.matching.handlers.credit import CreditHandler
+from exchange.symbol_partition.matching.handlers.listings import ListingHandler
 from exchange.symbol_partition.matching.handlers.mass_requests import MassRequestHandler
 from exchange.symbol_partition.matching.handlers.operator_commands import OperatorHandler
 from exchange.symbol_partition.matching.handlers.orders import OrderHandler
@@ -40,10 +50,11 @@ from exchange.symbol_partition.matching.handlers.poss_dup import PossDupHandler
 from exchange.symbol_partition.matching.handlers.quarantine import write_quarantine_reject
 from exchange.symbol_partition.matching.handlers.status import OrdersInScope, StatusHandler
 from exchange.symbol_partition.matching.market import Market, OrderSource
+from exchange.symbol_partition.matching.order_lookup import list_cl_ord_ids
 from exchange.symbol_partition.matching.snapshot import restore_market, snapshot_market
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 
-VERSION = 3
+VERSION = 4
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
 _IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, BUDGETS, market_data.STREAM, "streams")
@@ -57,6 +68,7 @@ class Matcher:
     version = str(VERSION)
 
     def __init__(self, partition: str) -> None:
+        self._partition = partition
         self._to_heartbeats = (partition, heartbeat.STREAM)
         self._market = market = Market()
         self._tape = tape = TapeWriter(partition, market.instruments)
@@ -68,12 +80,13 @@ class Matcher:
         self._poss_dups = PossDupHandler(market, self._orders, self._status)
         self._connections = ConnectionStateHandler(market, tape, executor)
         self._operator = OperatorHandler(market, tape, executor)
+        self._listings = ListingHandler(market, tape, executor)
         # A cache keyed by stream name. It is derived data, so snapshots omit it.
         self._sources: dict[str, OrderSource] = {}
 
     @property
     def instruments(self) -> Mapping[str, Instrument]:
-        """The instruments by symbol, in creation order, for inspection."""
+        """The instruments by symbol, in creation order and including the delisted ones, for inspection."""
         return self._market.instruments
 
     @property
@@ -85,6 +98,11 @@ class Matcher:
     def budgets(self) -> Mapping[str, Budgets]:
         """The budgets of credit-checked participants, for inspection."""
         return self._market.budgets
+
+    def export_cl_ord_ids(self, symbol: str) -> Iterator[ClOrdIdsMoved]:
+        """Yield the ClOrdIDs that must follow a delisted instrument, as one record of any size per participant."""
+        for participant, ids in self._market.participants.items():
+            yield ClOrdIdsMoved(symbol, self._partition, participant, *list_cl_ord_ids(ids, symbol))
 
     def reads(self, stream: str) -> bool:
         """Return True except for the matcher's own output, projections and stream bindings."""
@@ -161,8 +179,12 @@ class Matcher:
         """Dispatch reference data, budget instructions, operator commands, epochs and gateway heartbeats."""
         if stream == reference_data.STREAM:
             record = decode_reference_data(payload)
+            if isinstance(record, Listing | InstrumentDelisted):
+                self._listings.on_record(record)
             self._market.apply_reference_data(record, now)
             self._credit.on_reference_data(record)
+        elif stream == moved_orders.STREAM:
+            self._listings.on_moved_orders(payload)
         elif stream == CREDIT:
             self._credit.on_instruction(payload)
         elif stream == operator_commands.STREAM:

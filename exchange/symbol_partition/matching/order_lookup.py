@@ -8,6 +8,7 @@ import msgspec
 
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.order_entry import BOOK_SIDES, OrdStatus
+from exchange.records.trading.reference_data import Units
 from exchange.records.trading.trade_tape import (
     OrderCanceled,
     OrderExpired,
@@ -18,7 +19,7 @@ from exchange.records.trading.trade_tape import (
     decode_tape,
 )
 from exchange.symbol_partition.book.order_book import Order
-from exchange.symbol_partition.matching.cl_ord_ids import ClOrdIds
+from exchange.symbol_partition.matching.cl_ord_ids import MOVED_ORDER, ClOrdIds
 
 
 class ResolvedOrder(msgspec.Struct, frozen=True):
@@ -26,6 +27,8 @@ class ResolvedOrder(msgspec.Struct, frozen=True):
 
     order: Order
     terminal_status: OrdStatus | None = None
+    terminal_units: Units | None = None
+    """The units of a terminal order, which can differ from the instrument's current ones."""
 
     @property
     def ord_status(self) -> OrdStatus:
@@ -59,21 +62,38 @@ def resolve_order(ids: ClOrdIds | None, cl_ord_id: str, order_position: int | No
     return None if payload is None else _resolve_terminal_order(payload, order_position, cl_ord_id)
 
 
+def list_cl_ord_ids(ids: ClOrdIds, symbol: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the remembered ClOrdIDs of orders in `symbol`, and those whose symbol is unknown, oldest first."""
+    orders, others = list[str](), list[str]()
+    for cl_ord_id, position in (ids.older.positions | ids.younger.positions).items():
+        target = resolve_order(ids, cl_ord_id, position)
+        if target is None:
+            (orders if position == MOVED_ORDER else others).append(cl_ord_id)
+        elif target.order.attributes.symbol == symbol:
+            orders.append(cl_ord_id)
+    return tuple(orders), tuple(others)
+
+
+def is_moved_order(ids: ClOrdIds, cl_ord_id: str) -> bool:
+    """Return whether a ClOrdID identifies an order in the previous partition of its instrument."""
+    return ids.position_of(cl_ord_id) == MOVED_ORDER
+
+
 def _resolve_terminal_order(payload: bytes, order_position: int, cl_ord_id: str) -> ResolvedOrder:
     match record := decode_tape(payload):
         case Trade(maker=maker, taker=taker):
             half = maker if maker.order_position == order_position else taker
-            return ResolvedOrder(_rebuild_order(half), OrdStatus.FILLED)
+            return ResolvedOrder(_rebuild_order(half), OrdStatus.FILLED, record.units)
         case OrderCanceled(requester=requester):
             order = _rebuild_order(record)
             # A client that asks by the cancel's ClOrdID expects that ID in the reply, as in the report of the cancel.
             if record.reason is CancelReason.REQUESTED and requester is not None and requester.cl_ord_id == cl_ord_id:
                 order.cl_ord_id = cl_ord_id
-            return ResolvedOrder(order, OrdStatus.CANCELED)
+            return ResolvedOrder(order, OrdStatus.CANCELED, record.units)
         case OrderExpired():
-            return ResolvedOrder(_rebuild_order(record), OrdStatus.EXPIRED)
+            return ResolvedOrder(_rebuild_order(record), OrdStatus.EXPIRED, record.units)
     assert isinstance(record, OrderReplaced)  # replaced down to its cumulative quantity
-    return ResolvedOrder(_rebuild_order(record), OrdStatus.FILLED)
+    return ResolvedOrder(_rebuild_order(record), OrdStatus.FILLED, record.units)
 
 
 def _rebuild_order(last: OrderReport | TradeHalf) -> Order:

@@ -27,6 +27,9 @@ def build_reject(reason: RejectReason, instrument: Instrument, quantity: int | N
     if reason is RejectReason.PRICE_OUTSIDE_BAND:
         detail = _describe_range(price, instrument.lowest_price, instrument.highest_price, tick_mantissa, tick_decimals)
         return Reject(reason, detail)
+    if reason is RejectReason.UNITS_CHANGED:
+        tick, lot = decimal_text(tick_mantissa, tick_decimals), decimal_text(lot_mantissa, lot_decimals)
+        return Reject(reason, f"tick size {tick.decode()}, lot size {lot.decode()}")
     return Reject(reason)
 
 

@@ -48,6 +48,8 @@ class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fiel
     orders: list[OrderSnapshot]
     assets: tuple[str, str] | None = None
     """The base and the quote asset, unless both are the defaults."""
+    original_units: Units | None = None
+    """None if they equal `units`."""
 
 
 class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -62,6 +64,8 @@ class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=T
     stall_timeout_ns: int
     budgets: dict[str, list[tuple[str, int | None, Amount]]] = {}
     """The asset, scale and amount of each budget, by participant. Reservations follow from the orders."""
+    adopted_ids: dict[str, int] = {}
+    """The number of adopted ClOrdIDs in the younger generation, for each participant that has any."""
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -88,6 +92,7 @@ def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
         ids = market.participants[participant] = ClOrdIds()
         ids.older.restore(participant, older, parts)
         ids.younger.restore(participant, younger, parts)
+        ids.younger.adopted = state.adopted_ids.get(participant, 0)
     for participant, saved in state.budgets.items():
         budgets = market.budgets[participant] = Budgets()
         budgets.by_asset = {asset: Budget(asset, scale, int(amount)) for asset, scale, amount in saved}
@@ -104,6 +109,7 @@ def _encode_state(market: Market) -> bytes:
         connections=market.connections,
         remembered_orders=market.remembered_orders,
         stall_timeout_ns=market.stall_timeout_ns,
+        adopted_ids={name: ids.younger.adopted for name, ids in market.participants.items() if ids.younger.adopted},
         budgets={
             participant: [(each.asset, each.scale, pack_amount(each.amount)) for each in budgets.by_asset.values()]
             for participant, budgets in market.budgets.items()
@@ -124,13 +130,15 @@ def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
     return InstrumentSnapshot(
         instrument.symbol, instrument.units, instrument.max_order_qty, instrument.price_band, instrument.last_price,
         instrument.phase, orders, None if assets == (instrument.symbol, DEFAULT_QUOTE_ASSET) else assets,
+        None if instrument.original_units == instrument.units else instrument.original_units,
     )  # fmt: skip
 
 
 def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
     instrument = Instrument(state.symbol, state.units, state.max_order_qty, state.price_band)
     market.instruments[state.symbol] = instrument
-    instrument.phase = state.phase
+    instrument.original_units = state.original_units or state.units
+    instrument.enter_phase(state.phase)
     if state.assets is not None:
         instrument.base_asset, instrument.quote_asset = state.assets
     if state.last_price is not None:

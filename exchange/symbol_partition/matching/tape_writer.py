@@ -33,6 +33,7 @@ from exchange.records.trading.trade_tape import (
     ConnectionStateReported,
     InputRejected,
     InstrumentStateChanged,
+    ListingChanged,
     MassCanceled,
     MassStatusReported,
     Notional,
@@ -58,6 +59,7 @@ from exchange.symbol_partition.matching.connection_tracker import ConnectionStat
 from exchange.symbol_partition.matching.market import OrderSource
 from exchange.symbol_partition.matching.order_lookup import ResolvedOrder
 from exchange.symbol_partition.matching.rejects import Reject
+from exchange.symbol_partition.order_rules import units_of
 
 _encode_into = msgspec.msgpack.Encoder().encode_into
 
@@ -157,7 +159,8 @@ class TapeWriter:
         record = OrderStatus(
             *fields, request.sequence_index, request.msg_seq_num, request.request_id, target.ord_status
         )
-        self._append(structs.replace(record, session=source.session, route=request.route))
+        units = target.terminal_units or record.units
+        self._append(structs.replace(record, session=source.session, route=request.route, units=units))
 
     def write_status_unknown(self, source: OrderSource, request: StatusRequest, reason: RejectReason) -> None:
         """Write a StatusUnknown."""
@@ -167,11 +170,11 @@ class TapeWriter:
         )
 
     def write_order_rejected(self, source: OrderSource, request: NewOrder | InvalidOrder, reject: Reject) -> None:
-        """Write an OrderRejected. It echoes the order's attributes if the instrument's units are known."""
+        """Write an OrderRejected. It echoes the attributes, in the order's own units, if the symbol is known."""
         echoed = request.attributes if isinstance(request, NewOrder) else request
         attributes = units = None
-        if isinstance(echoed, OrderAttributes) and echoed.symbol in self._instruments:
-            attributes, units = echoed, self._instruments[echoed.symbol].units
+        if isinstance(request, NewOrder) and echoed.symbol in self._instruments:
+            attributes, units = request.attributes, units_of(request, self._instruments[echoed.symbol])
         record = OrderRejected(
             *self._response_fields(source, request), request.cl_ord_id, echoed.account, echoed.symbol, echoed.side,
             attributes, units, reject.reason, reject.detail,
@@ -227,6 +230,14 @@ class TapeWriter:
     def write_phase(self, instrument: Instrument) -> None:
         """Write an InstrumentStateChanged with the instrument's current phase."""
         self._append(InstrumentStateChanged(*self._header(), instrument.symbol, instrument.phase))
+
+    def write_listing(self, instrument: Instrument) -> None:
+        """Write a ListingChanged with the instrument's current settings."""
+        record = ListingChanged(
+            *self._header(), instrument.symbol, instrument.phase, instrument.units, instrument.max_order_qty,
+            instrument.price_band, instrument.base_asset, instrument.quote_asset,
+        )  # fmt: skip
+        self._append(record)
 
     def write_command_rejected(self, reason: RejectReason, detail: str) -> None:
         """Write a CommandRejected."""

@@ -11,7 +11,7 @@ Decimal = Annotated[str, Meta(pattern=r"^-?[0-9]+(\.[0-9]+)?$", description="An 
 Time = Annotated[str, Meta(description="UTC, with microseconds.", extra_json_schema={"format": "date-time"})]
 Depth = Annotated[int, Meta(ge=0, le=1_000, description="The number of price levels per side, or 0 for all.")]
 Symbol = Annotated[str, Meta(max_length=64, description="An instrument's symbol.")]
-Status = Literal["continuous", "halted"]
+Status = Literal["continuous", "halted", "delisted"]
 Side = Literal["buy", "sell"]
 Action = Literal["new", "change", "delete"]
 Interval = Literal["1s", "5s", "1m", "5m", "1h"]
@@ -76,8 +76,9 @@ class Instruments(Response, frozen=True):
 class Book(Response, frozen=True):
     """An order book, best prices first.
 
-    `book_sequence` counts the instrument's changes and never resets. `position` is the log position of its partition at
-    which the matcher had this book. `time` is that of the latest change. A `stale` book may be out of date.
+    `book_sequence` counts the instrument's changes in its current partition. `position` is the log position of that
+    partition at which the matcher had this book. `time` is that of the latest change. A `stale` book may be out of
+    date.
     """
 
     symbol: str
@@ -144,7 +145,10 @@ class Unsubscribe(Request, frozen=True, tag="unsubscribe"):
 
 
 class Snapshot(Book, frozen=True, tag="snapshot"):
-    """The first message of a subscription: the book, the statistics and the latest trades."""
+    """The first message of a subscription: the book, the statistics and the latest trades.
+
+    It is sent again when the instrument moves to another partition.
+    """
 
     statistics: Statistics | None
     trades: list[Trade]

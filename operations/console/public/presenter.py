@@ -10,6 +10,7 @@ from exchange.market_data.state import CANDLES_KEPT, Candle, InstrumentState, Le
 from exchange.market_data.updates import InstrumentUpdate, LevelChange, UpdateAction
 from exchange.records.trading.market_data import PublicTrade
 from exchange.records.trading.order_entry import Side
+from exchange.records.trading.reference_data import Units
 from exchange.records.trading.trade_tape import TradingPhase
 from operations.console.public import messages
 from operations.history.record_text import price_text, quantity_text, time_text
@@ -18,9 +19,10 @@ from operations.ledger.api.errors import ApiError
 _SNAPSHOT_TRADES = 50
 _INTERVALS = {"1s": (1, 1), "5s": (5, 1), "1m": (60, 60), "5m": (300, 60), "1h": (3_600, 3_600)}
 """The seconds of each candle interval, and of the stored candles from which it is built."""
-_STATUSES: Mapping[TradingPhase, messages.Status] = {
+STATUSES: Mapping[TradingPhase, messages.Status] = {
     TradingPhase.CONTINUOUS: "continuous",
     TradingPhase.HALTED: "halted",
+    TradingPhase.DELISTED: "delisted",
 }
 _SIDES: Mapping[Side, messages.Side] = {Side.BUY: "buy", Side.SELL: "sell"}
 _ACTIONS: Mapping[UpdateAction, messages.Action] = {
@@ -47,7 +49,7 @@ class Market(NamedTuple):
 
     def list_stale_symbols(self) -> list[str]:
         """Return the symbols whose books may be out of date."""
-        return [symbol for partition in self.stale_partitions for symbol in self.partitions[partition].instruments]
+        return [symbol for symbol, each in self.instruments.items() if each.partition in self.stale_partitions]
 
 
 class InstrumentPresenter:
@@ -59,7 +61,7 @@ class InstrumentPresenter:
         self._is_stale = is_stale
         self._symbol = instrument.definition.symbol
         self._units = instrument.definition.units
-        self._status = _STATUSES[instrument.phase]
+        self._status = STATUSES[instrument.phase]
 
     def present_instrument(self) -> messages.Instrument:
         """Return the definition, the best prices and the statistics."""
@@ -93,7 +95,8 @@ class InstrumentPresenter:
 
     def present_trades(self, limit: int) -> messages.Trades:
         """Return the latest `limit` trades."""
-        return messages.Trades(self._symbol, list(map(self._present_trade, self._instrument.trades[-limit:])))
+        trades, units = self._instrument.trades[-limit:], self._instrument.trade_units
+        return messages.Trades(self._symbol, [self._present_trade(trade, units) for trade in trades])
 
     def present_candles(self, interval: messages.Interval, limit: int) -> messages.Candles:
         """Return the latest `limit` candles."""
@@ -122,7 +125,7 @@ class InstrumentPresenter:
             time=time_text(self._instrument.time),
             status=self._status,
             changes=list(map(self._present_change, changes)),
-            trades=list(map(self._present_trade, update.trades)),
+            trades=[self._present_trade(trade, self._units) for trade in update.trades],
             statistics=self._present_statistics(),
         )
 
@@ -135,19 +138,19 @@ class InstrumentPresenter:
     def _present_change(self, change: LevelChange) -> messages.Change:
         return messages.Change(_ACTIONS[change.action], _SIDES[change.side], *self._format_level(change.level))
 
-    def _present_trade(self, trade: PublicTrade) -> messages.Trade:
+    def _present_trade(self, trade: PublicTrade, units: Units) -> messages.Trade:
         return messages.Trade(
             id=self._instrument.format_trade_id(trade),
             time=time_text(trade.time),
-            price=price_text(trade.price, self._units),
-            quantity=quantity_text(trade.quantity, self._units),
+            price=price_text(trade.price, units),
+            quantity=quantity_text(trade.quantity, units),
             aggressor=_SIDES[trade.aggressor],
         )
 
     def _format_candle(self, candle: Candle) -> tuple[str, str, str, str, str, int]:
-        prices = (candle.open, candle.high, candle.low, candle.close)
-        first, high, low, last = (price_text(price, self._units) for price in prices)
-        return first, high, low, last, quantity_text(candle.volume, self._units), candle.trades
+        prices, units = (candle.open, candle.high, candle.low, candle.close), self._instrument.trade_units
+        first, high, low, last = (price_text(price, units) for price in prices)
+        return first, high, low, last, quantity_text(candle.volume, units), candle.trades
 
     def _present_statistics(self) -> messages.Statistics | None:
         day = self._instrument.statistics

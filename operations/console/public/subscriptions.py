@@ -86,10 +86,14 @@ def send_updates(
             if (update := updates.get(symbol)) is None:
                 continue
             if (key := (symbol, subscription.depth)) not in encoded:
-                message = market.get_presenter(symbol).present_update(update, subscription.depth)
+                presenter, depth = market.get_presenter(symbol), subscription.depth
+                is_new = update.is_new_instrument
+                message = presenter.present_snapshot(depth) if is_new else presenter.present_update(update, depth)
                 encoded[key] = None if message is None else _encode_fields(message)
             if (fields := encoded[key]) is not None:
-                subscriber.send(b'%b,"previous_book_sequence":%d' % (fields, subscription.book_sequence))
+                if not update.is_new_instrument:
+                    fields = b'%b,"previous_book_sequence":%d' % (fields, subscription.book_sequence)
+                subscriber.send(fields)
                 subscription.book_sequence = update.instrument.sequence
 
 

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from exchange.records.codec import encode
 from exchange.records.kinds import Kind
+from exchange.records.trading.listings import Listings
 from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidCancel,
@@ -19,11 +20,12 @@ from exchange.records.trading.order_entry import (
     StatusRequest,
 )
 from exchange.records.trading.order_stream import OrderStreamPayload, decode_order_stream
+from exchange.records.trading.reference_data import InstrumentAdded
 from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.order_entry.converter import RequestConverter, SessionReject, order_position
-from tests.records import new_order
+from tests.records import in_units, new_order
 
 Units = tuple[int, int, int, int]
 
@@ -32,7 +34,7 @@ class Reference:
     """Reference data of one partition."""
 
     def __init__(self, **instruments: Units) -> None:
-        self.instruments: dict[str, Units] = instruments
+        self.listings = Listings(InstrumentAdded(symbol, units, 1_000) for symbol, units in instruments.items())
 
 
 ENTRY = RequestConverter(
@@ -159,7 +161,6 @@ def test_cancel_of_an_unknown_symbol_is_routed_by_order_id_or_to_the_home_partit
         ({}, "sym-1", ("C1", "A1", None, "ALFA", None, 1, 2, None, 10, 990)),
         ({"1": "acc", "59": "0", "37": "sym-1-41"}, "sym-1", ("C1", "A1", 41, "ALFA", "acc", 1, 2, 0, 10, 990)),
         ({"55": "GAMA", "44": "7", "38": "30", "59": "1"}, "sym-2", ("C1", "A1", None, "GAMA", None, 1, 2, 1, 3, 7)),
-        ({"37": "sym-2-41"}, "sym-2", ("C1", "A1", 41, "ALFA", None, 1, 2, None, 10, 990)),
         ({"37": "sym-7-41"}, "sym-1", ("C1", "A1", -1, "ALFA", None, 1, 2, None, 10, 990)),
     ],
 )
@@ -167,6 +168,11 @@ def test_replace_is_routed_like_a_cancel_and_leaves_omitted_fields_unset(
     changes: dict[str, str], partition: str, record: tuple[Any, ...]
 ) -> None:
     assert convert("G", REPLACE | changes) == (partition, ReplaceOrder(7, 5, b"", *record))
+
+
+def test_replace_names_its_units_if_its_order_id_is_from_another_partition() -> None:
+    replace = ReplaceOrder(7, 5, b"", "C1", "A1", 41, "ALFA", None, 1, 2, None, 10, 990)
+    assert convert("G", REPLACE | {"37": "sym-2-41"}) == ("sym-2", in_units(replace, (1, 2, 1, 0)))
 
 
 @pytest.mark.parametrize(
@@ -259,7 +265,7 @@ def test_new_instrument_is_found_and_unknown_symbols_are_not_cached() -> None:
     for number in range(100):
         assert convert("D", ORDER | {"55": f"S{number}"}, entry) != convert("D", ORDER)
     assert entry._listings == {}
-    reference.instruments["ALFA"] = (1, 2, 1, 0)
+    reference.listings.apply(InstrumentAdded("ALFA", (1, 2, 1, 0), 1_000))
     assert convert("D", ORDER, entry) == convert("D", ORDER)
 
 

@@ -69,7 +69,8 @@ def test_the_operator_writes_reference_data_and_commands_and_the_observer_nothin
     assert [row for row in access_table(demo_venue()) if row.process in ("operator", "observer")] == [
         Access(process, partition, ("*",), writes if process == "operator" else ())
         for partition, writes in (
-            ("sym-1", ("operator", "refdata")), ("sym-2", ("operator", "refdata")), ("user-1", ()), ("user-2", ()),
+            ("sym-1", ("moved-orders", "operator", "refdata")), ("sym-2", ("moved-orders", "operator", "refdata")),
+            ("user-1", ()), ("user-2", ()),
             ("command", ("damage", "operator")), ("state", ()), ("session", ("passwords/*",)),
         )
         for process in ("operator", "observer")

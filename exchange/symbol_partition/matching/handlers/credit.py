@@ -13,7 +13,7 @@ from exchange.records.clearing.credit import (
 from exchange.records.codec import try_decode
 from exchange.records.decimal_text import decimal_text
 from exchange.records.trading.order_entry import OrderAttributes
-from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded, RefdataRecord
+from exchange.records.trading.reference_data import Listing, ParticipantAdded, RefdataRecord
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import Order
@@ -33,7 +33,7 @@ class CreditHandler:
     def on_reference_data(self, record: RefdataRecord | None) -> None:
         """Open the budgets that a new instrument or participant needs. The market has already applied the record."""
         market = self._market
-        if isinstance(record, InstrumentAdded):
+        if isinstance(record, Listing) and record.symbol in market.instruments:
             for participant in market.budgets:
                 self._open(participant, market.instruments[record.symbol])
         elif isinstance(record, ParticipantAdded) and record.participant in market.budgets:

@@ -36,6 +36,8 @@ class OperatorHandler:
         instrument = self._market.instruments.get(symbol)
         if instrument is None:
             self._tape.write_command_rejected(RejectReason.UNKNOWN_SYMBOL, symbol)
+        elif instrument.phase is TradingPhase.DELISTED:
+            self._tape.write_command_rejected(RejectReason.INSTRUMENT_DELISTED, symbol)
         elif instrument.phase is phase:
             self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{symbol} {unchanged_text}")
         else:

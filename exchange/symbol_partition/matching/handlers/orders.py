@@ -15,8 +15,8 @@ from exchange.records.trading.order_entry import (
     OrderAttributes,
     ReplaceOrder,
 )
-from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
-from exchange.records.trading.trade_tape import Requester
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, RejectReason
+from exchange.records.trading.trade_tape import Requester, TradingPhase
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.executor import Executor
@@ -27,6 +27,7 @@ from exchange.symbol_partition.matching.rejects import Reject, build_reject
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 from exchange.symbol_partition.order_rules import (
     MARKET,
+    validate_listing,
     validate_market_state,
     validate_order_attributes,
     validate_replace_attributes,
@@ -53,7 +54,7 @@ class OrderHandler:
             attributes = structs.replace(attributes, price=None)
         instrument = self._market.instruments.get(attributes.symbol)
         reject = self._validate_request(source, request.cl_ord_id, delay, stale)
-        reject = reject or self._validate_order(source, attributes, instrument)
+        reject = reject or self._validate_order(source, request, attributes, instrument)
         if reject is not None:
             self._reject_order(source, request, reject)
             return
@@ -105,6 +106,9 @@ class OrderHandler:
         """Reject a request with the gateway's reason, unless a reason of higher precedence applies."""
         reject = Reject(request.reject_reason, request.detail)
         if reject.reason not in ADMISSION_REJECTS:
+            instrument = self._market.instruments.get(request.symbol)
+            if instrument is not None and instrument.phase is TradingPhase.DELISTED and reject.reason in UNIT_REJECTS:
+                reject = Reject(RejectReason.INSTRUMENT_DELISTED)
             reject = self._validate_request(source, request.cl_ord_id, stale=stale) or reject
         if isinstance(request, InvalidOrder):
             self._reject_order(source, request, reject)
@@ -125,10 +129,13 @@ class OrderHandler:
         return Reject(RejectReason.STALE_ORDER) if stale else None
 
     def _validate_order(
-        self, source: OrderSource, attributes: OrderAttributes, instrument: Instrument | None
+        self, source: OrderSource, request: NewOrder, attributes: OrderAttributes, instrument: Instrument | None
     ) -> Reject | None:
         if instrument is None:
             return Reject(RejectReason.UNKNOWN_SYMBOL)
+        is_ordinary = type(request) is NewOrder and not instrument.is_revised  # avoids a call for most orders
+        if not is_ordinary and (reason := validate_listing(request, instrument)):
+            return build_reject(reason, instrument, None, None)
         account, quantity, price = attributes.account, attributes.quantity, attributes.price
         reason = validate_order_attributes(attributes.order_type, attributes.time_in_force, price, quantity, instrument)
         if reason is None and account is not None and not self._market.accounts.allows(source.participant, account):
@@ -143,7 +150,9 @@ class OrderHandler:
         if instrument is None:
             return None  # no order has this symbol, which `_validate_target` reports
         quantity, price = request.quantity, request.price
-        reason = validate_replace_attributes(request.order_type, request.time_in_force, price, quantity, instrument)
+        reason = validate_listing(request, instrument) or validate_replace_attributes(
+            request.order_type, request.time_in_force, price, quantity, instrument
+        )
         return None if reason is None else build_reject(reason, instrument, quantity, price)
 
     def _reject_order(self, source: OrderSource, request: NewOrder | InvalidOrder, reject: Reject) -> None:

@@ -6,7 +6,7 @@ from exchange.records.trading.order_entry import StatusRequest
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.market import Market, OrderSource
-from exchange.symbol_partition.matching.order_lookup import resolve_order
+from exchange.symbol_partition.matching.order_lookup import is_moved_order, resolve_order
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 
 
@@ -36,6 +36,8 @@ class StatusHandler:
             self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_PARTICIPANT)
         elif not by_order_id and request.symbol not in self._market.instruments:
             self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_SYMBOL)
+        elif target is None and not by_order_id and scope is None and is_moved_order(source.ids, request.cl_ord_id):
+            self._tape.write_status_unknown(source, request, RejectReason.ORDER_MOVED)
         elif target is None or (scope is not None and not scope.includes(target.order)):
             self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_ORDER)
         elif not by_order_id and not target.matches(request.symbol, request.side):

@@ -173,6 +173,7 @@ function feedStatus(feed) {
 
 function tradingStatus(instrument) {
   if (instrument.stale) return status("warning", "Stale");
+  if (instrument.status === "delisted") return status("idle", "Delisted");
   return instrument.status === "halted" ? status("error", "Halted") : status("ok", "Trading");
 }
 

@@ -13,6 +13,7 @@ from msgspec import structs
 
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
+from exchange.records.trading.moved_orders import ClOrdIdsMoved
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from exchange.records.trading.order_entry import (
     CancelOrder,
@@ -34,7 +35,10 @@ from exchange.records.trading.reference_data import (
     AccountAdded,
     DayEndSet,
     InstrumentAdded,
+    InstrumentChanged,
+    InstrumentDelisted,
     LimitSet,
+    Listing,
     ParticipantAdded,
     Units,
 )
@@ -44,6 +48,7 @@ from exchange.records.trading.trade_tape import (
     CommandRejected,
     ConnectionStateReported,
     InstrumentStateChanged,
+    ListingChanged,
     MassCanceled,
     MassStatusReported,
     OrderAccepted,
@@ -68,6 +73,8 @@ DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL = 0, 1, 3, 4
 NEW, PARTLY_FILLED, FILLED, CANCELED, EXPIRED = 0, 1, 2, 4, 12
 SECOND = 1_000_000_000
 UNSOLICITED = None
+ELSEWHERE = -2
+"""The position of an order that was entered in another partition."""
 FILL_OR_KILL_LEVELS = 1_000
 GATEWAY_TIMEOUT_TICKS = 30
 MAX_TRACKED_CONNECTIONS = 16
@@ -80,6 +87,8 @@ class SlowInstrument:
     units: Units
     max_order_qty: int
     price_band: int | None
+    first_units: Units
+    delisted: bool = False
     halted: bool = False
     last_price: int | None = None
 
@@ -107,6 +116,7 @@ class SlowOrder:
     price: int | None
     options: OrderOptions | None
     priority: int
+    units: Units
     fills: list[tuple[int, int]] = field(default_factory=list)
     terminal_status: int | None = None
     cancel_id: str | None = None
@@ -167,6 +177,11 @@ class UsedIds:
     older: list[tuple[str, int | None]] = field(default_factory=list)
     younger: list[tuple[str, int | None]] = field(default_factory=list)
 
+    moved: list[tuple[str, int | None]] = field(default_factory=list)
+    """The entries that came from another partition. They keep no order in memory."""
+    moved_in: int = 0
+    """The number of those in `younger`."""
+
     def all(self) -> list[tuple[str, int | None]]:
         return self.older + self.younger
 
@@ -200,6 +215,11 @@ class SlowMatcher:
     def apply(self, position: int, event_time: int, now: int, stream: str, request: Any) -> list[Any]:
         """Apply one input and return its tape records."""
         self.position, self.event_time, self.now = position, event_time, now
+        if isinstance(request, Listing | InstrumentDelisted):
+            return assign_ordinals(self.on_listing(request))
+        if isinstance(request, ClOrdIdsMoved):
+            self.on_moved_ids(request)
+            return []
         if stream == "refdata":
             self.on_reference_data(request)
             return []
@@ -255,17 +275,54 @@ class SlowMatcher:
 
     def report(self, order: SlowOrder) -> tuple[Any, ...]:
         """Return the leading fields of an OrderReport."""
-        units = self.instruments[order.symbol].units
-        return *self.head(), *order.identity(), units, order.cum_qty, order.leaves, order.notional
+        return *self.head(), *order.identity(), order.units, order.cum_qty, order.leaves, order.notional
 
     # Reference data, ticks, the operator
 
+    def on_listing(self, record: Listing | InstrumentDelisted) -> list[Any]:
+        symbol, old = record.symbol, self.instruments.get(record.symbol)
+        is_listed = old is not None and not old.delisted
+        if isinstance(record, InstrumentChanged | InstrumentDelisted) and not is_listed:
+            reason = RejectReason.INSTRUMENT_DELISTED if old else RejectReason.UNKNOWN_SYMBOL
+            return [self.reject_command(reason, symbol)]
+        if isinstance(record, InstrumentDelisted):
+            old.delisted, old.halted = True, False
+            tape = self.cancel_all(symbol, CancelReason.INSTRUMENT_MOVED if record.moved_to else CancelReason.DELISTED)
+            return [*tape, InstrumentStateChanged(*self.head(), symbol, TradingPhase.DELISTED)]
+        if is_listed and not isinstance(record, InstrumentChanged):
+            reject = self.reject_command(RejectReason.NOTHING_TO_DO, f"{symbol} is listed already")
+            return [] if isinstance(record, InstrumentAdded) else [reject]
+        settings = record.units, record.max_order_qty, record.options.price_band_bps
+        new = self.instruments[symbol] = SlowInstrument(symbol, *settings, old.first_units if old else record.units)
+        if old is None and isinstance(record, InstrumentAdded):
+            return []
+        tape, new.halted = [], True
+        if is_listed and old.units == new.units:
+            new.halted, new.last_price = old.halted, None if old.price_band is None else old.last_price
+        elif is_listed:
+            tape = [] if old.halted else [InstrumentStateChanged(*self.head(), symbol, TradingPhase.HALTED)]
+            tape += self.cancel_all(symbol, CancelReason.INSTRUMENT_CHANGED)
+        phase = TradingPhase.HALTED if new.halted else TradingPhase.CONTINUOUS
+        return [*tape, ListingChanged(*self.head(), symbol, phase, *settings, symbol, "USD")]
+
+    def cancel_all(self, symbol: str, reason: CancelReason) -> list[Any]:
+        orders = self.queue(symbol, BUY) + self.queue(symbol, SELL)
+        return [self.mark_canceled(order, UNSOLICITED, reason) for order in orders]
+
+    def on_moved_ids(self, record: ClOrdIdsMoved) -> None:
+        used = self.used[record.participant]
+        live = [order.cl_ord_id for order in self.orders if order.participant == record.participant and order.leaves]
+        for cl_ord_id in record.orders + record.others:
+            if cl_ord_id not in live and cl_ord_id not in dict(used.younger):
+                position = dict(used.older).get(cl_ord_id)
+                if position is None and cl_ord_id in record.orders:
+                    position = ELSEWHERE
+                used.younger.append((cl_ord_id, position))
+                used.moved.append(used.younger[-1])
+                used.moved_in += 1
+
     def on_reference_data(self, added: Any) -> None:
         match added:
-            case InstrumentAdded() if added.symbol not in self.instruments:
-                self.instruments[added.symbol] = SlowInstrument(
-                    added.symbol, added.units, added.max_order_qty, added.options.price_band_bps
-                )
             case ParticipantAdded() if added.participant not in self.used:
                 self.used[added.participant] = UsedIds()
             case AccountAdded() if all(account != added.account for account, _ in self.accounts):
@@ -312,6 +369,8 @@ class SlowMatcher:
                 halted = isinstance(command, InstrumentHalted)
                 if instrument is None:
                     return [self.reject_command(RejectReason.UNKNOWN_SYMBOL, command.symbol)]
+                if instrument.delisted:
+                    return [self.reject_command(RejectReason.INSTRUMENT_DELISTED, command.symbol)]
                 if instrument.halted == halted:
                     state = "is halted already" if halted else "is not halted"
                     return [self.reject_command(RejectReason.NOTHING_TO_DO, f"{command.symbol} {state}")]
@@ -342,11 +401,13 @@ class SlowMatcher:
         """Remember a ClOrdID. Each full generation of N evicts the previous one."""
         used = self.used[participant]
         used.younger.append((cl_ord_id, order_position))
-        if len(used.younger) >= self.remembered_orders:
-            used.older, used.younger = used.younger, []
+        if len(used.younger) - used.moved_in >= self.remembered_orders:
+            used.older, used.younger, used.moved_in = used.younger, [], 0
 
     def is_remembered(self, order: SlowOrder) -> bool:
-        return order.leaves > 0 or (order.cl_ord_id, order.position) in self.used[order.participant].all()
+        used = self.used[order.participant]
+        own = [entry for entry in used.all() if not any(entry is moved for moved in used.moved)]
+        return order.leaves > 0 or (order.cl_ord_id, order.position) in own
 
     def is_duplicate(self, participant: str, cl_ord_id: str) -> bool:
         live = [order.cl_ord_id for order in self.orders if order.participant == participant and order.leaves > 0]
@@ -379,7 +440,7 @@ class SlowMatcher:
                     participant, session, request, reject_reason, self.detail(participant, request, reject_reason)
                 )
             ]
-        attributes = structs.asdict(request.attributes)
+        attributes = structs.asdict(request.attributes) | {"units": self.instruments[request.attributes.symbol].units}
         order = SlowOrder(
             participant, session, request.route, self.position, request.cl_ord_id, **attributes, priority=self.position
         )
@@ -503,7 +564,8 @@ class SlowMatcher:
         elif request.symbol not in self.instruments and not by_order_id:
             reject_reason = RejectReason.UNKNOWN_SYMBOL
         elif order is None:
-            reject_reason = RejectReason.UNKNOWN_ORDER
+            is_moved = not by_order_id and dict(self.used[participant].all()).get(request.cl_ord_id) == ELSEWHERE
+            reject_reason = RejectReason.ORDER_MOVED if is_moved else RejectReason.UNKNOWN_ORDER
         elif book_of(order) != book_of(request) and not by_order_id:
             reject_reason = RejectReason.ORDER_MISMATCH
         else:
@@ -528,6 +590,8 @@ class SlowMatcher:
         ]
         response = self.apply(self.position, self.event_time, self.now, stream, request.request)
         self.orders = all_orders
+        if getattr(response[0], "reject_reason", None) is RejectReason.ORDER_MOVED:  # it may be out of scope
+            return [structs.replace(response[0], reject_reason=RejectReason.UNKNOWN_ORDER)]
         return response
 
     # Possible duplicates
@@ -739,11 +803,19 @@ class SlowMatcher:
         if quantity is not None and quantity > instrument.max_order_qty:
             yield RejectReason.QUANTITY_TOO_LARGE
 
+    def validate_listing(self, request: NewOrder | ReplaceOrder, symbol: str) -> Iterator[RejectReason]:
+        instrument = self.instruments[symbol]
+        if instrument.delisted:
+            yield RejectReason.INSTRUMENT_DELISTED
+        if getattr(request, "units", instrument.first_units) != instrument.units:
+            yield RejectReason.UNITS_CHANGED
+
     def validate_order(self, participant: str, request: NewOrder) -> Iterator[RejectReason]:
         yield from self.validate_ids(participant, request.cl_ord_id)
         order = request.attributes
         if order.symbol not in self.instruments:
             yield RejectReason.UNKNOWN_SYMBOL
+        yield from self.validate_listing(request, order.symbol)
         if order.order_type not in (MARKET, LIMIT):
             yield RejectReason.UNSUPPORTED_ORDER_TYPE
         if order.time_in_force not in (DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL):
@@ -769,6 +841,7 @@ class SlowMatcher:
         yield from self.validate_ids(participant, request.cl_ord_id)
         if isinstance(request, ReplaceOrder) and request.symbol in self.instruments:
             instrument = self.instruments[request.symbol]
+            yield from self.validate_listing(request, request.symbol)
             if request.order_type != LIMIT:
                 yield RejectReason.UNSUPPORTED_ORDER_TYPE
             if request.time_in_force not in (None, DAY, GOOD_TILL_CANCEL):
@@ -802,10 +875,16 @@ class SlowMatcher:
             return RejectReason.UNKNOWN_PARTICIPANT, ""
         if self.is_duplicate(participant, request.cl_ord_id):
             return RejectReason.DUPLICATE_CL_ORD_ID, ""
+        is_off_unit = request.reject_reason in (RejectReason.PRICE_OFF_TICK, RejectReason.QUANTITY_OFF_LOT)
+        if is_off_unit and request.symbol in self.instruments and self.instruments[request.symbol].delisted:
+            return RejectReason.INSTRUMENT_DELISTED, ""
         return RejectReason(request.reject_reason), request.detail
 
     def detail(self, participant: str, request: Any, reject_reason: RejectReason) -> str:
         request = getattr(request, "attributes", request)
+        if reject_reason == RejectReason.UNITS_CHANGED:
+            tick, tick_decimals, lot, lot_decimals = self.instruments[request.symbol].units
+            return f"tick size {Decimal(tick).scaleb(-tick_decimals)}, lot size {Decimal(lot).scaleb(-lot_decimals)}"
         if reject_reason == RejectReason.UNKNOWN_ACCOUNT:
             return str(request.account)
         if reject_reason in (RejectReason.ORDER_MISMATCH, RejectReason.SUPERSEDED_CL_ORD_ID):
@@ -843,7 +922,7 @@ class SlowMatcher:
         order = getattr(request, "attributes", request)
         units = attributes = None
         if isinstance(request, NewOrder) and order.symbol in self.instruments:
-            units, attributes = self.instruments[order.symbol].units, order
+            units, attributes = getattr(request, "units", self.instruments[order.symbol].first_units), order
         return OrderRejected(
             *self.head(), participant, session, request.route, request.sequence_index, request.msg_seq_num,
             request.cl_ord_id, order.account, order.symbol, order.side, attributes, units, reject_reason, detail,

@@ -17,6 +17,7 @@ from exchange.records.trading.connection_state import (
     SessionDisconnected,
     gateway_stream,
 )
+from exchange.records.trading.moved_orders import ClOrdIdsMoved
 from exchange.records.trading.operator_commands import (
     CancelOnBehalf,
     InstrumentHalted,
@@ -45,13 +46,17 @@ from exchange.records.trading.reference_data import (
     AccountAdded,
     DayEndSet,
     InstrumentAdded,
+    InstrumentChanged,
+    InstrumentDelisted,
     InstrumentOptions,
+    InstrumentRelisted,
     LimitSet,
     ParticipantAdded,
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher, SlowOrder
 from tests.exchange.symbol_partition.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SEQ_INDEX, UNITS
+from tests.records import in_units
 
 LARGEST_ORDER = 30
 SESSIONS = ("ACME-1", "ACME-2", "BOLT-1") * 8 + ("CRUX-1", "CRUX-1", "NOBODY-1")
@@ -59,6 +64,7 @@ SELLS = (SELL, 5, 6)
 SIDES = (BUY, BUY, BUY, *SELLS)
 ROUTES = (b"", b"57=DESK\x01", b"128=FIRM\x01")
 BANDS = (None, None, 150, 333, 500, 20_000)
+ALL_UNITS = (UNITS, (5, 1, 1, 0), (1, 2, 25, 2))
 A_DAY = 86_400 * SECOND
 
 Step = tuple[int, str, Any]
@@ -82,6 +88,7 @@ class RandomProgram:
             self.command: choice.choice((0, 2, 8)),
             self.tick: choice.choice((0, 0, 1, 6)),
             self.publish_reference_data: 2,
+            self.change_listing: choice.choice((0, 2, 6)),
             self.send_mass_request: choice.choice((0, 1, 4)),
             self.connect_or_disconnect: choice.choice((0, 0, 10, 30)),
         }
@@ -108,6 +115,8 @@ class RandomProgram:
         self.position, self.now = position, now
         if self.slow.instruments["ALFA"].halted and self.one_in(8):
             return 0, "operator", InstrumentResumed("ALFA", "jane", "")
+        if self.slow.instruments["ALFA"].delisted and self.one_in(6):
+            return 0, "refdata", self.draw_listing(self.choice.choice((InstrumentAdded, InstrumentRelisted)), "ALFA")
         make = self.choice.choices(list(self.steps), list(self.steps.values()))[0]
         return make()
 
@@ -117,9 +126,19 @@ class RandomProgram:
         return self.choice.randrange(number) == 0
 
     def request_step(self, session: str, request: Any) -> Step:
+        if isinstance(request, NewOrder | ReplaceOrder):
+            request = self.convert(request)
         if isinstance(request, Request):
             request = structs.replace(request, route=ROUTES[self.position % len(ROUTES)])
         return 0, order_stream(session.split("-")[0], session), request
+
+    def convert(self, request: NewOrder | ReplaceOrder) -> NewOrder | ReplaceOrder:
+        """Name the request's units as a gateway would, or occasionally as one that lags."""
+        instrument = self.slow.instruments.get(getattr(request, "attributes", request).symbol)
+        if instrument is None:
+            return request
+        units = self.choice.choice(ALL_UNITS) if self.one_in(30) else instrument.units
+        return request if units == instrument.first_units else in_units(request, units)
 
     def cl_ord_id(self, session: str) -> str:
         """Return a new ClOrdID, or occasionally a duplicate."""
@@ -242,7 +261,7 @@ class RandomProgram:
         reject_reason = self.choice.choice(
             (RejectReason.PRICE_OFF_TICK, RejectReason.PRICE_OFF_TICK, RejectReason.THROTTLED)
         )
-        rejected = ("?", BUY, reject_reason, "Price(44) 1.005")
+        rejected = (self.choice.choice(("?", "ALFA")), BUY, reject_reason, "Price(44) 1.005")
         requests = (
             InvalidOrder(SEQ_INDEX, self.position, b"", cl_ord_id, None, *rejected),
             InvalidCancel(SEQ_INDEX, self.position, b"", cl_ord_id, orig_cl_ord_id, order_position, *rejected),
@@ -323,6 +342,25 @@ class RandomProgram:
             SessionReset("ACME-1", "jane", ""),
         )
         return 0, "operator", self.choice.choices(commands, (6, 4, 1, 1))[0]
+
+    def draw_listing(self, kind: Any, symbol: str) -> Any:
+        units = self.choice.choice(ALL_UNITS)
+        if symbol in self.slow.instruments and self.one_in(2):
+            units = self.slow.instruments[symbol].units
+        options = InstrumentOptions(self.choice.choice(BANDS))
+        return kind(symbol, units, self.choice.choice((12, LARGEST_ORDER)), options=options)
+
+    def change_listing(self) -> Step:
+        """Return a change, a delisting, a relisting, or used and unused ClOrdIDs from another partition."""
+        symbol, draw = self.choice.choice(("ALFA", "ALFA", "ALFA", "BETA")), self.choice.randrange(8)
+        if draw < 3:
+            known = [cl_ord_id for cl_ord_id, _ in self.slow.used["ACME"].all()[-60:]]
+            ids = sorted({*known, *(f"N{self.position + offset}" for offset in range(-10, 10))})
+            ids = self.choice.sample(ids, 8)
+            return 0, "moved-orders", ClOrdIdsMoved(symbol, "sym-2", "ACME", tuple(ids[:5]), tuple(ids[5:]))
+        if draw < 5:
+            return 0, "refdata", InstrumentDelisted(symbol, moved_to="sym-2" if draw == 3 else None)
+        return 0, "refdata", self.draw_listing(InstrumentRelisted if self.one_in(5) else InstrumentChanged, symbol)
 
     def tick(self) -> Step:
         """Return a clock tick, often within a nanosecond of the end of day."""
