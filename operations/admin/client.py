@@ -44,6 +44,7 @@ from exchange.records.trading.trade_tape import CommandRejected, InputRejected
 from exchange.telemetry.status import GatewayStatus, SessionStatus
 from operations.admin.activation import ReplicaPair, activate
 from operations.admin.halts import explain_halt, format_resting, lock_books
+from operations.admin.instrument_move import carry_cl_ord_ids
 from operations.admin.ledger_reference_data import (
     find_missing_assets,
     publish_ledger_records,
@@ -183,6 +184,8 @@ class AdminClient:
         ledger = await read_ledger_records(self._venue, self._peer)
         assets_to_define = await find_missing_assets(self._venue, self._data_dir, ledger, [entry])
         await publish_ledger_records(self._peer, assets_to_define)
+        if former is not None:
+            await carry_cl_ord_ids(self._venue, self._data_dir, self._peer, symbol, instrument.partition)
         outcome = "added" if former is None else "listed again, halted"
         return f"{symbol} {outcome}: {await self._publish({instrument.partition: [entry]})}"
 

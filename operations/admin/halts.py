@@ -7,10 +7,9 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
 
-from exchange.records.positions import End
 from exchange.records.trading import operator_commands
 from exchange.records.trading.trade_tape import TradingPhase
-from exchange.streams.api import History
+from exchange.symbol_partition.matching.matcher import Matcher
 from operations.admin.operator_peer import TIMEOUT_S, OperatorPeer
 from operations.audit.matcher_replay import replay_matcher
 from operations.config.process_plan import default_data_dir
@@ -38,11 +37,12 @@ async def lock_books(
     books = {}
     for partition in (name for name in venue.symbol_partitions if name in partitions):
         await peer.open(partition, operator_commands.STREAM)
-        books[partition] = await _read_books(venue, data_dir, peer, partition)
+        books[partition] = _describe_books(await replay_sequenced(venue, data_dir, peer, partition))
     return books
 
 
-async def _read_books(venue: Venue, data_dir: Path, peer: OperatorPeer, partition: str) -> dict[str, BookState]:
+async def replay_sequenced(venue: Venue, data_dir: Path, peer: OperatorPeer, partition: str) -> Matcher:
+    """Return a matcher that has applied every sequenced record. Raise UnreachableError if they do not settle."""
     # A resume whose command timed out may be sequenced but not settled yet.
     sequenced = await peer.partition_end(partition)
     config, deadline = observer_config(venue, data_dir), time.monotonic() + TIMEOUT_S
@@ -50,11 +50,10 @@ async def _read_books(venue: Venue, data_dir: Path, peer: OperatorPeer, partitio
         if time.monotonic() > deadline:
             raise UnreachableError(f"{partition}: not settled after {TIMEOUT_S:g} s; nothing was published")
         await asyncio.sleep(_POLL_S)
-    return await asyncio.to_thread(_replay_books, log, partition, sequenced)
+    return await asyncio.to_thread(replay_matcher, log, partition, sequenced, lambda *_: None)
 
 
-def _replay_books(log: History, partition: str, end: End) -> dict[str, BookState]:
-    matcher = replay_matcher(log, partition, end, lambda *_: None)
+def _describe_books(matcher: Matcher) -> dict[str, BookState]:
     return {
         symbol: BookState(instrument.phase is TradingPhase.HALTED, sum(1 for _ in instrument.book.orders()))
         for symbol, instrument in matcher.instruments.items()

@@ -27,6 +27,7 @@ from exchange.telemetry.status import GatewayStatus, NodeStatus, ProcessState, P
 from operations.admin.activation import activate_installed, check_input_retained
 from operations.admin.client import encode_checked
 from operations.admin.halts import explain_halt, format_resting, lock_books
+from operations.admin.instrument_move import carry_cl_ord_ids
 from operations.admin.ledger_reference_data import (
     find_missing_assets,
     missing_limits,
@@ -298,6 +299,7 @@ class _Reloader:
             if move.source is not None:
                 await self._publish({move.source: [move.delisting]})
                 await self._wait_for_gateways()
+            await carry_cl_ord_ids(self._venue, self._data_dir, self._peer, move.listing.symbol, move.target)
             await self._publish({move.target: [move.listing]})
         await self._wait_for_gateways()
         return supervised
