@@ -338,11 +338,12 @@ class Gateway:
         for port in ports:
             rejections.update(port.registry.rejections() + port.rejected_logons.counts)
         rejected = sorted((logon for port in ports for logon in port.rejected_logons.recent), key=attrgetter("time"))
+        lags = {session: handler.dispatcher.count_backlog() for session, handler in self._drop_copy.handlers.items()}
         return GatewayStatus(
             ready=self._listening and all(client.connected for client in self._distinct_clients),
             sequencers=sequencer_status(self._config, self._clients),
             sessions=[
-                _session_status(self._config.name, session)
+                _session_status(self._config.name, session, lags.get(session))
                 for port in ports
                 for session in port.registry.sessions.values()
             ],
@@ -364,6 +365,7 @@ class Gateway:
             message_log_processed=self._message_log.processed_bytes,
             purposes=tuple(self.ports),
             stale_market_data=list(self.market_data.market.stale),
+            order_latency=self.order_entry.order_latency if "order_entry" in self.ports else None,
         )
 
 
@@ -399,7 +401,7 @@ async def run_gateway(config: ProcessConfig, stop: Stop) -> int:
     return 0
 
 
-def _session_status(gateway: str, session: SessionContext) -> SessionStatus:
+def _session_status(gateway: str, session: SessionContext, drop_copy_lag: int | None) -> SessionStatus:
     """Return a session's status. Its sequence numbers are None if this gateway has never owned it."""
     next_in, next_out = session.numbers
     return SessionStatus(
@@ -414,6 +416,7 @@ def _session_status(gateway: str, session: SessionContext) -> SessionStatus:
         next_out=next_out,
         in_flight=session.in_flight,
         disabled=session.disabled,
+        drop_copy_lag=drop_copy_lag,
     )
 
 

@@ -62,6 +62,7 @@ class DecoderDriver:
         self._checkpointer = Checkpointer(self.decoder.kind, partition, tag, clients, encode)
         self._writers: dict[tuple[str, str], Publication] = {}
         self._input_end = End(0)
+        self._subscribed_ends: Mapping[str, StreamEnd] | None = None
         self._received_ns = time.monotonic_ns()
         self._longest_pause_ns = 0
         self._rewinds = 0
@@ -99,7 +100,15 @@ class DecoderDriver:
         log.info("decoder resumed", partition=self.partition, decoder=self.decoder.kind, position=cut.end)
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Do nothing: a new or resumed subscription needs no preparation."""
+        """Note the output that the input partition already has. Computing it again is a replay."""
+        self._subscribed_ends = ends
+
+    def live_end(self, stream: str) -> int | None:
+        """Return the computed end of an output stream in the input partition, or None while stopped or replaying it."""
+        if self._stopped or self._subscribed_ends is None:
+            return None
+        end = self._runner.cut_at(Position(self._runner.applied)).emitted.get((self.partition, stream), 0)
+        return end if end >= self._subscribed_ends.get(stream, 0) else None
 
     def on_truncated(self, cut: Position) -> Position:
         """Rewind to the latest checkpoint after the partition was truncated."""

@@ -27,12 +27,13 @@ from exchange.hosting.process import (
 from exchange.hosting.process_config import CLOCK, ProcessConfig, Role
 from exchange.records.partitions import CLEARING, COMMAND
 from exchange.records.platform.decoder_commands import Decision
+from exchange.records.trading import trade_tape
 from exchange.streams.api import StreamClient
 from exchange.streams.levels import SEQUENCED
 from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition.limits import MatcherLimits
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import DecoderHostStatus, HaltedInstrument
+from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, HaltedInstrument, TradingStatus
 from exchange.telemetry.status_socket import mark_progress
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ async def run_decoders(config: ProcessConfig, stop: Stop) -> int:
         return DecoderHostStatus(
             ready=starting.done() and all(client.connected for client in distinct),
             sequencers=sequencer_status(config, clients),
-            decoders=[driver.status() for driver in drivers.values()],
+            decoders=[_build_status(driver) for driver in drivers.values()],
             halted=[instrument for driver in drivers.values() for instrument in _list_halted(driver)],
         )
 
@@ -138,6 +139,24 @@ class _Decoders:
         """Checkpoint each decoder, waiting at most `timeout_s`."""
         if self._drivers:
             await asyncio.wait([asyncio.ensure_future(driver.finish()) for driver in self._drivers], timeout=timeout_s)
+
+
+def _build_status(driver: Driver) -> DecoderStatus:
+    """Return a role's progress and, for a matcher, its trading."""
+    status = driver.status()
+    if not isinstance(driver, DecoderDriver) or driver.decoder.kind != "matcher":
+        return status
+    if (tape_end := driver.live_end(trade_tape.STREAM)) is not None:
+        matcher = cast("Matcher", driver.decoder)
+        status.trading = TradingStatus(
+            tape_end=tape_end,
+            resting_orders=matcher.count_resting_orders(),
+            phases={symbol: instrument.phase.name for symbol, instrument in matcher.instruments.items()},
+            orders=dict(matcher.activity.orders),
+            trades=dict(matcher.activity.trades),
+            volume=matcher.activity.sum_volumes(),
+        )
+    return status
 
 
 def _list_halted(driver: Driver) -> list[HaltedInstrument]:

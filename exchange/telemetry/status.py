@@ -4,11 +4,13 @@ Wall times are in nanoseconds since the Unix epoch. Positions and levels are end
 says log bytes. Other units are in the field names. Counters start at 0 when the process starts.
 """
 
+from decimal import Decimal
 from enum import StrEnum
 
 from msgspec import Struct
 
 from exchange.telemetry.health import Health
+from exchange.telemetry.histogram import Histogram
 
 
 class LinkStatus(Struct):
@@ -69,6 +71,7 @@ class LogStatus(Struct):
     sync_us_p50: int
     failed: str | None
     """The disk error, if there is one."""
+    sync_times: Histogram | None = None
 
 
 class RetentionStatus(Struct):
@@ -158,6 +161,21 @@ class CheckpointStatus(Struct):
     longest_pause_ns: int
 
 
+class TradingStatus(Struct):
+    """A matcher replica's market. The counts are by symbol, since the checkpoint that the replica last restored."""
+
+    tape_end: int
+    """The end of the trade tape that the replica has computed."""
+    resting_orders: int
+    phases: dict[str, str]
+    """The trading phase of each listed instrument."""
+    orders: dict[str, int]
+    """Accepted new orders."""
+    trades: dict[str, int]
+    volume: dict[str, Decimal]
+    """In the unit of OrderQty(38)."""
+
+
 class DecoderStatus(Struct, kw_only=True):
     """One role of a process: a decoder replica, a clock or an auditor."""
 
@@ -179,6 +197,8 @@ class DecoderStatus(Struct, kw_only=True):
     """The position at which an auditor began."""
     difference: str | None = None
     """The first mismatch that an auditor found."""
+    trading: TradingStatus | None = None
+    """Only for a matcher that is running and has finished its replay."""
 
 
 class HaltedInstrument(Struct, frozen=True):
@@ -214,6 +234,8 @@ class SessionStatus(Struct):
     in_flight: int
     """Orders published and not yet answered."""
     disabled: bool = False
+    drop_copy_lag: int | None = None
+    """User stream records that a drop-copy session has yet to process. None unless such a session is logged on."""
 
 
 class RejectedLogon(Struct):
@@ -273,6 +295,8 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     """The part of that total that no longer waits for the disk."""
     stale_market_data: list[str] = []
     """The partitions that it has reported to its market data subscribers as stale."""
+    order_latency: Histogram | None = None
+    """None without an order-entry port."""
 
 
 # --- the ledger service

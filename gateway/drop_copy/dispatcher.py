@@ -138,6 +138,15 @@ class DropCopyDispatcher:
         processed, read = self.feed_state.end(feed.name), self._owned.journal.state.read
         return feed.end > 0 and (processed is None or min(processed, read.get(feed.name, 0)) < feed.end)
 
+    def count_backlog(self) -> int:
+        """Return the number of user stream records that the session has not processed or sent yet."""
+        if self._owned.live:
+            return 0
+        read = self._owned.journal.state.read
+        return sum(
+            max(0, feed.end - min(self.feed_state.end(feed.name) or 0, read.get(feed.name, 0))) for feed in self.feeds()
+        )
+
     def sent_ends(self) -> dict[str, StreamEnd]:
         """Return the end up to which each stream has been sent or processed."""
         read = self._owned.journal.state.read

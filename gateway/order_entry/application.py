@@ -9,6 +9,7 @@ from exchange.records.positions import Nanoseconds
 from exchange.records.trading.order_entry import MassCancel, MassStatusRequest
 from exchange.records.trading.order_stream import OrderStreamPayload
 from exchange.streams.api import ClaimRejectedError, StreamClient
+from exchange.telemetry.histogram import Histogram
 from exchange.telemetry.log import logger
 from gateway.fix.codec.fields import parse_timestamp
 from gateway.fix.codec.messages import ApplicationMessage
@@ -30,6 +31,7 @@ from gateway.reports.levels import Levels
 from gateway.sessions.acquirer import SessionProfile
 from gateway.sessions.context import SessionContext
 from gateway.sessions.handler import ConnectionEnd, SessionHandler
+from gateway.sessions.order_latency import LatencyTracker
 from gateway.sessions.owned_session import OwnedSession
 
 log = logger()
@@ -56,6 +58,7 @@ class OrderEntryApplication:
         """A throttle outlasts connections, and ends when its session is removed."""
         self.requests = 0
         """The number of orders and order requests published."""
+        self.order_latency = Histogram()
         self._clients = clients
         self._symbol_partitions = symbol_partitions
         self._dispatchers = dispatchers
@@ -126,6 +129,7 @@ class OrderEntryHandler(SessionHandler):
         self._dispatcher = dispatcher
         self._throttle = application.throttles.get(session)
         self._gate = StallGate(dispatcher.stalls)
+        self._latency = self._owned.latency = LatencyTracker(application.order_latency, session.max_in_flight)
 
     async def prepare_logon(self, logon: LogonReceived) -> None:
         await self._application.cancel_on_disconnect.begin(self._session, self.orders, logon.fields, self._dispatcher)
@@ -213,6 +217,7 @@ class OrderEntryHandler(SessionHandler):
         writer = self.orders.writers[partition]
         writer.stage(payloads, Nanoseconds(self._dispatcher.stalls.receive_time(partition, now.wall)))
         self._owned.store.on_published(first.sequence_index, first.msg_seq_num, writer)
+        self._latency.on_published(partition, (first.sequence_index, first.msg_seq_num), now.monotonic)
 
     # --- stalled partitions
 

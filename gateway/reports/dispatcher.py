@@ -17,7 +17,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
-from exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderReport
+from exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderRejected, OrderReport
 from exchange.records.trading.user_feed import (
     ALL_PARTICIPANTS,
     FeedHeartbeat,
@@ -41,6 +41,7 @@ from gateway.messages.trade_dates import UTC_DATES, TradeDates
 from gateway.reports.recipients import ControlReport, RejectReport, recipients
 from gateway.reports.stall_detector import StallDetector
 from gateway.sessions.context import SessionContext
+from gateway.sessions.order_latency import MessageKey
 
 Records = Sequence[UserFeedPayload]
 
@@ -100,6 +101,8 @@ class Batch(msgspec.Struct, frozen=True, gc=False):
     positions: list[int]
     messages: list[Message]
     causes: list[int]
+    new_orders: list[MessageKey] = []
+    """The orders that these reports accept or reject."""
 
 
 class ReportDispatcher:
@@ -335,6 +338,8 @@ def render_reports(
             batch.positions.append(position)
             batch.messages.append(message := render(record, partition, name, True, feed.dates))
             batch.causes.append(record.cause)
+            if is_response and (type(record) is OrderAccepted or type(record) is OrderRejected):
+                batch.new_orders.append((record.sequence_index, record.msg_seq_num))
             if name == record.session and not record.route:
                 reports[position - first] = message
     return [*completed, *batches.values()] if completed else batches.values()
@@ -342,8 +347,11 @@ def render_reports(
 
 def send_reports(feed: Feed, batch: Batch, now: Instant) -> None:
     """Send reports under new sequence numbers. Possible duplicates carry PossResend(97)=Y."""
-    assert batch.session.owned is not None
-    fix, state = batch.session.owned.fix, batch.session.owned.journal.state
+    owned = batch.session.owned
+    assert owned is not None
+    if batch.new_orders and owned.latency is not None:
+        owned.latency.on_reported(feed.symbol_partition_name, batch.new_orders, owned.store.writer.next)
+    fix, state = owned.fix, owned.journal.state
     positions, messages, causes = batch.positions, batch.messages, batch.causes
     position_end = state.poss_resend_below_position.get(feed.name, 0)
     cause_end = state.poss_resend_below_cause.get(feed.symbol_partition_name, 0)

@@ -26,6 +26,7 @@ from gateway.fix.session.session import Session
 from gateway.limits import GatewayLimits
 from gateway.sessions.handler import ConnectionEnd, SessionHandler
 from gateway.sessions.message_store import MessageStore
+from gateway.sessions.order_latency import LatencyTracker
 from gateway.sessions.replay_pacer import ReplayPacer
 from gateway.sessions.replayer import Replayer, batch_size
 from gateway.transport.fix_connection import FixConnection
@@ -57,6 +58,8 @@ class OwnedSession:
         """Set this to have the next `flush` journal its output and abort the connection instead of sending."""
         self.batch_size = batch_size(limits.unsettled_seq_nums)
         """The maximum number of backlog messages to send between two calls of `drained`."""
+        self.latency: LatencyTracker | None = None
+        """Set by the order-entry application."""
         self._limits = limits
         self._max_journal_lag = limits.unsettled_seq_nums // 2
         """Above this many unsettled sequence numbers, reports wait, because a failover skips only `unsettled_seq_nums`.
@@ -236,6 +239,8 @@ class OwnedSession:
         if self._reset_unsettled or self.store.writer.lost:
             return
         self.connection.write(self.store.pop_sendable())
+        if self.latency is not None and self.latency.unwritten:
+            self.latency.on_written(self.store.writer.appended, instant().monotonic)
         if not self.store.held_bytes:
             if self.connection.pause_reasons:
                 self.connection.resume_reading("journal")

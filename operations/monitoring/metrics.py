@@ -1,16 +1,19 @@
-"""Prometheus metrics from polled status. Labels come from config and code, never traffic, to bound cardinality."""
+"""Prometheus metrics from polled status. Labels come from config, reference data and code, never from traffic."""
 
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping
+from itertools import accumulate
 
 from msgspec.structs import asdict
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from exchange.decoding.spec import DecoderSpec
 from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process_config import ProcessConfig
+from exchange.records.trading.trade_tape import TradingPhase
 from exchange.streams.address import JETSTREAM
 from exchange.telemetry.health import DEGRADED, FAILED, OK, Health
+from exchange.telemetry.histogram import BOUNDS_NS, Histogram
 from exchange.telemetry.status import (
     DecoderHostStatus,
     GatewayStatus,
@@ -25,6 +28,7 @@ from gateway.messages.order_rejects import CODES
 from operations.config.venue import AUDITOR
 from operations.monitoring.cluster import list_indexers, list_nodes, list_supervisors, select_indexer
 from operations.monitoring.status_poller import PollResult, select_statuses
+from operations.monitoring.trading import PartitionTotals, update_totals
 
 _NANOSECONDS = 1_000_000_000
 _MICROSECONDS = 1_000_000
@@ -41,10 +45,12 @@ class VenueCollector(Collector):
         self.config = config
         self._polled: Mapping[str, PollResult] = {}
         self._health: Health | None = None
+        self._trading: dict[str, PartitionTotals] = {}
 
     def observe(self, polled: Mapping[str, PollResult], health: Health) -> None:
         """Store a round of poll results and its health result."""
         self._polled, self._health = dict(polled), health
+        update_totals(self._trading, select_statuses(polled, DecoderHostStatus).values())
 
     def collect(self) -> Iterator[Metric]:
         """Yield the metric families of the latest round."""
@@ -61,7 +67,10 @@ class VenueCollector(Collector):
         else:
             yield from _cluster_metrics(self.config, self._polled, decoders)
         yield from _decoder_metrics(select_statuses(self._polled, DecoderHostStatus).values(), self._health)
-        yield from _gateway_metrics(select_statuses(self._polled, GatewayStatus))
+        yield from _trading_metrics(self._trading)
+        gateways = select_statuses(self._polled, GatewayStatus)
+        yield from _gateway_metrics(gateways)
+        yield from _delivery_metrics(gateways)
         if ledgers := select_statuses(self._polled, LedgerStatus):
             yield from _ledger_metrics(ledgers)
 
@@ -79,6 +88,16 @@ def _counter(name: str, text: str, labels: tuple[str, ...], samples: Samples) ->
     for values, value in samples:
         if value is not None:
             family.add_metric(values, value)
+    return family
+
+
+def _histogram(name: str, text: str, label: str, histograms: Mapping[str, Histogram | None]) -> Metric:
+    family = HistogramMetricFamily(f"ordinal_{name}", text, labels=(label,))
+    bounds = [*(str(bound / _NANOSECONDS) for bound in BOUNDS_NS), "+Inf"]
+    for value, histogram in histograms.items():
+        if histogram is not None:
+            buckets = list(zip(bounds, accumulate(histogram.counts), strict=False))
+            family.add_metric((value,), buckets, histogram.sum_ns / _NANOSECONDS)
     return family
 
 
@@ -220,6 +239,10 @@ def _log_metrics(sequencers: Mapping[str, SequencerStatus]) -> Iterator[Metric]:
         "log_sync_seconds_median", "Median time of the last syncs.", label,
         (((name,), status.log.sync_us_p50 / _MICROSECONDS) for name, status in sequencers.items()),
     )  # fmt: skip
+    yield _histogram(
+        "log_sync_seconds", "Time to write and sync each group of blocks.", "sequencer",
+        {name: status.log.sync_times for name, status in sequencers.items()},
+    )  # fmt: skip
     retained = [(name, status.retention) for name, status in sequencers.items() if status.retention is not None]
     yield _gauge(
         "log_free_point_bytes", "Oldest log offset still needed, as of the last time history was due for retention.",
@@ -272,6 +295,55 @@ def _decoder_metrics(statuses: Iterable[DecoderHostStatus], health: Health) -> I
             for key, decoder in zip(keys, decoders, strict=True)
             if decoder.checkpoint is not None  # clocks have no checkpoints
         ),
+    )  # fmt: skip
+
+
+def _trading_metrics(totals: Mapping[str, PartitionTotals]) -> Iterator[Metric]:
+    labels = ("partition", "symbol")
+    texts = {"orders": "Accepted new orders.", "trades": "Trades.", "volume": "Traded quantity, as in OrderQty(38)."}
+    for name, text in texts.items():
+        yield _counter(
+            name, text, labels,
+            (
+                ((partition, symbol), float(value))
+                for partition, total in totals.items()
+                for (counter, symbol), value in total.counts.items()
+                if counter == name
+            ),
+        )  # fmt: skip
+    markets = {partition: total.latest for partition, total in totals.items() if total.latest is not None}
+    yield _gauge(
+        "resting_orders", "Orders in the books.", ("partition",),
+        (((partition,), market.resting_orders) for partition, market in markets.items()),
+    )  # fmt: skip
+    yield _gauge(
+        "instrument_status", "1 for a listed instrument's current status.", (*labels, "status"),
+        (
+            ((partition, symbol, phase.lower()), float(phase == current))
+            for partition, market in markets.items()
+            for symbol, current in market.phases.items()
+            for phase in TradingPhase.__members__
+        ),
+    )  # fmt: skip
+
+
+def _delivery_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
+    yield _histogram(
+        "order_latency_seconds", "Time from reading a new order to writing its first report.", "gateway",
+        {name: status.order_latency for name, status in gateways.items()},
+    )  # fmt: skip
+    yield _gauge(
+        "drop_copy_lag_records", "The largest backlog of a logged-on drop-copy session.", ("gateway",),
+        (
+            ((name,), max((session.drop_copy_lag or 0 for session in status.sessions), default=0))
+            for name, status in gateways.items()
+            if "drop_copy" in status.purposes
+        ),
+    )  # fmt: skip
+    yield _gauge(
+        "session_drop_copy_lag_records", "User stream records that a logged-on drop-copy session has yet to be sent.",
+        ("gateway", "session"),
+        (((name, row.name), row.drop_copy_lag) for name, status in gateways.items() for row in status.sessions),
     )  # fmt: skip
 
 

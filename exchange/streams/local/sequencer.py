@@ -32,6 +32,7 @@ from exchange.streams.local.storage.committer import Committed
 from exchange.streams.local.storage.lineage import LogState
 from exchange.streams.local.storage.log import Log
 from exchange.streams.local.subscription import Subscription
+from exchange.telemetry.histogram import Histogram
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDifference, SequencerStatus
 
@@ -141,6 +142,7 @@ class Sequencer:
         """The peers with queued frames."""
         self._full = False
         self._sync_ns: deque[int] = deque(maxlen=_SYNC_SAMPLES)
+        self._sync_times = Histogram()
         self._report_start()
         self._record_start(loss, ticking)
         self._start = self.log.end
@@ -381,6 +383,7 @@ class Sequencer:
                 self._fail(outcome)
             return
         self._sync_ns.append(outcome.sync_ns)
+        self._sync_times.observe(outcome.sync_ns)
         synced: dict[Appender, End] = {}
         while self._unsynced and self._unsynced[0][0] <= self.log.synced:
             block = self._unsynced.popleft()
@@ -532,6 +535,7 @@ class Sequencer:
                 free_bytes_low=disk_error is None and free_bytes < self.limits.log_free_bytes,
                 sync_us_p50=int(statistics.median(syncs)) // 1000 if syncs else 0,
                 failed=self.failed or disk_error,
+                sync_times=self._sync_times,
             ),
             damage=[str(damage) for damage in self.log.reader.damage.values()],
             committers={committer.name: committer.status(self.log.end) for committer in self._committers},

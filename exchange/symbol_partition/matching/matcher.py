@@ -38,6 +38,7 @@ from exchange.records.trading.order_entry import (
 from exchange.records.trading.order_stream import decode_order_stream
 from exchange.records.trading.reference_data import InstrumentDelisted, Listing, decode_reference_data
 from exchange.symbol_partition.book.instrument import Instrument
+from exchange.symbol_partition.matching.activity import Activity
 from exchange.symbol_partition.matching.budgets import Budgets
 from exchange.symbol_partition.matching.executor import Executor
 from exchange.symbol_partition.matching.handlers.connections import ConnectionStateHandler
@@ -103,6 +104,15 @@ class Matcher:
         """Yield the ClOrdIDs that must follow a delisted instrument, as one record of any size per participant."""
         for participant, ids in self._market.participants.items():
             yield ClOrdIdsMoved(symbol, self._partition, participant, *list_cl_ord_ids(ids, symbol))
+
+    @property
+    def activity(self) -> Activity:
+        """The orders and trades since this matcher was created, for inspection."""
+        return self._tape.activity
+
+    def count_resting_orders(self) -> int:
+        """Return the number of orders in all books, without visiting them."""
+        return sum(len(ids.live) for ids in self._market.participants.values())
 
     def reads(self, stream: str) -> bool:
         """Return True except for the matcher's own output, projections and stream bindings."""

@@ -55,6 +55,7 @@ from exchange.records.trading.trade_tape import (
 )
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import MakerFill, Order
+from exchange.symbol_partition.matching.activity import Activity
 from exchange.symbol_partition.matching.connection_tracker import ConnectionState
 from exchange.symbol_partition.matching.market import OrderSource
 from exchange.symbol_partition.matching.order_lookup import ResolvedOrder
@@ -76,6 +77,7 @@ class TapeWriter:
         self._to_budgets = (partition, BUDGETS)
         self._instruments = instruments
         self._buffer = bytearray()
+        self.activity = Activity()
         self.begin(0, 0)
 
     def begin(self, cause: int, now: int) -> list[tuple[Destination, bytes]]:
@@ -96,11 +98,15 @@ class TapeWriter:
         )  # fmt: skip
         self._outputs.append((self._destination, encode(record)))
         self._ordinal += 1
+        self.activity.orders[order.attributes.symbol] += 1
 
     def write_trade(self, fill: MakerFill, taker: Order, units: Units) -> bytes:
         """Write a Trade, which takes one ordinal for each side. `taker` must already include the fill."""
         maker, price, lots, leaves, notional = fill
         self._trades += 1
+        activity, symbol = self.activity, maker.attributes.symbol
+        activity.trades[symbol] += 1
+        activity.lots[symbol, units] += lots
         maker_half = TradeHalf(
             maker.participant, maker.session, maker.route, maker.position, maker.cl_ord_id, maker.attributes,
             maker.attributes.quantity - leaves, leaves, pack_notional(notional),

@@ -1,0 +1,56 @@
+"""Measures the time from reading a new order to writing its first report (decision 84). Sans-I/O."""
+
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Sequence
+
+from exchange.telemetry.histogram import Histogram
+
+MessageKey = tuple[int, int]
+"""The sequence index and MsgSeqNum of an inbound message."""
+
+
+class LatencyTracker:
+    """Times the orders of one connection. Times are in monotonic nanoseconds.
+
+    The orders of one read share a receive time, so the work is per read and not per order. A symbol partition answers
+    a session's requests in order. Only the last `max_reads` reads are kept for each partition: `in_flight_orders`
+    covers all that are unanswered.
+    """
+
+    def __init__(self, histogram: Histogram, max_reads: int) -> None:
+        self._histogram = histogram
+        self._max_reads = max_reads
+        self._reads: dict[str, deque[tuple[MessageKey, int]]] = {}
+        """By symbol partition: the first request of each read, and its receive time."""
+        self.unwritten: deque[tuple[int, int, int]] = deque()
+        """Reports in the output that the message store holds: journal position, receive time and number of orders."""
+
+    def on_published(self, partition: str, first: MessageKey, received: int) -> None:
+        """Record that the requests from `first` on were read at `received` and published to a partition."""
+        reads = self._reads.get(partition)
+        if reads is None:
+            reads = self._reads[partition] = deque(maxlen=self._max_reads + 1)
+        reads.append((first, received))
+
+    def on_reported(self, partition: str, orders: Sequence[MessageKey], journal_position: int) -> None:
+        """Record that the first reports of one or more `orders` will be journalled at `journal_position`."""
+        reads = self._reads.get(partition)
+        if not reads:
+            return
+        start = bisect_left(orders, reads[0][0])  # skips the orders of an earlier connection
+        while len(reads) > 1 and reads[1][0] <= orders[-1]:
+            _, received = reads.popleft()
+            end = bisect_left(orders, reads[0][0], start)
+            if end > start:
+                self.unwritten.append((journal_position, received, end - start))
+                start = end
+        if start < len(orders):
+            self.unwritten.append((journal_position, reads[0][1], len(orders) - start))
+
+    def on_written(self, journal_end: int, now: int) -> None:
+        """Observe the latency of the orders whose reports are below `journal_end` and have just been written."""
+        unwritten = self.unwritten
+        while unwritten and unwritten[0][0] < journal_end:
+            _, received, count = unwritten.popleft()
+            self._histogram.observe(now - received, count)
