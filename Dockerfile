@@ -1,4 +1,4 @@
-# One image for every process of the venue; docker-compose.yml starts one container for each.
+# One image for a whole venue or for one of its processes (docs/operators/deployment.md).
 FROM python:3.11-slim-bookworm
 
 WORKDIR /opt/ordinal
@@ -15,7 +15,8 @@ COPY config config
 
 USER ordinal
 VOLUME /data
-# FIX order entry, FIX drop copy, monitor, ledger API
+# FIX order entry, FIX drop copy, FIX market data, monitor, ledger API
 EXPOSE 9001 9002 9003 9080 9070
+HEALTHCHECK --interval=10s --timeout=15s --start-period=60s CMD ["ordinal", "health", "/data"]
 ENTRYPOINT ["ordinal"]
 CMD ["run", "config/demo.toml", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]

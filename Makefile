@@ -112,18 +112,24 @@ $(BIN)/pip:
 		|| { echo 'missing: the venv module (Debian: apt-get install python3-venv)' >&2; exit 1; }
 	$(PYTHON) -m venv $(VENV)
 
-# Install the Debian package $(2) unless the command $(1) succeeds. Without root, the tests that need it report a skip.
+# Install the Debian package $(2) unless the command $(1) succeeds, and then run $(3), if given.
+# Without root, the tests that need the package report a skip.
 define system_package
 	@$(1) >/dev/null 2>&1 || test "$$(id -u)" != 0 || ! command -v apt-get >/dev/null \
-		|| { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(2); } \
+		|| { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(2) \
+		&& $(or $(3),true); } \
 		>/dev/null 2>&1 || echo '$(2) could not be installed'
 endef
 
-# The tests validate docker-compose.yml, which needs no container engine, and start their own PostgreSQL servers.
+# Debian starts a server when it is installed, and at every boot.
+disable_service = { systemctl disable --now $(1); update-rc.d $(1) disable; invoke-rc.d $(1) stop; true; }
+
+# The tests validate docker-compose.yml, which needs no container engine, and start their own PostgreSQL and Prometheus.
 .PHONY: system-packages
 system-packages:
 	$(call system_package,command -v docker-compose,docker-compose)
 	$(call system_package,ls /usr/lib/postgresql/*/bin/initdb,postgresql)
+	$(call system_package,command -v prometheus,prometheus,$(call disable_service,prometheus))
 
 # The console's tests drive a headless browser.
 .PHONY: chromium

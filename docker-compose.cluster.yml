@@ -5,6 +5,13 @@
 # To lose a node, and to bring it back:
 #   docker-compose -f docker-compose.cluster.yml kill n1 nats-n1
 #   docker-compose -f docker-compose.cluster.yml start nats-n1 n1
+# To also start Prometheus, and Grafana at http://127.0.0.1:3000:
+#   docker-compose -f docker-compose.cluster.yml --profile monitoring up --build
+
+x-probe: &probe
+  interval: 10s
+  timeout: 15s
+  start_period: 60s
 
 x-ordinal: &ordinal
   image: ordinal-exchange
@@ -14,10 +21,11 @@ x-node: &node
   <<: *ordinal
   network_mode: "service:network"
   restart: unless-stopped
-  stop_grace_period: 1m
+  stop_grace_period: 3m
+  healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data"]}
 
 x-nats: &nats
-  image: nats:2.15
+  image: nats:2.15-alpine  # has `nc`, for the healthcheck
   network_mode: "service:network"
   restart: unless-stopped
   command: ["--config", "/data/nats.conf"]
@@ -29,6 +37,7 @@ services:
     init: true
     restart: unless-stopped
     entrypoint: ["sleep", "infinity"]
+    healthcheck: {<<: *probe, test: ["CMD", "true"]}
     ports:
       - "127.0.0.1:9001:9001"
       - "127.0.0.1:9002:9002"
@@ -47,12 +56,14 @@ services:
     network_mode: none
     volumes: ["n1:/data"]
     command: ["nats-config", "config/cluster.toml", "--node", "n1", "--data", "/data"]
+    healthcheck: {disable: true}
 
   nats-n1:
     <<: *nats
     volumes: ["n1:/data"]
     depends_on:
       config-n1: {condition: service_completed_successfully}
+    healthcheck: {<<: *probe, test: ["CMD", "nc", "-z", "127.0.0.1", "9041"]}
 
   n1:
     <<: *node
@@ -65,12 +76,14 @@ services:
     network_mode: none
     volumes: ["n2:/data"]
     command: ["nats-config", "config/cluster.toml", "--node", "n2", "--data", "/data"]
+    healthcheck: {disable: true}
 
   nats-n2:
     <<: *nats
     volumes: ["n2:/data"]
     depends_on:
       config-n2: {condition: service_completed_successfully}
+    healthcheck: {<<: *probe, test: ["CMD", "nc", "-z", "127.0.0.1", "9042"]}
 
   n2:
     <<: *node
@@ -83,12 +96,14 @@ services:
     network_mode: none
     volumes: ["n3:/data"]
     command: ["nats-config", "config/cluster.toml", "--node", "n3", "--data", "/data"]
+    healthcheck: {disable: true}
 
   nats-n3:
     <<: *nats
     volumes: ["n3:/data"]
     depends_on:
       config-n3: {condition: service_completed_successfully}
+    healthcheck: {<<: *probe, test: ["CMD", "nc", "-z", "127.0.0.1", "9043"]}
 
   n3:
     <<: *node
@@ -96,7 +111,36 @@ services:
     depends_on: [nats-n1, nats-n2, nats-n3]
     command: ["run", "config/cluster.toml", "--node", "n3", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]
 
+  prometheus:
+    profiles: ["monitoring"]
+    image: prom/prometheus:v2.53.0
+    restart: unless-stopped
+    ports: ["127.0.0.1:9090:9090"]
+    volumes:
+      - ./config/monitoring/prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ./config/monitoring/alerts.yml:/etc/prometheus/alerts.yml:ro
+      - ./config/monitoring/compose/cluster-targets.yml:/etc/prometheus/targets.yml:ro
+      - prometheus:/prometheus
+    healthcheck: {<<: *probe, test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:9090/-/ready"]}
+
+  grafana:
+    profiles: ["monitoring"]
+    image: grafana/grafana:11.1.0
+    restart: unless-stopped
+    ports: ["127.0.0.1:3000:3000"]
+    depends_on: [prometheus]
+    environment:
+      PROMETHEUS_URL: http://prometheus:9090
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/ordinal.json
+    volumes:
+      - ./config/monitoring/grafana/provisioning/dashboards:/etc/grafana/provisioning/dashboards:ro
+      - ./config/monitoring/grafana/provisioning/datasources:/etc/grafana/provisioning/datasources:ro
+      - ./config/monitoring/grafana/dashboards:/etc/grafana/dashboards:ro
+    healthcheck: {<<: *probe, test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:3000/api/health"]}
+
 volumes:
   n1: {}
   n2: {}
   n3: {}
+  prometheus: {}

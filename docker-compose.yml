@@ -5,11 +5,19 @@
 #   docker-compose --profile bots up --build
 # To also book the member ACME's drop copy into PostgreSQL:
 #   docker-compose --profile dropcopy up --build
+# To also start Prometheus, and Grafana at http://127.0.0.1:3000:
+#   docker-compose --profile monitoring up --build
+
+x-probe: &probe
+  interval: 10s
+  timeout: 15s
+  start_period: 60s
 
 x-connected-process: &connected-process
   image: ordinal-exchange
   build: .
   restart: unless-stopped
+  stop_grace_period: 15s
   volumes: ["data:/data"]
 
 x-process: &process
@@ -20,46 +28,57 @@ services:
   sequencer:
     <<: *process
     command: ["process", "config/demo.toml", "sequencer", "--data", "/data"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "sequencer"]}
 
   matcher-a:
     <<: *process
     command: ["process", "config/demo.toml", "matcher-a", "--data", "/data"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "matcher-a"]}
 
   matcher-b:
     <<: *process
     command: ["process", "config/demo.toml", "matcher-b", "--data", "/data"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "matcher-b"]}
 
   partitioner-a:
     <<: *process
     command: ["process", "config/demo.toml", "partitioner-a", "--data", "/data"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "partitioner-a"]}
 
   partitioner-b:
     <<: *process
     command: ["process", "config/demo.toml", "partitioner-b", "--data", "/data"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "partitioner-b"]}
 
   clock-a:
     <<: *process
     command: ["process", "config/demo.toml", "clock-a", "--data", "/data"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "clock-a"]}
 
   clock-b:
     <<: *process
     command: ["process", "config/demo.toml", "clock-b", "--data", "/data"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "clock-b"]}
 
   marketdata-a:
     <<: *process
     command: ["process", "config/demo.toml", "marketdata-a", "--data", "/data"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "marketdata-a"]}
 
   marketdata-b:
     <<: *process
     command: ["process", "config/demo.toml", "marketdata-b", "--data", "/data"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "marketdata-b"]}
 
   clearing-a:
     <<: *process
     command: ["process", "config/demo.toml", "clearing-a", "--data", "/data"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "clearing-a"]}
 
   clearing-b:
     <<: *process
     command: ["process", "config/demo.toml", "clearing-b", "--data", "/data"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "clearing-b"]}
 
   gateway-1:
     <<: *connected-process
@@ -67,6 +86,7 @@ services:
     depends_on:
       operator: {condition: service_completed_successfully}
     command: ["process", "config/demo.toml", "gateway-1", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "gateway-1"]}
 
   gateway-md:
     <<: *connected-process
@@ -74,11 +94,13 @@ services:
     depends_on:
       operator: {condition: service_completed_successfully}
     command: ["process", "config/demo.toml", "gateway-md", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "gateway-md"]}
 
   monitor:
     <<: *connected-process
     ports: ["127.0.0.1:9080:9080"]
     command: ["process", "config/demo.toml", "monitor", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "monitor"]}
 
   ledger:
     <<: *connected-process
@@ -86,12 +108,14 @@ services:
     depends_on:
       operator: {condition: service_completed_successfully}
     command: ["process", "config/demo.toml", "ledger", "--data", "/data", "--host", "0.0.0.0", "--plain-tcp"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "ledger"]}
 
   # Publishes any reference data in the config that the venue does not have yet, then exits.
   operator:
     <<: *process
     restart: on-failure
     command: ["process", "config/demo.toml", "operator", "--data", "/data"]
+    healthcheck: {disable: true}
 
   dropcopy:
     profiles: ["dropcopy"]
@@ -102,6 +126,9 @@ services:
     depends_on: [postgres, gateway-1]
     environment: {ORDINAL_DROPCOPY_DB: "postgresql://dropcopy:demo@postgres/dropcopy"}
     command: ["dropcopy", "run", "config/dropcopy.toml", "--connect", "gateway-1:9002", "--http", "0.0.0.0:9180"]
+    healthcheck:
+      <<: *probe
+      test: ["CMD", "python", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1:9180/health/ready')"]
 
   # Shares the gateway's network, so that it finds the order-entry port on loopback.
   bots:
@@ -110,6 +137,7 @@ services:
     network_mode: "service:gateway-1"
     depends_on: [ledger]
     command: ["process", "config/demo.toml", "bots", "--data", "/data"]
+    healthcheck: {<<: *probe, test: ["CMD", "ordinal", "health", "/data", "bots"]}
 
   postgres:
     profiles: ["dropcopy"]
@@ -117,7 +145,37 @@ services:
     restart: unless-stopped
     environment: {POSTGRES_USER: dropcopy, POSTGRES_PASSWORD: demo}
     volumes: ["postgres:/var/lib/postgresql/data"]
+    healthcheck: {<<: *probe, test: ["CMD", "pg_isready", "--username", "dropcopy"]}
+
+  prometheus:
+    profiles: ["monitoring"]
+    image: prom/prometheus:v2.53.0
+    restart: unless-stopped
+    ports: ["127.0.0.1:9090:9090"]
+    volumes:
+      - ./config/monitoring/prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ./config/monitoring/alerts.yml:/etc/prometheus/alerts.yml:ro
+      - ./config/monitoring/compose/targets.yml:/etc/prometheus/targets.yml:ro
+      - prometheus:/prometheus
+    healthcheck: {<<: *probe, test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:9090/-/ready"]}
+
+  grafana:
+    profiles: ["monitoring"]
+    image: grafana/grafana:11.1.0
+    restart: unless-stopped
+    ports: ["127.0.0.1:3000:3000"]
+    depends_on: [prometheus]
+    environment:
+      PROMETHEUS_URL: http://prometheus:9090
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/ordinal.json
+    volumes:
+      - ./config/monitoring/grafana/provisioning/dashboards:/etc/grafana/provisioning/dashboards:ro
+      - ./config/monitoring/grafana/provisioning/datasources:/etc/grafana/provisioning/datasources:ro
+      - ./config/monitoring/grafana/dashboards:/etc/grafana/dashboards:ro
+    healthcheck: {<<: *probe, test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:3000/api/health"]}
 
 volumes:
   data: {}
   postgres: {}
+  prometheus: {}

@@ -33,6 +33,7 @@ from operations.cli.admin_commands import admin_app
 from operations.cli.cluster_commands import nats_config, run_cluster
 from operations.cli.dropcopy_commands import dropcopy_app
 from operations.cli.fix_commands import certify, client, dictionary
+from operations.cli.health_command import health
 from operations.cli.init_command import init
 from operations.cli.invocation import invoke
 from operations.cli.ledger_commands import ledger_app
@@ -97,6 +98,7 @@ app.command()(init)
 app.command()(run)
 app.command()(run_cluster)
 app.command()(nats_config)
+app.command()(health)
 
 
 @app.command()

@@ -17,6 +17,8 @@ def main() -> None:
     set_up_logging("ordinal", "critical")  # by default, the log would be mixed into a command's output
     if sys.argv[1:2] == ["run"]:
         from operations.cli.venue_command import run_command
+    elif sys.argv[1:2] == ["health"]:
+        from operations.cli.health_command import run_command
     else:
         from operations.cli.app import run_command
 

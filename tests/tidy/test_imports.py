@@ -25,6 +25,7 @@ SANS_IO_MODULES = (
     "operations.order_flow.bots.strategies",
     "operations.order_flow.bots.trader",
     "operations.monitoring.pipeline",
+    "operations.monitoring.trading",
     "operations.order_flow.replay.player",
     "operations.supervisor.restarts",
 )
@@ -64,6 +65,10 @@ def test_process_imports_no_cli_or_config_library(entry: str) -> None:
 
 def test_supervisor_imports_no_other_command() -> None:
     assert {"rich", "backoffice", "xml"} & packages_loaded_by("operations.cli.venue_command") == set()
+
+
+def test_healthcheck_imports_no_config_or_other_command() -> None:
+    assert {"rich", "pydantic", "backoffice", "aiohttp"} & packages_loaded_by("operations.cli.health_command") == set()
 
 
 @pytest.mark.parametrize("entry", ["operations.cli.app", "exchange.hosting.run_decoders", "gateway.run_gateway"])

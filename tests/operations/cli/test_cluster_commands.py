@@ -174,6 +174,19 @@ def test_console_on_a_node_without_a_ledger_or_matcher(venue: RunningVenue, orde
     assert 'ordinal_process_up{process="matcher-b"} 1.0' in http(venue.port_base + 81, "/metrics")[1].splitlines()
 
 
+@pytest.mark.usefixtures("order_ids")
+def test_trading_metrics_and_healthcheck(venue: RunningVenue) -> None:
+    expected = {
+        'ordinal_orders_total{partition="sym-1",symbol="BETA"} 5.0',
+        'ordinal_trades_total{partition="sym-1",symbol="BETA"} 1.0',
+        'ordinal_volume_total{partition="sym-1",symbol="BETA"} 40.0',
+        'ordinal_resting_orders{partition="sym-1"} 4.0',
+        'ordinal_order_latency_seconds_count{gateway="gateway-1"} 5.0',
+    }
+    wait_for(lambda: expected - set(http(venue.port_base + 80, "/metrics")[1].splitlines()), set())
+    wait_for(lambda: ordinal("health", str(venue.data / "n2")).returncode, 0)
+
+
 def test_admin(run: Run, venue: RunningVenue, order_ids: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     for line, expected in (
         ("instrument halt ALFA --why test", "ALFA halted: sym-1 position N"),

@@ -1,5 +1,7 @@
 """The tape writer numbers any sequence of reports, and reports each fill with its own quantities."""
 
+from decimal import Decimal
+
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.trade_tape import decode_tape
 from exchange.symbol_partition.book.instrument import Instrument
@@ -21,3 +23,13 @@ def test_maker_that_fills_twice_around_a_cancel() -> None:
     assert (first.ordinal, canceled.ordinal, second.ordinal) == (0, 2, 3)
     assert (first.number, first.maker.cum_qty, first.maker.leaves_qty, first.maker.notional) == (1, 3, 7, 21)
     assert (second.number, second.maker.cum_qty, second.maker.leaves_qty, second.maker.notional) == (2, 10, 0, 70)
+
+
+def test_volume_is_counted_in_the_units_of_each_trade() -> None:
+    instrument = Instrument("ALFA", UNITS, 100, None)
+    tape = TapeWriter("sym-1", {"ALFA": instrument})
+    asks = instrument.book.asks
+    asks.add(make_order("M", 7, 10))
+    for lots, units in ((3, (1, 2, 100, 0)), (7, (1, 2, 5, 4))):
+        tape.write_trade(asks.match(7, lots)[0], make_order("T", 7, lots), units)
+    assert (tape.activity.trades, tape.activity.sum_volumes()) == ({"ALFA": 2}, {"ALFA": Decimal("300.0035")})

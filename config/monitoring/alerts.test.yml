@@ -1,0 +1,240 @@
+# Cases for `promtool test rules`. Samples are one minute apart. Each alert is checked before and after it fires.
+rule_files: [alerts.yml]
+tests:
+  - name: one monitor of a cluster is enough
+    interval: 1m
+    input_series:
+      - series: 'up{job="ordinal",instance="m1"}'
+        values: '1 0x5'
+      - series: 'up{job="ordinal",instance="m2"}'
+        values: '1 1 1 0x3'
+      - series: 'up{job="other",instance="x"}'
+        values: '0x6'
+    alert_rule_test:
+      - {alertname: OrdinalMonitorDown, eval_time: 3m, exp_alerts: []}
+      - alertname: OrdinalMonitorDown
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {job: ordinal, severity: critical}
+            exp_annotations:
+              summary: "No monitor of ordinal can be scraped."
+              runbook: docs/operators/monitoring.md#ordinalmonitordown
+
+  - name: a node in a minority does not fail the venue
+    interval: 1m
+    input_series:
+      - series: 'ordinal_health{job="ordinal",instance="m1",status="failed"}'
+        values: '1x6'
+      - series: 'ordinal_health{job="ordinal",instance="m2",status="failed"}'
+        values: '0 0 0 1x3'
+    alert_rule_test:
+      - {alertname: OrdinalFailed, eval_time: 3m, exp_alerts: []}
+      - alertname: OrdinalFailed
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {job: ordinal, severity: critical}
+            exp_annotations:
+              summary: "The health of ordinal is failed."
+              runbook: docs/operators/monitoring.md#ordinalfailed
+
+  - name: a short degradation is ignored
+    interval: 1m
+    input_series:
+      - series: 'ordinal_health{job="ordinal",instance="m",status="degraded"}'
+        values: '1 0 1x4'
+    alert_rule_test:
+      - {alertname: OrdinalDegraded, eval_time: 3m, exp_alerts: []}
+      - alertname: OrdinalDegraded
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {job: ordinal, severity: warning}
+            exp_annotations:
+              summary: "The health of ordinal is degraded."
+              runbook: docs/operators/monitoring.md#ordinaldegraded
+
+  - name: each kind of difference alerts at once
+    interval: 1m
+    input_series:
+      - series: 'ordinal_replica_differences_total{job="ordinal",instance="m",sequencer="sequencer"}'
+        values: '0 1'
+      - series: 'ordinal_replica_states_differ{job="ordinal-2",instance="m",partition="sym-1"}'
+        values: '0 1'
+      - series: 'ordinal_audit_difference{job="ordinal-3",instance="m",partition="sym-1"}'
+        values: '0 1'
+    alert_rule_test:
+      - {alertname: OrdinalOutputDiffers, eval_time: 0m, exp_alerts: []}
+      - alertname: OrdinalOutputDiffers
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: ordinal, severity: critical}
+            exp_annotations:
+              summary: "Replicas or the audit of ordinal disagree."
+              runbook: docs/operators/monitoring.md#ordinaloutputdiffers
+          - exp_labels: {job: ordinal-2, severity: critical}
+            exp_annotations:
+              summary: "Replicas or the audit of ordinal-2 disagree."
+              runbook: docs/operators/monitoring.md#ordinaloutputdiffers
+          - exp_labels: {job: ordinal-3, severity: critical}
+            exp_annotations:
+              summary: "Replicas or the audit of ordinal-3 disagree."
+              runbook: docs/operators/monitoring.md#ordinaloutputdiffers
+
+  - name: the third restart alerts
+    interval: 1m
+    input_series:
+      - series: 'ordinal_process_start_time_seconds{job="ordinal",instance="m",process="matcher-a"}'
+        values: '1 2 3 3 4'
+    alert_rule_test:
+      - {alertname: OrdinalProcessRestarting, eval_time: 3m, exp_alerts: []}
+      - alertname: OrdinalProcessRestarting
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {job: ordinal, process: matcher-a, severity: warning}
+            exp_annotations:
+              summary: "matcher-a has restarted three times in 15 minutes."
+              runbook: docs/operators/monitoring.md#ordinalprocessrestarting
+
+  - name: a small disk and a filling disk alert
+    interval: 1m
+    input_series:
+      - series: 'ordinal_log_free_bytes{job="ordinal",instance="m",sequencer="filling"}'
+        values: '100000000000-1000000000x20'
+      - series: 'ordinal_log_free_bytes{job="ordinal",instance="m",sequencer="small"}'
+        values: '1000000000x20'
+      - series: 'ordinal_log_free_bytes{job="ordinal",instance="m",sequencer="large"}'
+        values: '100000000000-1000000x20'
+    alert_rule_test:
+      - {alertname: OrdinalDiskFilling, eval_time: 9m, exp_alerts: []}
+      - alertname: OrdinalDiskFilling
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: ordinal, sequencer: filling, severity: warning}
+            exp_annotations:
+              summary: "The disk of filling has under 2 GiB free, or will be full within 4 hours."
+              runbook: docs/operators/monitoring.md#ordinaldiskfilling
+          - exp_labels: {job: ordinal, sequencer: small, severity: warning}
+            exp_annotations:
+              summary: "The disk of small has under 2 GiB free, or will be full within 4 hours."
+              runbook: docs/operators/monitoring.md#ordinaldiskfilling
+
+  - name: only the slow disk alerts
+    interval: 1m
+    input_series:
+      - series: 'ordinal_log_sync_seconds_bucket{job="ordinal",instance="m",sequencer="sequencer",le="0.05"}'
+        values: '0+0x20'
+      - series: 'ordinal_log_sync_seconds_bucket{job="ordinal",instance="m",sequencer="sequencer",le="1.0"}'
+        values: '0+10x20'
+      - series: 'ordinal_log_sync_seconds_bucket{job="ordinal",instance="m",sequencer="sequencer",le="+Inf"}'
+        values: '0+10x20'
+      - series: 'ordinal_log_sync_seconds_bucket{job="ordinal-good",instance="m",sequencer="sequencer",le="0.05"}'
+        values: '0+10x20'
+      - series: 'ordinal_log_sync_seconds_bucket{job="ordinal-good",instance="m",sequencer="sequencer",le="1.0"}'
+        values: '0+10x20'
+      - series: 'ordinal_log_sync_seconds_bucket{job="ordinal-good",instance="m",sequencer="sequencer",le="+Inf"}'
+        values: '0+10x20'
+    alert_rule_test:
+      - {alertname: OrdinalSlowSync, eval_time: 5m, exp_alerts: []}
+      - alertname: OrdinalSlowSync
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {job: ordinal, sequencer: sequencer, severity: warning}
+            exp_annotations:
+              summary: "The 99th percentile of the sync time of sequencer is above 50 ms."
+              runbook: docs/operators/monitoring.md#ordinalslowsync
+
+  - name: only the slow gateway alerts
+    interval: 1m
+    input_series:
+      - series: 'ordinal_order_latency_seconds_bucket{job="ordinal",instance="m",gateway="gateway-1",le="0.1"}'
+        values: '0+0x20'
+      - series: 'ordinal_order_latency_seconds_bucket{job="ordinal",instance="m",gateway="gateway-1",le="1.0"}'
+        values: '0+10x20'
+      - series: 'ordinal_order_latency_seconds_bucket{job="ordinal",instance="m",gateway="gateway-1",le="+Inf"}'
+        values: '0+10x20'
+      - series: 'ordinal_order_latency_seconds_bucket{job="ordinal-good",instance="m",gateway="gateway-1",le="0.1"}'
+        values: '0+10x20'
+      - series: 'ordinal_order_latency_seconds_bucket{job="ordinal-good",instance="m",gateway="gateway-1",le="1.0"}'
+        values: '0+10x20'
+      - series: 'ordinal_order_latency_seconds_bucket{job="ordinal-good",instance="m",gateway="gateway-1",le="+Inf"}'
+        values: '0+10x20'
+    alert_rule_test:
+      - {alertname: OrdinalHighOrderLatency, eval_time: 5m, exp_alerts: []}
+      - alertname: OrdinalHighOrderLatency
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {job: ordinal, gateway: gateway-1, severity: warning}
+            exp_annotations:
+              summary: "The 99th percentile of the order latency of gateway-1 is above 100 ms."
+              runbook: docs/operators/monitoring.md#ordinalhighorderlatency
+
+  - name: rejects alert if they are both frequent and a large share
+    interval: 1m
+    input_series:
+      - series: 'ordinal_orders_total{job="ordinal",instance="m",symbol="ALFA"}'
+        values: '0x20'
+      - series: 'ordinal_rejects_total{job="ordinal",instance="m",code="PRICE_OFF_TICK"}'
+        values: '0+600x20'
+      - series: 'ordinal_rejects_total{job="ordinal",instance="m",code="THROTTLED"}'
+        values: '0+30x20'
+      - series: 'ordinal_orders_total{job="ordinal-good",instance="m",symbol="ALFA"}'
+        values: '0+60000x20'
+      - series: 'ordinal_rejects_total{job="ordinal-good",instance="m",code="ORDER_ENDED"}'
+        values: '0+600x20'
+    alert_rule_test:
+      - {alertname: OrdinalManyRejects, eval_time: 5m, exp_alerts: []}
+      - alertname: OrdinalManyRejects
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {job: ordinal, code: PRICE_OFF_TICK, severity: warning}
+            exp_annotations:
+              summary: "PRICE_OFF_TICK rejects exceed one per second and 20% of the accepted orders."
+              runbook: docs/operators/monitoring.md#ordinalmanyrejects
+
+  - name: only a long halt alerts
+    interval: 1m
+    input_series:
+      - series: 'ordinal_instrument_status{job="ordinal",instance="m",symbol="ALFA",status="halted"}'
+        values: '1x20'
+      - series: 'ordinal_instrument_status{job="ordinal",instance="m",symbol="BETA",status="halted"}'
+        values: '1x5 0x15'
+      - series: 'ordinal_instrument_status{job="ordinal",instance="m",symbol="BETA",status="continuous"}'
+        values: '1x20'
+    alert_rule_test:
+      - {alertname: OrdinalInstrumentHalted, eval_time: 14m, exp_alerts: []}
+      - alertname: OrdinalInstrumentHalted
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: ordinal, symbol: ALFA, severity: info}
+            exp_annotations:
+              summary: "ALFA has been halted for 15 minutes."
+              runbook: docs/operators/monitoring.md#ordinalinstrumenthalted
+
+  - name: a backlog that drains is ignored
+    interval: 1m
+    input_series:
+      - series: 'ordinal_drop_copy_lag_records{job="ordinal",instance="m",gateway="gateway-1"}'
+        values: '5000 0 5000x4'
+    alert_rule_test:
+      - {alertname: OrdinalDropCopyLagging, eval_time: 3m, exp_alerts: []}
+      - alertname: OrdinalDropCopyLagging
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {job: ordinal, gateway: gateway-1, severity: warning}
+            exp_annotations:
+              summary: "A drop-copy session of gateway-1 is more than 1,000 records behind."
+              runbook: docs/operators/monitoring.md#ordinaldropcopylagging
+
+  - name: only a new clearing alert counts
+    interval: 1m
+    input_series:
+      - series: 'ordinal_ledger_alerts_total{job="ordinal",instance="m",process="ledger",reason="overdraft"}'
+        values: '7 7 7 8'
+    alert_rule_test:
+      - {alertname: OrdinalClearingAlert, eval_time: 2m, exp_alerts: []}
+      - alertname: OrdinalClearingAlert
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: ordinal, reason: overdraft, severity: warning}
+            exp_annotations:
+              summary: "The ledger has raised a clearing alert: overdraft."
+              runbook: docs/operators/monitoring.md#ordinalclearingalert

@@ -1,0 +1,109 @@
+# Alert rules for a venue. Adjust the thresholds to yours, and check the result with
+#   promtool test rules alerts.test.yml
+# Every monitor of a cluster exports the whole venue, so the rules combine instances with max or min, never with sum.
+groups:
+  - name: ordinal
+    rules:
+      - alert: OrdinalMonitorDown
+        expr: max by (job) (up{job=~"ordinal.*"}) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No monitor of {{ $labels.job }} can be scraped."
+          runbook: docs/operators/monitoring.md#ordinalmonitordown
+
+      - alert: OrdinalFailed
+        expr: min by (job) (ordinal_health{status="failed"}) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The health of {{ $labels.job }} is failed."
+          runbook: docs/operators/monitoring.md#ordinalfailed
+
+      - alert: OrdinalDegraded
+        expr: max by (job) (ordinal_health{status="degraded"}) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The health of {{ $labels.job }} is degraded."
+          runbook: docs/operators/monitoring.md#ordinaldegraded
+
+      - alert: OrdinalOutputDiffers
+        expr: |
+          max by (job) (ordinal_replica_differences_total) > 0
+          or max by (job) (ordinal_replica_states_differ) > 0
+          or max by (job) (ordinal_audit_difference) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Replicas or the audit of {{ $labels.job }} disagree."
+          runbook: docs/operators/monitoring.md#ordinaloutputdiffers
+
+      - alert: OrdinalProcessRestarting
+        expr: max by (job, process) (changes(ordinal_process_start_time_seconds[15m])) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.process }} has restarted three times in 15 minutes."
+          runbook: docs/operators/monitoring.md#ordinalprocessrestarting
+
+      - alert: OrdinalDiskFilling
+        expr: |
+          min by (job, sequencer) (ordinal_log_free_bytes) < 2 * 2^30
+          or min by (job, sequencer) (predict_linear(ordinal_log_free_bytes[1h], 4 * 3600)) < 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.sequencer }} has under 2 GiB free, or will be full within 4 hours."
+          runbook: docs/operators/monitoring.md#ordinaldiskfilling
+
+      - alert: OrdinalSlowSync
+        expr: max by (job, sequencer) (histogram_quantile(0.99, rate(ordinal_log_sync_seconds_bucket[5m]))) > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The 99th percentile of the sync time of {{ $labels.sequencer }} is above 50 ms."
+          runbook: docs/operators/monitoring.md#ordinalslowsync
+
+      - alert: OrdinalHighOrderLatency
+        expr: max by (job, gateway) (histogram_quantile(0.99, rate(ordinal_order_latency_seconds_bucket[5m]))) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The 99th percentile of the order latency of {{ $labels.gateway }} is above 100 ms."
+          runbook: docs/operators/monitoring.md#ordinalhighorderlatency
+
+      - alert: OrdinalManyRejects
+        expr: |
+          max by (job, code) (sum by (job, instance, code) (rate(ordinal_rejects_total[5m]))) > 1
+          and
+          max by (job, code) (
+            sum by (job, instance, code) (rate(ordinal_rejects_total[5m]))
+            / on (job, instance) group_left sum by (job, instance) (rate(ordinal_orders_total[5m]))
+          ) > 0.2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.code }} rejects exceed one per second and 20% of the accepted orders."
+          runbook: docs/operators/monitoring.md#ordinalmanyrejects
+
+      - alert: OrdinalInstrumentHalted
+        expr: max by (job, symbol) (ordinal_instrument_status{status="halted"}) == 1
+        for: 15m
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.symbol }} has been halted for 15 minutes."
+          runbook: docs/operators/monitoring.md#ordinalinstrumenthalted
+
+      - alert: OrdinalDropCopyLagging
+        expr: max by (job, gateway) (ordinal_drop_copy_lag_records) > 1000
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A drop-copy session of {{ $labels.gateway }} is more than 1,000 records behind."
+          runbook: docs/operators/monitoring.md#ordinaldropcopylagging
+
+      - alert: OrdinalClearingAlert
+        expr: max by (job, reason) (increase(ordinal_ledger_alerts_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The ledger has raised a clearing alert: {{ $labels.reason }}."
+          runbook: docs/operators/monitoring.md#ordinalclearingalert

@@ -1,0 +1,2 @@
+# Replaces targets.yml in docker-compose.yml.
+- targets: ["monitor:9080"]

@@ -1,0 +1,80 @@
+"""The gateway's measurements: order latency and drop-copy lag."""
+
+from exchange.telemetry.histogram import BOUNDS_NS, Histogram
+from gateway.sessions.order_latency import LatencyTracker
+from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+
+
+def test_a_bucket_includes_its_upper_bound() -> None:
+    histogram = Histogram()
+    histogram.observe(50_000)
+    histogram.observe(50_001, 2)
+    histogram.observe(BOUNDS_NS[-1] + 1)
+    assert (histogram.counts, histogram.sum_ns) == ([1, 2, *[0] * 14, 1], 10_000_150_003)
+
+
+def test_each_order_is_timed_from_its_own_read() -> None:
+    histogram = Histogram()
+    tracker = LatencyTracker(histogram, 10)
+    tracker.on_published("sym-1", (0, 2), 100)
+    tracker.on_published("sym-2", (0, 3), 100)
+    tracker.on_published("sym-1", (0, 5), 200)  # only a cancel
+    tracker.on_published("sym-1", (0, 6), 300)
+    tracker.on_reported("sym-1", [(0, 2), (0, 4), (0, 6)], 7)
+    tracker.on_reported("sym-1", [(0, 7)], 8)
+    tracker.on_reported("sym-2", [(0, 3)], 9)
+    totals = []
+    for journal_end, now in ((7, 500), (8, 1_000), (10, 2_000)):
+        tracker.on_written(journal_end, now)
+        totals.append((sum(histogram.counts), histogram.sum_ns))
+    assert totals == [(0, 0), (3, 900 + 900 + 700), (5, 2_500 + 1_700 + 1_900)]
+
+
+def test_orders_of_an_earlier_connection_are_not_timed() -> None:
+    histogram = Histogram()
+    tracker = LatencyTracker(histogram, 10)
+    tracker.on_reported("sym-1", [(0, 40)], 1)
+    tracker.on_published("sym-1", (1, 2), 100)
+    tracker.on_reported("sym-1", [(0, 41), (1, 2)], 1)
+    tracker.on_written(2, 130)
+    assert (sum(histogram.counts), histogram.sum_ns) == (1, 30)
+
+
+def count_timed(running: Venue) -> int:
+    return sum(running.gateway.status().order_latency.counts)
+
+
+@on_uvloop
+async def test_only_the_first_report_of_a_new_order_is_timed() -> None:
+    async with venue() as running:
+        acme = await running.logged_on()
+        orders = ("buy 10 ALFA 9.90", "sell 4 ALFA 9.90", "buy 1 GAMA 1.00", "buy 1 ALFA 9.905")
+        await acme.send(b"".join(acme.order_frame(f"A{number}", terms) for number, terms in enumerate(orders)))
+        await acme.frames(6)
+        assert count_timed(running) == 4
+        await acme.cancel("C1", "A0")
+        await acme.send(acme.frame("2", "7=2|16=7|"))
+        await acme.frames(7)
+        assert count_timed(running) == 4
+
+
+def list_lags(running: Venue) -> dict[str, int]:
+    return {row.name: row.drop_copy_lag for row in running.gateway.status().sessions if row.drop_copy_lag is not None}
+
+
+@on_uvloop
+async def test_drop_copy_lag_grows_while_the_client_does_not_read() -> None:
+    async with venue(outbound_bytes=65_536) as running:
+        await running.set_scopes()
+        assert list_lags(running) == {}
+        copy = await running.logged_on("ACME-DC", heart_bt_int=300, receive_buffer=4_096)
+        acme = await running.logged_on(heart_bt_int=300)
+        sent = 0
+        while list_lags(running)["ACME-DC"] < 200:
+            terms = ("buy 1 ALFA 9.90", "buy 1 GAMA 9.90")
+            await acme.send(b"".join(acme.order_frame(f"A{sent + n}", terms[n % 2]) for n in range(100)))
+            sent += len(await acme.frames(100))
+        copied = running.next_out("ACME-DC") - 2
+        assert list_lags(running) == {"ACME-DC": sent - copied}
+        await copy.frames(sent)
+        await until(lambda: list_lags(running) == {"ACME-DC": 0})
