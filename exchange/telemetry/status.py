@@ -168,7 +168,7 @@ class TradingStatus(Struct):
     """The end of the trade tape that the replica has computed."""
     resting_orders: int
     phases: dict[str, str]
-    """The trading phase of each listed instrument."""
+    """The name of the trading phase, by symbol."""
     orders: dict[str, int]
     """Accepted new orders."""
     trades: dict[str, int]

@@ -317,7 +317,7 @@ def _trading_metrics(totals: Mapping[str, PartitionTotals]) -> Iterator[Metric]:
         (((partition,), market.resting_orders) for partition, market in markets.items()),
     )  # fmt: skip
     yield _gauge(
-        "instrument_status", "1 for a listed instrument's current status.", (*labels, "status"),
+        "instrument_status", "1 for an instrument's current status.", (*labels, "status"),
         (
             ((partition, symbol, phase.lower()), float(phase == current))
             for partition, market in markets.items()
