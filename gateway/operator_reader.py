@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Mapping
 
+from exchange.records.platform.epochs import RecordsLost
 from exchange.records.positions import End, Position, StreamEnd
 from exchange.records.trading import operator_commands, reference_data
 from exchange.records.trading.listings import Listings
@@ -61,6 +62,7 @@ class OperatorReader:
         self.sessions = SessionDirectory()
         self.drop_copy_scopes: dict[str, list[tuple[int, Scope]]] = {}
         """By drop-copy session with this partition as its home: its scopes, each with its sequencing time."""
+        self.losses: list[RecordsLost] = []
         self.stall_timeout_ms: int | None = None
         self.end = 0
         self.commands_end: int | None = None
@@ -145,6 +147,8 @@ class OperatorReader:
                 self._reset_commands[command.session] = stream_position
                 if is_new:
                     self._on_reset()
+            elif isinstance(command, RecordsLost):
+                self.losses.append(command)
         self.changed.set()
 
     def resets_of(self, session: str, now: Instant) -> Resets:

@@ -21,6 +21,7 @@ from exchange.hosting.process_config import GatewayEntry, ProcessConfig, Session
 from exchange.market_data.feed import MarketDataFeed
 from exchange.market_data.limits import MarketDataLimits
 from exchange.records.partitions import SESSION
+from exchange.records.platform.epochs import RecordsLost
 from exchange.records.trading.reference_data import SessionAdded, SessionConfigured
 from exchange.streams.tls import server_context
 from exchange.symbol_partition.limits import MatcherLimits
@@ -49,7 +50,7 @@ from gateway.reports.stall_detector import StallDetector
 from gateway.sessions.acquirer import SessionAcquirer
 from gateway.sessions.context import SessionContext
 from gateway.sessions.credentials import LogonLimits
-from gateway.sessions.journal import Resets
+from gateway.sessions.journal import LOSS, Resets
 from gateway.sessions.passwords import Passwords, first_password
 
 _FIRST_HEARTBEAT_POLL_S = 0.01
@@ -102,7 +103,7 @@ class Gateway:
             self._add_session(session, entry.user_partitions[session.participant])
 
     def _create_port(self, application: Application) -> FixPort:
-        registry = SessionRegistry(application, self._acquirer, self._resets_of)
+        registry = SessionRegistry(application, self._acquirer, self._resets_of, self._list_losses)
         passwords = Passwords(self._clients[SESSION])
         logon_limits = self._config.limits.select(LogonLimits)
         message_log = self._message_log if self._entry.message_log else None
@@ -206,7 +207,12 @@ class Gateway:
             self._failed.set_exception(error)
 
     def _resets_of(self, session: SessionEntry) -> Resets:
-        return self._references[session.home_partition].resets_of(session.comp_id, instant())
+        resets = self._references[session.home_partition].resets_of(session.comp_id, instant())
+        losses = self._list_losses()
+        return {**resets, LOSS: max(loss.next_id for _, loss in losses)} if losses else resets
+
+    def _list_losses(self) -> list[tuple[str, RecordsLost]]:
+        return [(partition, loss) for partition, reader in self._references.items() for loss in reader.losses]
 
     def announce_resets(self) -> None:
         """Send advance notices of scheduled resets."""

@@ -1,14 +1,18 @@
 """Reads the books. Amounts are decimal text and times are nanoseconds since 1970 UTC, ready for JSON."""
 
+from collections.abc import Iterable
 from typing import TypedDict
 
 from sqlalchemy import Connection, select, text
 
 from backoffice.booking.entry import Action, Entry
 from backoffice.booking.positions import NetPosition
+from backoffice.config.calendar import SECOND
 from backoffice.config.model import DropCopyConfig
 from backoffice.database.amount import format_amount
-from backoffice.database.schema import fill_journal, net_positions
+from backoffice.database.schema import fill_journal, holes, net_positions
+from backoffice.database.venue_loss import DATA_LOST, parse_losses
+from backoffice.errors import InvalidInputError
 
 
 class PositionRow(TypedDict):
@@ -73,6 +77,25 @@ def read_fills(
         rows = connection.execute(query.order_by(fill_journal.c.sort_key.desc()).limit(limit))
         entries += (Entry(*row) for row in rows)
         entries = sorted(entries, key=lambda entry: (entry.sort_key, entry.id), reverse=True)[:limit]
+    return _format_entries(reversed(entries))
+
+
+def read_lost_fills(connection: Connection, hole_id: int) -> list[FillRow]:
+    """Return the booked fills that the venue no longer has, according to a DATA_LOST hole, in execution order.
+
+    It scans the whole journal. Raises InvalidInputError for any other hole.
+    """
+    detail = connection.execute(select(holes.c.detail).where(holes.c.id == hole_id)).scalar() or ""
+    if not (losses := parse_losses(detail)):
+        raise InvalidInputError(f"--hole: {hole_id} is not a {DATA_LOST} hole; see `ordinal dropcopy status`")
+    # A FIX 4.2 TransactTime may be truncated to seconds.
+    since = min(loss.after for loss in losses) - SECOND
+    query = select(fill_journal).filter_by(status="booked").where(fill_journal.c.transact_time >= since)
+    entries = (Entry(*row) for row in connection.execute(query.order_by(fill_journal.c.sort_key)))
+    return _format_entries(entry for entry in entries if any(loss.includes(entry.exec_id) for loss in losses))
+
+
+def _format_entries(entries: Iterable[Entry]) -> list[FillRow]:
     return [
         {
             "transact_time": entry.transact_time,
@@ -90,7 +113,7 @@ def read_fills(
             "generation": entry.generation,
             "log_position": entry.log_position,
         }
-        for entry in reversed(entries)
+        for entry in entries
     ]
 
 

@@ -7,6 +7,7 @@ from backoffice.config.calendar import SECOND
 from backoffice.config.model import DropCopyConfig, VenueProfile
 from backoffice.consumers.loop import HOLE, WATERMARK_AHEAD
 from backoffice.consumers.reporting import REPORTING_WRITE_FAILED
+from backoffice.database.venue_loss import DATA_LOST
 from backoffice.errors import USE_NEW_DATABASE
 from backoffice.monitoring.facts import ConsumerFacts, Facts, OpenHole
 
@@ -152,6 +153,11 @@ def _describe_hole(facts: Facts, profile: VenueProfile, now: int) -> str:
     description = f"hole {hole.id} at log position {hole.position}: {hole.detail}"
     if hole.detail.endswith(USE_NEW_DATABASE):
         return description
+    if hole.detail.startswith(DATA_LOST):
+        return (
+            f"{description}; `fills --hole {hole.id}` lists the booked fills that the venue no longer has;"
+            f" bust those that do not stand, then run `accept-loss --hole {hole.id}`"
+        )
     is_trying = _is_recent(source.updated_at, PROCESS_TIMEOUT_S, now) and (source.recovering or not source.connected)
     if is_trying and profile.feed_heartbeats and hole.kind != "unrecoverable":
         return f"{description}; wait while the recorder tries to recover it"

@@ -16,6 +16,7 @@ import msgspec
 
 from backoffice.config.calendar import SECOND
 from backoffice.database.log import LogRow, ResolutionKind
+from backoffice.database.venue_loss import DATA_LOST, parse_losses
 from backoffice.errors import USE_NEW_DATABASE
 from backoffice.recorder.batch import Hole, HoleKind, Resolution, decode_text
 from gateway.fix.codec.fields import Fields, parse_seq_num, parse_timestamp, parse_unsigned, timestamp_text
@@ -78,6 +79,7 @@ class _FeedState(msgspec.Struct):
     streams: dict[str, _Stream] = {}
     has_baseline: bool = False
     last_not_delivered: tuple[str, int] = ("", 0)
+    last_loss: str = ""
     first_hole: int = 0
     """The log position from which holes await a proof or a replay; 0 if none do."""
     hole_kinds: set[HoleKind] = set()
@@ -157,6 +159,8 @@ class FeedVerifier:
             return _build_hole(
                 row, HoleKind.UNRECOVERABLE if is_lost else HoleKind.HISTORY_REMOVED, f"HISTORY_REMOVED: {text}"
             )
+        if headline == DATA_LOST.encode():
+            return self._on_loss_announced(text, row)
         if headline == b"NOT_DELIVERED":
             name, number = self._identify(fields)
             detail = f"NOT_DELIVERED: the venue quarantined an event in {name or 'the feed'}; ask its operator"
@@ -292,6 +296,22 @@ class FeedVerifier:
         first = self._state.first_hole
         self._end_recovery()
         return Resolution(first, row.position, kind, f"{why} at log position {row.position}", row.received_at)
+
+    def _on_loss_announced(self, text: str, row: LogRow) -> Hole | None:
+        """Forget the streams' positions, which the venue will reuse. It will not reuse ExecIDs."""
+        state = self._state
+        is_repeated, state.last_loss = text == state.last_loss, text
+        if is_repeated or not (state.streams or state.has_baseline):  # a new database has nothing that was lost
+            return None
+        intact_until = max(0, min((loss.after for loss in parse_losses(text)), default=0) - _REPLAY_MARGIN)
+        state.streams = {
+            name: _Stream(verified_time=min(stream.verified_time, intact_until))
+            for name, stream in state.streams.items()
+        }
+        state.has_baseline, state.last_not_delivered, self._replay = False, ("", 0), None
+        if HoleKind.UNANNOUNCED_RESET in state.hole_kinds:  # it is explained, and no sign of a new venue
+            state.hole_kinds = state.hole_kinds - {HoleKind.UNANNOUNCED_RESET} | {HoleKind.SESSION_RESET}
+        return _build_hole(row, HoleKind.UNRECOVERABLE, f"{DATA_LOST}: {text}")
 
     def _on_data_lost(self, evidence: str, row: LogRow) -> Hole:
         self._state = _FeedState()

@@ -8,6 +8,7 @@ from itertools import pairwise
 from backoffice.config.calendar import SECOND
 from backoffice.config.model import DropCopyConfig, to_nanoseconds
 from backoffice.database.log import LogRow
+from backoffice.database.venue_loss import DATA_LOST
 from backoffice.recorder.batch import Batch, Epoch, Hole, HoleKind, Resolution, SourceState, Witness, decode_text
 from backoffice.recorder.feed_verifier import FeedVerifier
 from gateway.fix.codec.fields import Fields, parse_timestamp
@@ -30,6 +31,7 @@ from gateway.fix.session.state import SequenceState
 
 _HARMLESS_TYPES = ADMIN_MSG_TYPES - {SEQUENCE_RESET}
 """Messages that cannot affect the books. A SequenceReset may stand in for one that does."""
+_LOSS_HEADLINES = (b"HISTORY_REMOVED", b"NOT_DELIVERED", DATA_LOST.encode())
 _MAX_WITNESSED = 100_000
 """The most sequence numbers witnessed ahead of the expected one. A gap fill over further ones is a hole."""
 _RESET_TOLERANCE = 300 * SECOND
@@ -180,7 +182,7 @@ class Recording:
                 self._add_hole(finding)
         elif row.msg_type in ("8", "AE"):
             self._delivered_at = min(row.received_at, parse_timestamp(fields.get(Tag.SENDING_TIME, b"")))
-        elif fields.get(b"148") in (b"HISTORY_REMOVED", b"NOT_DELIVERED"):  # Ordinal without feed heartbeats
+        elif fields.get(b"148") in _LOSS_HEADLINES:  # Ordinal without feed heartbeats
             detail = decode_text(b"%b: %b" % (fields[b"148"], fields.get(Tag.TEXT, b"")))
             self._add_hole(Hole(row.position, HoleKind.UNRECOVERABLE, row.epoch, row.received_at, detail))
 

@@ -20,6 +20,8 @@ from exchange.records.clearing.transactions import (
     Transaction,
     TransactionReversed,
 )
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.positions import skip_lost
 
 STATE_PART = "state"
 """The only part of the transactor's snapshot that the view needs."""
@@ -58,6 +60,27 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True
     """The id of the latest transaction with alerts, or 0."""
     credit: dict[str, dict[str, AssetCredit]] = {}
     """By account and asset, for credit-checked participants."""
+    lost_ids: list[tuple[int, int]] = []
+    """The half-open ranges of ids that accepted losses have skipped, in ascending order."""
+
+    @property
+    def count(self) -> int:
+        """The number of transactions applied, which is the end of their stream."""
+        return self.last_id - sum(end - first for first, end in self.lost_ids) if self.lost_ids else self.last_id
+
+    def find_position(self, transaction_id: int) -> int | None:
+        """Return the stream position of an applied transaction, or None if there is none with that id."""
+        if not 1 <= transaction_id <= self.last_id or skip_lost(self.lost_ids, transaction_id) > transaction_id:
+            return None
+        return transaction_id - 1 - sum(end - first for first, end in self.lost_ids if end <= transaction_id)
+
+    def find_last_id(self, stream_end: int) -> int:
+        """Return the id of the last transaction below a stream end, which may be beyond the applied ones."""
+        last_id = stream_end
+        for first, end in self.lost_ids:
+            if last_id >= first:
+                last_id += end - first
+        return last_id
 
     def find_credit(self, account: str, asset: str) -> AssetCredit | None:
         """Return an account's budgets in an asset, or None if it has none."""
@@ -69,6 +92,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True
 
     def apply(self, transaction: Transaction) -> None:
         """Apply the next transaction, whatever its status."""
+        if type(transaction.operation) is RecordsLost:
+            self.lost_ids.append((self.last_id + 1, transaction.id))
         self.last_id = last_id = transaction.id
         details = transaction.details
         for effect in details.effects:

@@ -48,6 +48,29 @@ def accept_lost_logs(sequencer_dirs: Sequence[Path], at: Nanoseconds, who: str, 
         save_accepted_loss(directory, AcceptedLoss(at, who, why))
 
 
+def has_log(directory: Path) -> bool:
+    """Return whether the directory of a sequencer or committer has a log, even a damaged one.
+
+    The empty log that a failed start leaves behind does not count.
+    """
+    try:
+        return load_log_state(directory).end > 0 or any(log_directory(directory).glob("segment-*.*-*"))
+    except LogError:
+        return True
+
+
+def delete_log(directory: Path) -> None:
+    """Delete the log in a sequencer's directory, if there is one. Raises OSError."""
+    for file in log_directory(directory).glob("*"):
+        file.unlink()
+
+
+def accept_restored_logs(sequencer_dirs: Sequence[Path], at: Nanoseconds, who: str, why: str) -> None:
+    """Store the loss of everything after the logs that were just restored, for the next start. Raises OSError."""
+    for directory in sequencer_dirs:
+        save_accepted_loss(directory, AcceptedLoss(at, who, why))
+
+
 def _is_lost(sequencer_dir: Path) -> bool:
     try:
         existing = load_log_state(sequencer_dir)

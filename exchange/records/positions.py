@@ -3,10 +3,11 @@
 A position identifies one record and counts from 0. An end is a count: one more than the last position.
 """
 
+from collections.abc import Iterable
 from typing import NewType
 
 Position = NewType("Position", int)
-"""A record's index in its partition: from 0, dense, assigned once."""
+"""A record's index in its partition: from 0, assigned once, and dense except for lost ranges."""
 
 StreamPosition = NewType("StreamPosition", int)
 """A record's index in its stream: from 0, dense."""
@@ -37,3 +38,11 @@ MsgSeqNum = NewType("MsgSeqNum", int)
 
 SequenceIndex = NewType("SequenceIndex", int)
 """Increases each time a FIX session's sequence numbers are reset. With a MsgSeqNum, it identifies a message."""
+
+
+def skip_lost(lost_ranges: Iterable[tuple[int, int]], position: int) -> Position:
+    """Return `position`, or the end of the half-open range that contains it.
+
+    A lost range holds the positions that a partition skipped after an accepted loss. It has no records (decision 85).
+    """
+    return Position(next((end for first, end in lost_ranges if first <= position < end), position))

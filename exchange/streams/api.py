@@ -15,7 +15,7 @@ from typing import NamedTuple, Protocol, TypeVar
 
 import msgspec
 
-from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition, skip_lost
 from exchange.records.record import Record
 
 NEXT_TOKEN = 0
@@ -56,11 +56,18 @@ class PartitionState(NamedTuple):
 
 
 class StoredPartition(NamedTuple):
-    """The last epoch and the end of a partition in a `History`, and the ends of its streams by name."""
+    """A partition in a `History`: its last epoch, its end, the ends of its streams by name, and its lost ranges."""
 
     epoch: Epoch
     end: End
     stream_ends: Mapping[str, StreamEnd]
+    lost_ranges: tuple[tuple[End, Position], ...] = ()
+
+    def split(self, first: int, end: int, size: int) -> Iterator[tuple[Position, End]]:
+        """Yield ranges of at most `size` positions that cover the records from `first` to `end`."""
+        while (first := skip_lost(self.lost_ranges, first)) < end:
+            yield Position(first), End(min(first + size, end))
+            first += size
 
 
 class ClaimRejectReason(StrEnum):

@@ -60,6 +60,7 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     CancelReason.OPERATOR: "378=8\x0158=OPERATOR: canceled by the operator of the venue\x01",
     CancelReason.CANCEL_ON_DISCONNECT: "378=99\x0158=CANCEL_ON_DISCONNECT: "
     "the session that entered the order was disconnected\x01",
+    CancelReason.DATA_LOST: "378=8\x0158=DATA_LOST: the venue lost its latest records; see the News(B) at Logon\x01",
 }
 """Tags 378 and 58 for each kind of unsolicited cancel."""
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 from zlib import crc32
 
+from exchange.records.platform.epochs import RecordsLost
 from exchange.records.trading.trade_tape import CancelRejected, ReplaceRejected, Report
 from exchange.records.trading.user_feed import Fill
 from gateway.fix.codec.fields import timestamp_text
@@ -145,6 +146,16 @@ def never_sent_news(lost: LostRange) -> Message:
 def journal_lost_news() -> Message:
     """Return the News that replaces unacknowledged messages which were stored only in missing journal records."""
     return news("HISTORY_REMOVED", ("messages from before the sequence reset may be missing",))
+
+
+def data_lost_news(losses: Iterable[tuple[str, RecordsLost]]) -> Message:
+    """Build the News that reports accepted losses, each with its symbol partition."""
+    parts = (
+        f"{partition} lost positions {loss.first} to {loss.next_id - 1} "
+        f"after {timestamp_text(loss.intact_until).decode()}"
+        for partition, loss in losses
+    )
+    return news("DATA_LOST", parts)
 
 
 def format_lost_range(lost: LostRange) -> str:

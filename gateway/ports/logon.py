@@ -198,6 +198,7 @@ class LogonHandler:
         if "credentials" in connection.pause_reasons:
             owned.handler.on_input_delayed(connection.pause_reasons["credentials"])
         owned.start(logon.msg_seq_num, events, instant())
+        self._registry.announce_losses(owned, instant())  # before the backlog, which a task sends
         connection.resume_reading("credentials")
 
     async def _change_password(self, session: SessionContext, logon: LogonReceived) -> None:

@@ -6,16 +6,17 @@ from collections.abc import Callable
 from functools import partial
 
 from exchange.hosting.process_config import SessionEntry
+from exchange.records.platform.epochs import RecordsLost
 from exchange.telemetry.log import logger
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.messages.news import reset_news
+from gateway.messages.news import data_lost_news, reset_news
 from gateway.ports.application import Application
 from gateway.sessions.acquirer import SessionAcquirer
 from gateway.sessions.context import SessionContext
 from gateway.sessions.handler import ConnectionEnd
-from gateway.sessions.journal import Resets
+from gateway.sessions.journal import LOSS_NOTICE, Resets
 from gateway.sessions.owned_session import OwnedSession
 from gateway.transport.fix_connection import FixConnection
 
@@ -23,15 +24,23 @@ log = logger()
 
 
 class SessionRegistry:
-    """The sessions that may log on to `application`, by SenderCompID. `resets_of` returns a session's latest resets."""
+    """The sessions that may log on to `application`, by SenderCompID.
+
+    `resets_of` returns a session's latest resets, and `list_losses` every accepted loss with its symbol partition.
+    """
 
     def __init__(
-        self, application: Application, acquirer: SessionAcquirer, resets_of: Callable[[SessionEntry], Resets]
+        self,
+        application: Application,
+        acquirer: SessionAcquirer,
+        resets_of: Callable[[SessionEntry], Resets],
+        list_losses: Callable[[], list[tuple[str, RecordsLost]]],
     ) -> None:
         self.application = application
         self.sessions: dict[str, SessionContext] = {}
         self._acquirer = acquirer
         self._resets_of = resets_of
+        self._list_losses = list_losses
         self._rejections: Counter[str] = Counter()
         """Reject counts by code, for released or removed sessions."""
         self._removed: dict[str, SessionContext] = {}
@@ -124,6 +133,18 @@ class SessionRegistry:
                 session.announced_reset = reset
                 owned.fix.send_transient(*reset_news(reset, left_s), now)
                 owned.flush()
+
+    def announce_losses(self, owned: OwnedSession, now: Instant) -> None:
+        """Send a session that has just logged on a News(B) with the accepted losses that it has not been sent yet."""
+        state = owned.journal.state
+        announced_end = state.applied_resets.get(LOSS_NOTICE, 0)
+        losses = [(partition, loss) for partition, loss in self._list_losses() if loss.next_id >= announced_end]
+        if losses and owned.fix.established:
+            owned.fix.send_stored(*data_lost_news(losses), now)
+            notice = {LOSS_NOTICE: max(loss.next_id for _, loss in losses)}
+            owned.store.record_sent()  # first, so that a failover may repeat the News but never omits it
+            owned.store.request_state(partial(state.mark_resets_applied, notice))
+            owned.flush()
 
     def remove_session(self, name: str) -> None:
         """Remove a session and log out its client. Messages received until then are still processed."""

@@ -27,7 +27,7 @@ from gateway.limits import GatewayLimits
 from gateway.messages.dictionary.wire_format import WireFormat, select_wire_format
 from gateway.messages.venue_session import create_session
 from gateway.sessions.handler import SessionHandler
-from gateway.sessions.journal import JournalState, Resets, SessionJournal, recover
+from gateway.sessions.journal import LOSS, JournalState, Resets, SessionJournal, recover
 from gateway.sessions.journal_reader import tail
 from gateway.sessions.message_store import MessageStore
 from gateway.sessions.owned_session import OwnedSession
@@ -91,7 +91,8 @@ class SessionAcquirer:
         try:
             state, reason = await self._recover_state(entry, writer, profile)
             if not writer.next:
-                state.mark_resets_applied(resets)
+                # The loss may include this journal, so the member's sequence numbers may be ahead.
+                state.mark_resets_applied({cause: number for cause, number in resets.items() if cause != LOSS})
             if state.application != entry.purpose:  # new, or removed and added again for another port
                 state.application, state.application_state = entry.purpose, b""
             wire_format = select_wire_format(begin_string, entry.options.dialect, entry.options.time_decimals)

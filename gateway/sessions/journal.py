@@ -36,9 +36,13 @@ _MIN_UNACKED_RECORDS = 16
 Resets = Mapping[str, int]
 """The latest sequence reset of a session, by cause.
 
-An operator command maps its symbol partition to its stream position. The key `SCHEDULE` maps to the scheduled time.
+An operator command maps its symbol partition to its stream position. The key `SCHEDULE` maps to the scheduled time,
+and `LOSS` to the `next_id` of the latest RecordsLost.
 """
 SCHEDULE = "schedule"
+LOSS = "loss"
+LOSS_NOTICE = "loss notice"
+"""The key of `applied_resets` that tracks the losses for which the session was sent a News(B). It causes no reset."""
 
 
 @dataclass(slots=True)

@@ -8,7 +8,7 @@ from collections import Counter
 
 from exchange.clearing.state import LedgerState
 from exchange.records.clearing.statuses import Status
-from exchange.records.clearing.transactions import Entry, Transaction, decode_transaction
+from exchange.records.clearing.transactions import Entry, Transaction, decode_transaction, next_transaction_id
 from exchange.records.codec import DECODE_ERRORS
 
 
@@ -20,7 +20,8 @@ class BookkeepingAudit:
     """Verifies ids, zero sums, running balances and history links of the transactions that follow `start`."""
 
     def __init__(self, start: LedgerState) -> None:
-        self._start_id = start.last_id
+        self._start_position = start.count
+        self._skipped_ids = start.last_id - start.count
         self._last_ids = {name: account.last_id for name, account in start.accounts.items()}
         self._totals = {
             (name, asset): int(total)
@@ -30,14 +31,16 @@ class BookkeepingAudit:
 
     def check(self, stream_position: int, payload: bytes) -> None:
         """Verify the stream's next record. Raises BookkeepingError."""
-        if stream_position < self._start_id:
+        if stream_position < self._start_position:
             return
         try:
             transaction = decode_transaction(payload)
         except DECODE_ERRORS as error:
             raise BookkeepingError("a transaction, not a malformed record") from error
-        if transaction.id != stream_position + 1:
-            raise BookkeepingError(f"id {stream_position + 1}, not {transaction.id}")
+        expected = next_transaction_id(stream_position + self._skipped_ids, transaction.operation)
+        if transaction.id != expected:
+            raise BookkeepingError(f"id {expected}, not {transaction.id}")
+        self._skipped_ids = expected - stream_position - 1
         if transaction.status is not Status.OK and (transaction.entries or transaction.details.effects):
             raise BookkeepingError(f"no entries or effects with status {transaction.status.name}")
         _check_zero_sum(transaction)

@@ -333,7 +333,7 @@ def accept_loss_of_log(
     Example: ordinal admin config/demo.toml accept-loss --why "log disk failed"
     """
     config: Path = context.obj
-    attribution = Attribution(_login_name() if by is None else by, why)
+    attribution = Attribution(login_name() if by is None else by, why)
     print(accept_loss(load_venue(config), data or default_data_dir(config), attribution))
 
 
@@ -379,13 +379,13 @@ def _run_admin_command(
 
 def _attribution(by: str | None, why: str) -> Attribution:
     """Build the command's signature. Raise UsageError if the name is empty or reserved."""
-    who = _login_name() if by is None else by
+    who = login_name() if by is None else by
     if who in ("", CONFIG):
         raise UsageError(f'--by: "{who}" is not allowed; allowed: the name of a person or a program')
     return Attribution(who, why)
 
 
-def _login_name() -> str:
+def login_name() -> str:
     try:
         return getpass.getuser()
     except (OSError, KeyError) as error:  # a container may run as a user without a name

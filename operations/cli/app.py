@@ -7,6 +7,7 @@ import json
 import os
 from dataclasses import asdict
 from importlib.metadata import version
+from pathlib import Path
 from typing import Annotated
 
 import msgspec
@@ -28,8 +29,10 @@ from operations.audit.replay import (
     audit_venue,
     format_audit_result,
 )
+from operations.backup.manifest import load_backup
 from operations.cli import completion
 from operations.cli.admin_commands import admin_app
+from operations.cli.backup_commands import backup, restore
 from operations.cli.cluster_commands import nats_config, run_cluster
 from operations.cli.dropcopy_commands import dropcopy_app
 from operations.cli.fix_commands import certify, client, dictionary
@@ -55,7 +58,7 @@ from operations.cli.reporting_commands import export, surveillance
 from operations.cli.venue_command import run
 from operations.config.loader import load_venue
 from operations.config.process_plan import OPERATOR, default_data_dir, entry_module, plan_processes, run_dir
-from operations.config.venue import BOTS
+from operations.config.venue import BOTS, Venue
 from operations.errors import NotProvedError, UsageError
 from operations.history.record_text import record_to_json, record_to_line
 from operations.history.venue_log import parse_order_id, read_settled_log
@@ -65,7 +68,7 @@ from operations.inspection.tail import TailQuery, tail_partition
 from operations.inspection.trace import print_trace, trace_order
 from operations.order_flow.bots import launch
 from operations.supervisor.child_process import command_line
-from operations.supervisor.data_directory import prepare_data_dir
+from operations.supervisor.data_directory import is_backup, prepare_data_dir
 from operations.supervisor.node import write_process_config
 from operations.supervisor.supervision import pid_of
 
@@ -280,11 +283,12 @@ def audit(
     """Replay the input and compare the tape and every participant's stream with the log, byte for byte.
 
     Exits with 1 and shows the first difference, if there is one. Exits with 4 if the only output that the installed
-    code does not reproduce was written by another decoder version.
+    code does not reproduce was written by another decoder version. CONFIG may also be a backup's directory.
 
     Example: ordinal audit config/demo.toml
     """
-    venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
+    venue, data_dir, has_all_history = _find_audited_venue(config, data, port_base)
+    from_checkpoint = from_checkpoint or not has_all_history
     proved: dict[str, End] = {}
     unproved: list[UnprovedRange] = []
     try:
@@ -310,6 +314,17 @@ def audit(
         raise NotProvedError(map(str, unproved))
 
 
+def _find_audited_venue(config: Path, data: Path | None, port_base: int | None) -> tuple[Venue, Path, bool]:
+    """Return the venue, its data directory, and False for a backup that lacks old records. Verify a backup's files."""
+    if config.is_dir():
+        if data is not None:
+            raise UsageError(f"--data {data}: not allowed with the backup {config}, which has its own data; omit it")
+        manifest = load_backup(config)
+        return load_venue(config / manifest.config, port_base, is_backup=True), config, manifest.has_all_history
+    venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
+    return venue, data_dir, not is_backup(data_dir) or load_backup(data_dir).has_all_history
+
+
 def _print_audited(audited: list[AuditedStream], quick: bool) -> None:
     for entry in audited:
         print(format_audit_result(entry))
@@ -317,7 +332,7 @@ def _print_audited(audited: list[AuditedStream], quick: bool) -> None:
     print(f"no difference in {sum(entry.equal for entry in audited)} records{suffix}")
 
 
-for command in (messages, export, surveillance, client, replay, certify, dictionary):
+for command in (backup, restore, messages, export, surveillance, client, replay, certify, dictionary):
     app.command()(command)
 
 

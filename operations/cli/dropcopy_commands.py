@@ -116,19 +116,26 @@ def fills(
     account: Annotated[str | None, typer.Option(help="Only this account.")] = None,
     symbol: Annotated[str | None, typer.Option(help="Only this symbol.")] = None,
     limit: Annotated[int, typer.Option(min=1, max=10**9, help="Show at most this many of the latest fills.")] = 100,
+    hole: Annotated[
+        int | None, typer.Option(metavar="ID", help="Only the fills that the venue lost in this DATA_LOST hole.")
+    ] = None,
     as_json: Json = False,
 ) -> None:
     """Show the latest booked fills in execution order, after busts and corrections.
 
     Example: ordinal dropcopy fills config/dropcopy.toml --symbol ALFA
     """
-    from backoffice.booking.queries import read_fills
+    from backoffice.booking.queries import read_fills, read_lost_fills
 
     with _open(file, db) as (config, database), database.read() as connection:
-        rows = read_fills(connection, account, symbol, limit + 1)
+        if hole is None:
+            rows = read_fills(connection, account, symbol, limit + 1)
+        else:
+            lost = read_lost_fills(connection, hole)
+            rows = [row for row in lost if account in (None, row["account"]) and symbol in (None, row["symbol"])]
         _warn_if_unhealthy(connection, config)
     if len(rows) > limit:
-        del rows[0]
+        del rows[:-limit]
         print(f"showing the latest {limit} fills; raise --limit for more", file=sys.stderr)
     if as_json:
         print(json.dumps(rows))

@@ -73,15 +73,20 @@ _SHA256 = re.compile(r"[0-9a-f]{64}")
 _PROCESS_NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
 
 
-def load_venue(file: Path, port_base: int | None = None, host: str | None = None, plain_tcp: bool = True) -> Venue:
+def load_venue(
+    file: Path, port_base: int | None = None, host: str | None = None, plain_tcp: bool = True, is_backup: bool = False
+) -> Venue:
     """Load a config and its credentials file. Raise ConfigError if either is invalid.
 
     `port_base` shifts every port, and `host` overrides the listen address. `plain_tcp` allows a non-loopback address
-    without TLS; callers that open ports must pass it explicitly.
+    without TLS; callers that open ports must pass it explicitly. With `is_backup`, the credentials file is next to the
+    config, and the TLS files need not exist.
     """
     text = add_standard_layout(_parse(file))
     errors = ConfigErrors(file)
     venue = _read_tables(text, errors)
+    if venue is not None and venue.tls is not None and not is_backup:
+        _check_tls_files(venue.tls, errors)
     errors.raise_if_any()
     assert venue is not None  # an invalid table would have raised above
     check_engine_keys(text, errors)
@@ -104,6 +109,8 @@ def load_venue(file: Path, port_base: int | None = None, host: str | None = None
     check_streams_tls(venue, errors)
     check_echo_options(venue, errors)
     credentials = _find_credentials(venue, settings.get("credentials"), errors)
+    if credentials is not None and is_backup:
+        credentials = file.with_name(credentials.name)
     errors.raise_if_any()
     return _shift_ports(_with_system_partitions(_with_credentials(venue, credentials)), port_base)
 
@@ -235,19 +242,21 @@ def _read_bots(text: object, errors: ConfigErrors) -> tuple[BotsTable | None, tu
 
 
 def _read_tls(text: object, errors: ConfigErrors) -> TlsEntry | None:
-    """Parse `[tls]` and test-load its files, because a gateway that cannot read them would crash repeatedly."""
     table = read_table(TlsTable, text, "tls", errors)
     if table is None:
         return None
     directory = Path(errors.file).parent.resolve()
     files = {key: str(directory / name) for key, name in table.model_dump(exclude_none=True).items()}
-    entry = TlsEntry(**files)
+    return TlsEntry(**files)
+
+
+def _check_tls_files(entry: TlsEntry, errors: ConfigErrors) -> None:
+    """Test-load the files of `[tls]`, because a gateway that cannot read them would crash repeatedly."""
     try:
         server_context(entry)
         server_context(replace(entry, client_authorities=entry.operator_authorities))
     except OSError as error:
         errors.add("tls", f"{system_reason_of(error)}; allowed: PEM files, and the key of the certificate")
-    return entry
 
 
 def read_table(model: type[_Model], table: object, key: str, errors: ConfigErrors) -> _Model | None:
@@ -374,7 +383,8 @@ def _with_credentials(venue: Venue, file: Path | None) -> Venue:
     errors.raise_if_any()
     # An empty hash matches no password.
     hashes = {session.comp_id: "" for session in venue.sessions} | credentials.passwords
-    return replace(venue, password_hashes=hashes, secrets=dict(credentials.secrets), tokens=tokens)
+    secrets = dict(credentials.secrets)
+    return replace(venue, password_hashes=hashes, secrets=secrets, tokens=tokens, credentials_file=file)
 
 
 def read_tokens(tables: object, errors: ConfigErrors) -> tuple[TokenEntry, ...]:

@@ -101,6 +101,7 @@ class Venue:
     bot_instruments: tuple["BotInstrumentTable", ...] = ()
     jetstream: "JetStreamTable | None" = None
     nodes: Mapping[str, "NodeTable"] = field(default_factory=dict)
+    credentials_file: Path | None = None
 
     @property
     def server_nodes(self) -> dict[str, "NodeTable"]:

@@ -145,7 +145,9 @@ def trace_order(
     partition, position = parse_order_id(venue, order_id)
     ends = {name: settled.get(name, table.end) for name, table in log.partitions.items()}
     if position < ends.get(partition, 0):
-        record = next(log.records(partition, position, End(position + 1)))
+        record = next(log.records(partition, position, End(position + 1)), None)
+        if record is None:
+            raise CheckFailedError(f"{order_id}: its position was lost in a restore or an accepted loss")
         payload = try_decode(decode_record, record.payload)
         order = payload.request if isinstance(payload, PossDupRequest) else payload
         if isinstance(order, NewOrder | InvalidOrder) and (
@@ -205,10 +207,9 @@ class _Search:
                     return
 
     def _scan(self, partition: str, first: Position, end: End, progress: Progress) -> None:
-        for start in range(first, end, _REPORT_EVERY):
+        for start, stop in self._log.partitions[partition].split(first, end, _REPORT_EVERY):
             progress(partition, start, end)
-            stop = End(min(start + _REPORT_EVERY, end))
-            for record in self._log.search(partition, Position(start), stop, self._needles):
+            for record in self._log.search(partition, start, stop, self._needles):
                 self._on_record(partition, record)
 
     def _add_needle(self, identifier: int | str) -> None:

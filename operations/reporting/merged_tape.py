@@ -154,10 +154,9 @@ class MergedTape:
 
     def _read_runs(self, partition: str, progress: Progress) -> Iterator[ReadRun]:
         start, stop = self._start[partition], self._stops[partition].position
-        for first in range(start, stop, _PROGRESS_POSITIONS):
+        for first, end in self._history.partitions[partition].split(start, stop, _PROGRESS_POSITIONS):
             progress(partition, first - start, stop - start)
-            end = End(min(first + _PROGRESS_POSITIONS, stop))
-            yield from self._history.runs(partition, Position(first), end, trade_tape.STREAM.__eq__)
+            yield from self._history.runs(partition, first, end, trade_tape.STREAM.__eq__)
 
     def _finish_input(self, partition: str) -> None:
         stop = self._stops[partition]

@@ -13,6 +13,10 @@ from operations.errors import UsageError
 
 _MARKER = "jetstream-engine"
 """An empty file in each data directory of a JetStream venue. The local engine is recognised by its log."""
+BACKUP_MARKER = "ordinal-backup"
+"""An empty file in each backup, even an incomplete one."""
+RESTORE_MARKER = "restoring"
+"""An empty file in a data directory from the beginning of a restore to its end."""
 
 
 def check_node(venue: Venue, node: str | None) -> None:
@@ -24,10 +28,15 @@ def check_node(venue: Venue, node: str | None) -> None:
         raise UsageError(f"{problem}; allowed: {', '.join(venue.nodes)} (ordinal run-cluster starts them all)")
 
 
+def is_backup(directory: Path) -> bool:
+    """Return whether `ordinal backup` has written to a directory."""
+    return os.path.exists(directory / BACKUP_MARKER)  # noqa: PTH110 - Path.exists raises for an unreadable directory
+
+
 def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -> Path:
     """Return `data` or the default directory, which has a subdirectory per node, and mark it as the engine's.
 
-    Raises UsageError if the directory belongs to the other engine, or is not writable.
+    Raises UsageError if the directory belongs to the other engine, is a backup, is partly restored, or is not writable.
     """
     if data is None:
         default = prepare_data_dir(venue, default_data_dir(venue.file))
@@ -36,6 +45,10 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
     if venue.jetstream is None:
         if os.path.exists(data / _MARKER):  # noqa: PTH110 - Path.exists raises for an unreadable directory
             raise UsageError(f"--data {data}: belongs to the {JETSTREAM} engine, but {venue.file} uses local; {remedy}")
+        if is_backup(data):
+            raise UsageError(f"--data {data}: is a backup, and would issue ids again; use ordinal restore")
+        if os.path.exists(data / RESTORE_MARKER):  # noqa: PTH110
+            raise UsageError(f"--data {data}: its restore was interrupted; repeat ordinal restore")
         return data
     try:
         with suppress(LogNotFoundError):

@@ -122,6 +122,9 @@ async def test_lost_log_at_settle_level_1_requires_accept_loss(scratch: Path) ->
     config = config_with_committer(scratch, settle_level=1)
     assert ordinal(*accept).stdout == (f"loss accepted: the next start on {data} will use the longest remaining log\n")
     with venue_on(data, scratch / "venue.log", config) as venue:
+        await venue.wait_until_open()
+        for symbol in ("ALFA", "BETA", "GAMA", "DLTA"):  # the loss has halted them
+            assert ordinal("admin", str(config), "instrument", "resume", symbol, "--data", str(data)).returncode == 0
         await trade(venue)
     log = open_log(data)
     commands = [

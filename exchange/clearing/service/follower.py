@@ -11,7 +11,7 @@ from exchange.streams.api import ReadGapError, ReadRun
 
 
 class ComputeFollower:
-    """Handles the subscription to sequenced transactions. `index` is the id of the last one."""
+    """Handles the subscription to sequenced transactions. `index` is their number."""
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline = pipeline
@@ -43,9 +43,9 @@ class CommitFollower:
         self._on_progress = on_progress
         self.activity = Activity()
         self.initial_index = 0
-        """The commit index when the process started. Transactions up to it are not reported as activity again."""
+        """The number of committed transactions when the process started. They are not reported as activity again."""
         self.required_index = 0
-        """The stream's last id at the latest connect. Queries could be stale until the view reaches it."""
+        """The stream's end at the latest connect. Queries could be stale until the view reaches it."""
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Note how far the view must catch up."""
@@ -57,7 +57,7 @@ class CommitFollower:
 
     def on_records(self, run: ReadRun) -> None:
         """Apply transactions to the view, then answer their requests."""
-        already_reported = max(0, self.initial_index - self._view.state.last_id)
+        already_reported = max(0, self.initial_index - self._view.state.count)
         transactions = self._view.apply(run.first, run.payloads)
         self._pipeline.on_committed(transactions)
         self.activity.observe(transactions[already_reported:])

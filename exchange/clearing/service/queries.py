@@ -110,9 +110,9 @@ class LedgerQueries:
 
     async def transaction(self, transaction_id: int) -> Transaction:
         """Return a committed transaction, whatever its status."""
-        if not 1 <= transaction_id <= self.last_id:
+        if self._state.find_position(transaction_id) is None:
             raise NotFoundError("transaction", transaction_id)
-        return await BackwardCursor(self._read).fetch(transaction_id)
+        return await BackwardCursor(self._state, self._read).fetch(transaction_id)
 
     async def history(self, account: str, start: int | None = None, limit: int = 100) -> Page[Transaction, int]:
         """Return the transactions with an entry for an account, newest first. A short page need not be the last."""
@@ -132,10 +132,10 @@ class LedgerQueries:
         """Follow a list of back pointers that ends with 0. `previous` returns None for a transaction outside it."""
         self._check_limit(limit)
         invalid_start = f"start: transaction {start} is not in this list; use the `next` of the previous page"
-        if start is not None and not 1 <= start <= head:
+        if start is not None and (start > head or self._state.find_position(start) is None):
             raise InvalidRequestError(invalid_start)
         now = asyncio.get_running_loop().time
-        cursor, deadline, next_id = BackwardCursor(self._read), now() + PAGE_S, start or head
+        cursor, deadline, next_id = BackwardCursor(self._state, self._read), now() + PAGE_S, start or head
         found: list[Transaction] = []
         while next_id and len(found) < limit and cursor.fetched_bytes < PAGE_BYTES and now() < deadline:
             try:

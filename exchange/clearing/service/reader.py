@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from exchange.clearing.service.errors import HistoryUnavailableError, OverloadedError, UnavailableError
 from exchange.clearing.service.limits import LedgerServiceLimits
+from exchange.clearing.state import LedgerState
 from exchange.records.clearing.streams import TRANSACTIONS
 from exchange.records.clearing.transactions import Transaction, decode_transaction
 from exchange.records.partitions import CLEARING
@@ -65,15 +66,17 @@ class PacedReader:
 class BackwardCursor:
     """Fetches committed transactions in descending order of id, for one request. It keeps the last block read."""
 
-    def __init__(self, read: ReadPayloads) -> None:
+    def __init__(self, state: LedgerState, read: ReadPayloads) -> None:
+        self._state = state
         self._read = read
         self._first = 0
         self._payloads: list[bytes] = []
         self.fetched_bytes = 0
 
     async def fetch(self, transaction_id: int) -> Transaction:
-        """Return a transaction. Raises HistoryUnavailableError and the errors of the reader."""
-        position = transaction_id - 1
+        """Return a transaction in the state. Raises HistoryUnavailableError and the errors of the reader."""
+        position = self._state.find_position(transaction_id)
+        assert position is not None
         if 0 < self._first - position < len(self._payloads):
             with suppress(LogError, ReadGapError):  # an earlier block may be unreadable although this one is not
                 await self._read_behind(position)

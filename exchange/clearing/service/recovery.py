@@ -33,4 +33,4 @@ def clearing_end(history: History) -> End:
 def restore_stored_view(history: History, end: End) -> tuple[LedgerView, Iterator[Record]]:
     """Return a view at the last checkpoint at or below the input `end`, and the transaction records that follow."""
     view, _ = restore_nearest(history, LedgerView, CLEARING, end)
-    return view, history.stream_records(CLEARING, TRANSACTIONS, StreamPosition(view.state.last_id))
+    return view, history.stream_records(CLEARING, TRANSACTIONS, StreamPosition(view.state.count))

@@ -115,7 +115,7 @@ class LedgerService:
             return "the ledger service is not connected to its sequencer"
         if self._subscription is None:
             return "the ledger service is loading a checkpoint"
-        if (applied := self._view.state.last_id) < self._committed.required_index:
+        if (applied := self._view.state.count) < self._committed.required_index:
             return f"the ledger service is catching up: transaction {applied} of {self._committed.required_index}"
         return "" if self._publication.is_open else f"the ledger service is opening {self._publication.name}"
 
@@ -132,9 +132,9 @@ class LedgerService:
     @property
     def indexes(self) -> LedgerIndexes:
         """The pipeline's progress. The view applies a transaction as it arrives, so it lags only after a restart."""
-        snapshot = self._view.state.last_id
-        commit = max(snapshot, self._committed.initial_index)
-        return LedgerIndexes(max(commit, self._computed.index), commit, snapshot)
+        state = self._view.state
+        commit = max(state.last_id, state.find_last_id(self._committed.initial_index))
+        return LedgerIndexes(max(commit, state.find_last_id(self._computed.index)), commit, state.last_id)
 
     def status(self) -> LedgerStatus:
         """Return the service's status, without the fields that its process adds."""
@@ -208,13 +208,13 @@ class LedgerService:
         ids = find_original_ids(submissions)
         if not ids:
             return submissions
-        state, cursor, reversals = self._view.state, BackwardCursor(self._reader.read), {}
+        state, cursor, reversals = self._view.state, BackwardCursor(self._view.state, self._reader.read), {}
         size, allowed = 0, self._limits.ledger_in_flight_bytes
         for original, repeats in sorted(Counter(ids).items(), reverse=True):
             # Wait for a computed original to commit. Otherwise the reversal is rejected, and so is every retry.
-            while not self._is_closing and state.last_id < original <= self._computed.index:
+            while not self._is_closing and state.last_id < original <= state.find_last_id(self._computed.index):
                 await self._wait_for_progress()
-            exists = 1 <= original <= state.last_id
+            exists = state.find_position(original) is not None
             reversals[original] = (await cursor.fetch(original)).reversal() if exists else Reversal(original)
             # Legs can make a request a thousand times larger, so check its size before it is built.
             size += repeats * len(encode(reversals[original]))

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 from exchange.clearing.state import LedgerState, restore_state
 from exchange.records.clearing.streams import TRANSACTIONS, TRANSACTOR
-from exchange.records.clearing.transactions import Transaction, decode_transaction
+from exchange.records.clearing.transactions import Transaction, decode_transaction, next_transaction_id
 from exchange.streams.api import ReadGapError
 
 
@@ -27,9 +27,9 @@ class LedgerView:
         Records that the checkpoint already covers are skipped. Raises ReadGapError if a transaction is missing.
         """
         state = self.state
-        transactions = list(map(decode_transaction, payloads[max(0, state.last_id - first) :]))
+        transactions = list(map(decode_transaction, payloads[max(0, state.count - first) :]))
         for transaction in transactions:
-            if transaction.id != state.last_id + 1:
-                raise ReadGapError(f"{TRANSACTIONS}: got id {transaction.id}, expected {state.last_id + 1}")
+            if transaction.id != (expected := next_transaction_id(state.last_id, transaction.operation)):
+                raise ReadGapError(f"{TRANSACTIONS}: got id {transaction.id}, expected {expected}")
             state.apply(transaction)
         return transactions

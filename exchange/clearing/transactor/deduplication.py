@@ -78,7 +78,7 @@ class DeduplicationWindow:
         self._open_keys.append(key)
 
     def advance(self, last_id: int, size: int) -> None:
-        """Move the window past transaction `last_id`. `size` is N."""
+        """Move the window past the first `last_id` transactions; lost ids do not count. `size` is N."""
         length = last_id - self._opened_after
         # A key outlives N by up to two pages, so a page may span only half of N.
         if length < PAGE_TRANSACTIONS and 2 * length < size:

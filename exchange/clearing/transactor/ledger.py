@@ -51,7 +51,7 @@ class Ledger:
                 operation = transaction.operation
                 binary = operation.binary if isinstance(operation, RegisterFunction) else None
                 self.registry.replace(effect.name, binary)
-        self.window.advance(transaction.id, self.limits.deduplication_window)
+        self.window.advance(self.state.count, self.limits.deduplication_window)
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""

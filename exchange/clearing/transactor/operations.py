@@ -34,6 +34,7 @@ from exchange.records.clearing.operations import (
 )
 from exchange.records.clearing.statuses import Status
 from exchange.records.clearing.transactions import AccountOpened, AssetDefined, TransactionReversed
+from exchange.records.positions import skip_lost
 
 _LIMIT_NAMES = tuple(field.name for field in fields(LedgerLimits))
 
@@ -124,7 +125,7 @@ def _reverse(builder: TransactionBuilder, operation: Reversal) -> None:
     for leg in operation.legs:
         builder.require_account(leg.account)
         builder.require_asset(leg.asset)
-    if original > builder.state.last_id:
+    if original > builder.state.last_id or skip_lost(builder.state.lost_ids, original) > original:
         raise RejectedError(Status.UNKNOWN_TRANSACTION, f"transaction {original} does not exist")
     if not operation.legs:
         raise RejectedError(Status.NOT_REVERSIBLE, f"transaction {original} moved nothing, or is a trade")

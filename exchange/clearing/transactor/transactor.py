@@ -28,8 +28,10 @@ from exchange.records.clearing.transactions import (
     Entry,
     ExpireHold,
     Transaction,
+    next_transaction_id,
 )
 from exchange.records.codec import encode, try_decode
+from exchange.records.platform import epochs
 from exchange.records.record import Destination, Outputs
 from exchange.records.trading import clock, reference_data
 
@@ -40,7 +42,7 @@ _Record = TypeVar("_Record")
 _Outcome = tuple[Status, Details]
 _OK = Status.OK  # looking up an enum member is slow
 
-_NAMED_INPUTS = (RISK, clock.STREAM, reference_data.STREAM)
+_NAMED_INPUTS = (RISK, clock.STREAM, reference_data.STREAM, epochs.LOSS_STREAM)
 _MALFORMED = Status.MALFORMED, "the record is malformed, or does not belong in its stream"
 _QUARANTINED = Status.QUARANTINED, "the operator quarantined the record, which had no effect"
 _TOO_LARGE = f"the transaction exceeds {MAX_TRANSACTION_BYTES} bytes; split it"
@@ -57,7 +59,7 @@ class Transactor:
         self._destination = (partition, TRANSACTIONS)
 
     def reads(self, stream: str) -> bool:
-        """Return whether a stream holds operations, trades, allocations, reference data or clock ticks."""
+        """Return whether a stream holds operations, trades, allocations, reference data, losses or clock ticks."""
         return stream.startswith((OPERATIONS_PREFIX, TRADES_PREFIX)) or stream in _NAMED_INPUTS
 
     def apply(
@@ -77,6 +79,8 @@ class Transactor:
             elif stream == RISK:
                 record = _decode(decode_allocation, payload)
                 allocate_budget(builder, record)
+            elif stream == epochs.LOSS_STREAM:
+                record = _decode(epochs.decode_records_lost, payload)
             else:
                 record = _decode(decode_ledger_refdata, payload)
                 execute_refdata(builder, record)
@@ -167,8 +171,8 @@ class Transactor:
         builder.check_balanced()  # only a defect can fail this, and then the replica must stop
         status, details = outcome
         transaction = Transaction(
-            self.ledger.state.last_id + 1, builder.time, stream, stream_position, "", "", operation, status,
-            tuple(builder.entries), details,
+            next_transaction_id(self.ledger.state.last_id, operation), builder.time, stream, stream_position, "", "",
+            operation, status, tuple(builder.entries), details,
         )  # fmt: skip
         self.ledger.apply(transaction)
         return self._destination, encode(transaction)

@@ -17,6 +17,7 @@ from exchange.records.clearing.streams import TRADES_PREFIX
 from exchange.records.clearing.trades import MarketRecord, TradeExecuted
 from exchange.records.codec import Options, Payload
 from exchange.records.kinds import Kind
+from exchange.records.platform.epochs import RecordsLost
 
 _ENTRIES_BEFORE_FEES = 4
 MAX_ENTRIES = 256
@@ -128,15 +129,16 @@ class Details(Options, frozen=True):
 
 NO_DETAILS = Details()
 
-AnyOperation = Operation | LedgerRefdata | MarketRecord | ExpireHold | AllocateBudget
+AnyOperation = Operation | LedgerRefdata | MarketRecord | ExpireHold | AllocateBudget | RecordsLost
 """Everything that can cause a transaction. Submitters can send only an Operation."""
 
 
 class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
     """The whole outcome of one operation. Unless the status is OK, it has no entries and no effects.
 
-    `id` is the stream position plus 1. `source` and `source_position` are the input record's stream and stream
-    position, and `time` is its sequencing time in nanoseconds UTC. `operation` is None if the input was not decoded.
+    `id` is one more than the previous one, except that the transaction of a RecordsLost has its `next_id`. `source` and
+    `source_position` are the input record's stream and stream position, and `time` is its sequencing time in
+    nanoseconds UTC. `operation` is None if the input was not decoded.
 
     A trade's first four entries are the buyer's base, the seller's base, the buyer's quote and the seller's quote.
     Any further entries with a non-zero amount are fees.
@@ -169,6 +171,11 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
         """Return the operation that reverses this transaction. It has no legs for a trade, which is irreversible."""
         entries = () if isinstance(self.operation, TradeExecuted) else self.entries
         return Reversal(self.id, tuple(Leg(each.account, each.asset, each.amount) for each in entries if each.amount))
+
+
+def next_transaction_id(last_id: int, operation: AnyOperation | None) -> int:
+    """Return the id of the transaction that follows `last_id`."""
+    return max(last_id + 1, operation.next_id) if type(operation) is RecordsLost else last_id + 1
 
 
 decode_transaction: Callable[[bytes], Transaction] = msgspec.msgpack.Decoder(Transaction).decode

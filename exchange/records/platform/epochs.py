@@ -1,6 +1,6 @@
-"""Records of the command partition's `epochs` stream: the start of each epoch.
+"""The records that a sequencer writes at start-up: the start of each epoch, and an accepted loss.
 
-The sequencer writes them at start-up.
+The command partition has them in its `epochs` stream.
 """
 
 from collections.abc import Callable
@@ -11,6 +11,8 @@ from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
 
 STREAM = "epochs"
+LOSS_STREAM = "operator"
+"""The stream of RecordsLost. Gateways read it from its beginning, and retention never removes it."""
 
 
 class SurvivingStream(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -39,5 +41,20 @@ class LossAccepted(Payload, frozen=True, tag=Kind.LOSS_ACCEPTED.value):
     why: str
 
 
+class RecordsLost(Payload, frozen=True, tag=Kind.RECORDS_LOST.value):
+    """Notifies the readers of a symbol or clearing partition of a LossAccepted (decision 85).
+
+    The partition is intact below position `first`, up to the sequencing time `intact_until` (nanoseconds UTC; 0 if
+    nothing survived). Every identifier that the lost records can have used is below `next_id`.
+    """
+
+    who: str
+    why: str
+    first: int
+    intact_until: int
+    next_id: int
+
+
 EpochRecord = EpochBegan | LossAccepted
 decode_epoch_record: Callable[[bytes], EpochRecord] = msgspec.msgpack.Decoder(EpochRecord).decode
+decode_records_lost: Callable[[bytes], RecordsLost] = msgspec.msgpack.Decoder(RecordsLost).decode

@@ -28,3 +28,5 @@ class CancelReason(IntEnum):
     """The operator delisted the instrument."""
     INSTRUMENT_MOVED = 62
     """The operator moved the instrument to another symbol partition."""
+    DATA_LOST = 70
+    """The venue lost its latest records, which may have filled or canceled the order."""

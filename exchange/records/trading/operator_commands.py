@@ -10,6 +10,7 @@ import msgspec
 
 from exchange.records.codec import Payload, try_decode
 from exchange.records.kinds import Kind
+from exchange.records.platform.epochs import RecordsLost
 
 STREAM = "operator"
 
@@ -46,7 +47,7 @@ class SessionReset(Payload, frozen=True, tag=Kind.SESSION_RESET.value):
     why: str
 
 
-OperatorCommand = InstrumentHalted | InstrumentResumed | CancelOnBehalf | SessionReset
+OperatorCommand = RecordsLost | InstrumentHalted | InstrumentResumed | CancelOnBehalf | SessionReset
 _decode: Callable[[bytes], OperatorCommand] = msgspec.msgpack.Decoder(OperatorCommand).decode
 
 

@@ -87,5 +87,5 @@ def _describe_partitions(logs: Iterable[LoadedLog]) -> dict[str, StoredPartition
         for table in log.table.partitions.values():
             epoch, _ = table.epochs[-1]
             stream_ends = {stream.name: stream.end for stream in table.streams.values()}
-            partitions[table.name] = StoredPartition(epoch, table.end, stream_ends)
+            partitions[table.name] = StoredPartition(epoch, table.end, stream_ends, tuple(table.lost_ranges))
     return partitions

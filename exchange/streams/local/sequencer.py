@@ -26,7 +26,7 @@ from exchange.streams.local.ownership import ReconnectTracker, is_settled
 from exchange.streams.local.protocol.block import make_run
 from exchange.streams.local.protocol.wire import FrameType
 from exchange.streams.local.replica_group import ReplicaGroup
-from exchange.streams.local.replication.accepted_loss import AcceptedLoss
+from exchange.streams.local.replication.accepted_loss import AcceptedLoss, first_unused_id
 from exchange.streams.local.replication.committer_link import CommitterLink
 from exchange.streams.local.storage.committer import Committed
 from exchange.streams.local.storage.lineage import LogState
@@ -105,8 +105,9 @@ class Sequencer:
         self._wall_clock = wall_clock
         self.log = repaired
         self.log.committed = self._on_committed
-        min_epoch = 1 if loss is None else loss.min_epoch
-        self.log.begin_epochs(partitions, Nanoseconds(wall_clock()), settle_level, min_epoch)
+        started = Nanoseconds(wall_clock())
+        minimums = () if loss is None else (loss.min_epoch, first_unused_id(max(started, loss.at)))
+        self.log.begin_epochs(partitions, started, settle_level, *minimums)
         self.settle_level = settle_level
         self._committers = committers
         self._levels = range(1, len(committers) + 2)
@@ -170,6 +171,8 @@ class Sequencer:
         if command is not None:
             self._record_epochs(command, loss)
         for name, appender in self.appenders.items():
+            if name in ticking and loss is not None:
+                self._record_loss(appender, loss)
             if name in ticking and appender.end:
                 # Decoders that count clock ticks must know about the outage, during which none were appended.
                 self._append_epoch_record(
@@ -186,9 +189,21 @@ class Sequencer:
         for event_time, payload in runs:
             self._append_epoch_record(command, event_time, payload)
 
-    def _append_epoch_record(self, appender: Appender, event_time: Nanoseconds, payload: bytes) -> None:
-        """Append a record to the sequencer's own epochs stream."""
-        stream = appender.bind(epochs.STREAM, self.now(), ignore_limit=True)
+    def _record_loss(self, appender: Appender, loss: AcceptedLoss) -> None:
+        """Append a partition's RecordsLost. It is the first record of the epoch, so no order can precede it."""
+        table = self.log.reader.partitions[appender.name]
+        first, next_id = next(
+            (skipped for skipped in table.lost_ranges if End(skipped[1]) == table.end),
+            (table.end, first_unused_id(max(self.now(), loss.at))),
+        )
+        record = epochs.RecordsLost(loss.who, loss.why, first, table.sequencing_time, next_id)
+        self._append_epoch_record(appender, loss.at, encode(record), epochs.LOSS_STREAM)
+
+    def _append_epoch_record(
+        self, appender: Appender, event_time: Nanoseconds, payload: bytes, stream_name: str = epochs.STREAM
+    ) -> None:
+        """Append one of the sequencer's own records."""
+        stream = appender.bind(stream_name, self.now(), ignore_limit=True)
         assert stream is not None
         appender.publish(stream, None, make_run(0, StreamPosition(stream.end), event_time, [payload]))
         self.schedule_flush(appender)

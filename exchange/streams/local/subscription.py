@@ -68,6 +68,8 @@ class Subscription:
         while self.next < end and scanned < budget:
             if self.next >= recent.first:
                 blocks, self._log_blocks = recent.blocks_from(self.next), None
+            elif (following := log.table.skip_lost(self.appender.number, self.next)) > self.next:
+                blocks, self.next = [], following
             else:
                 blocks = [self._next_log_block(log)]
             for block in blocks:  # levels fall on block boundaries, so the first block always fits
@@ -126,7 +128,8 @@ class Subscription:
     def _from_log(self, log: LogReader) -> Iterator[DeliveryBlock]:
         position: int = self.next
         for header, data in log.blocks(self.appender.number, self.next):
-            if header.first > position:  # otherwise the reader would see the gap as a skipped range
+            # Without this check, the reader would see a gap as a skipped range.
+            if header.first > position and header.first > log.table.skip_lost(self.appender.number, position):
                 raise LogError(f"{self.appender.name}: next block in the log is at {header.first}, expected {position}")
             position = header.end
             yield DeliveryBlock(data, header.end, None)

@@ -109,6 +109,8 @@ class ConnectionTracker(msgspec.Struct, omit_defaults=True, forbid_unknown_field
     gateways: dict[str, GatewayState] = msgspec.field(default_factory=dict)
     sessions: dict[SessionKey, ConnectionState] = msgspec.field(default_factory=dict)
     tick_interval_ms: int = BASE_TICK_MS
+    lost_at: int = 0
+    """The time at which an accepted loss last canceled the orders of all sessions, or 0."""
 
     def state_of(self, participant: str, session: str) -> ConnectionState:
         """Return a session's connection state, creating it if necessary."""
@@ -118,9 +120,9 @@ class ConnectionTracker(msgspec.Struct, omit_defaults=True, forbid_unknown_field
         return connection
 
     def canceled_at(self, participant: str, session: str) -> int:
-        """Return the time of the session's last cancel on disconnect, or 0 if there was none."""
+        """Return when a disconnect or an accepted loss last canceled the session's orders, or 0 if none has."""
         connection = self.sessions.get((participant, session))
-        return 0 if connection is None else connection.canceled_at
+        return self.lost_at if connection is None else max(self.lost_at, connection.canceled_at)
 
     def on_epoch_began(self) -> None:
         """Restart all grace periods and gateway timeouts."""

@@ -140,6 +140,26 @@ def test_wiped_venue_leaves_its_holes_open(reveal) -> None:
     assert venue.outcome == (["unannounced_reset", "unrecoverable"], [])
 
 
+def test_announced_loss_needs_an_operator_and_positions_may_be_reused() -> None:
+    venue = Ordinal()
+    venue.fill(2)
+    venue.beacon(2)
+    text = "sym-1 lost positions 2 to 999 after 20260105-11:00:00.000000"
+    for _ in range(2):
+        venue.send("B", f"148=DATA_LOST|33=1|58={text}|")
+    venue.send("8", "627=1|628=sym-1/ACME|630=2|17=sym-1-1000-1|150=F|60=20260105-11:30:00.000|")
+    venue.beacon(1)
+    assert [hole.detail for hole in venue.stored.holes if hole.kind == "unrecoverable"] == [f"DATA_LOST: {text}"]
+    assert venue.requests[0].endswith("|60=20260105-10:59:55.000000|")
+
+
+def test_new_database_has_lost_nothing() -> None:
+    venue = Harness("ordinal", "FIX.4.4")
+    venue.log_on()
+    venue.send("B", "148=DATA_LOST|33=1|58=sym-1 lost positions 2 to 999 after 20260105-11:00:00.000000|")
+    assert venue.stored.holes == []
+
+
 @pytest.mark.parametrize(("age", "current_at"), [(40_000, NOW - 40 * SECOND), ("none", None), ("?", None)])
 def test_feed_is_only_as_current_as_its_last_clock_tick(age: object, current_at: int | None) -> None:
     venue = Ordinal()

@@ -17,6 +17,7 @@ from exchange.records.clearing.operations import (
 from exchange.records.clearing.trades import TradeExecuted
 from exchange.records.clearing.transactions import Transaction, decode_transaction
 from exchange.records.codec import Payload, encode
+from exchange.records.platform.epochs import RecordsLost
 from exchange.records.record import Record
 from exchange.records.trading.reference_data import LimitSet
 
@@ -38,6 +39,7 @@ class ClearingPartition:
         self.records: list[Record] = []
         self.transactions: list[Transaction] = []
         self._ends: Counter[str] = Counter()
+        self._skipped_ids = 0
 
     def put(self, stream: str, payload: Payload | bytes, quarantined: bool = False) -> list[Transaction]:
         record = self._append(stream, payload if isinstance(payload, bytes) else encode(payload))
@@ -46,7 +48,9 @@ class ClearingPartition:
         for destination, output in apply(*record):
             transaction = decode_transaction(output)
             assert destination == ("clearing", "transactions")
-            assert transaction.id == self._append("transactions", output).stream_position + 1
+            if isinstance(transaction.operation, RecordsLost):
+                self._skipped_ids = transaction.operation.next_id - 1 - len(self.transactions)
+            assert transaction.id == self._append("transactions", output).stream_position + 1 + self._skipped_ids
             for asset in {entry.asset for entry in transaction.entries}:
                 assert sum(int(entry.amount) for entry in transaction.entries if entry.asset == asset) == 0
             assert not transaction.status or not (transaction.entries or transaction.details.effects)

@@ -29,6 +29,15 @@ class AcceptedLoss:
         return self.at // 1_000_000_000
 
 
+def first_unused_id(now: int) -> int:
+    """Return a position or transaction id above all that a lost log has used by `now` (nanoseconds UTC).
+
+    It is the time in microseconds, since no partition sustains a million records a second. JavaScript represents it
+    exactly until the year 2255 (decision 85).
+    """
+    return now // 1000
+
+
 def save_accepted_loss(data_dir: Path, loss: AcceptedLoss, disk: Disk = DISK) -> None:
     """Save the decision for the next sequencer start."""
     disk.make_directory(data_dir)

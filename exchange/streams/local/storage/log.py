@@ -5,6 +5,7 @@ from pathlib import Path
 
 import msgpack
 
+from exchange.records.partitions import PartitionKind
 from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position
 from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
@@ -90,12 +91,18 @@ class Log:
         )
 
     def begin_epochs(
-        self, partitions: Sequence[str], now: Nanoseconds, settle_level: int = 1, min_epoch: int = 1
+        self,
+        partitions: Sequence[str],
+        now: Nanoseconds,
+        settle_level: int = 1,
+        min_epoch: int = 1,
+        min_position: int = 0,
     ) -> None:
         """Durably start the next epoch, numbered `min_epoch` or higher, in every partition.
 
         Each epoch records its settle level, from which repair later determines what a replica may lack. An epoch number
-        is never reused, because it is durable before the epoch's first record (architecture, epochs).
+        is never reused, because it is durable before the epoch's first record (architecture, epochs). Symbol partitions
+        that end below `min_position` skip to it.
         """
         table = self.reader.table
         epoch = Epoch(
@@ -103,7 +110,7 @@ class Log:
         )
         start = SequencerStart(epoch, self.synced, now, settle_level)
         for name in partitions:
-            self._begin(name, start)
+            self._begin(name, start, min_position)
         self.commit_now()
 
     def begin_partition(self, name: str) -> tuple[bytes, BlockHeader]:
@@ -113,10 +120,14 @@ class Log:
         """
         return self._begin(name, self.reader.table.starts[-1])
 
-    def _begin(self, name: str, start: SequencerStart) -> tuple[bytes, BlockHeader]:
+    def _begin(self, name: str, start: SequencerStart, min_position: int = 0) -> tuple[bytes, BlockHeader]:
         table = self.reader.table
         known = table.named(name)
         number, end = (len(table.partitions) + 1, End(0)) if known is None else (known.number, known.end)
+        if PartitionKind.of(name) is PartitionKind.SYMBOL:
+            # A partition that is new in this log may have existed in a lost one.
+            skipped_to = (position for each in table.partitions.values() for _, position in each.lost_ranges)
+            end = End(max([end, min_position, *skipped_to] if known is None else [end, min_position]))
         block = seal_block(
             number, start.epoch, Position(end), start.time, Count(0), start.offset,
             msgpack.packb((name, start.settle_level)),

@@ -178,10 +178,10 @@ class LogReader:
             for offset, header, block in found:
                 if header.partition != partition:
                     continue
-                if header.first > first:
+                if header.first > first and header.first > self.table.skip_lost(partition, first):
                     break
                 resume, end = offset + len(block), header.first + header.record_count
-                if end > first:
+                if end > first and header.record_count:
                     first = Position(end)
                     yield header, block
         yield from self._blocks_from(resume, partition, first)
@@ -191,7 +191,7 @@ class LogReader:
         position: int = first
         for header, block in self._read_forward(offset, skipped):
             if header.partition == partition and header.record_count and header.end > first:
-                if skipped and header.first > position:
+                if skipped and header.first > self.table.skip_lost(partition, position):
                     break
                 skipped.clear()
                 position = header.end
@@ -242,6 +242,7 @@ class LogReader:
 
         The indexes are used to skip other data.
         """
+        first = self.table.skip_lost(partition, first)
         segment_idx = self._find_segment(lambda table: table.partition_end(partition), first)
         while self.segments:
             last = self._last_written
@@ -342,6 +343,7 @@ class LogReader:
         """Return a log offset at or before the block containing a position, or the log's end if it is not written."""
         if not self.segments:
             return self.end
+        first = self.table.skip_lost(partition, first)
         segment_idx = self._find_segment(lambda table: table.partition_end(partition), first)
         offset = self._index(segment_idx).position_offset(partition, first)
         return self.end if offset is None else offset

@@ -15,7 +15,7 @@ from typing import Any
 import msgpack
 
 from exchange.records.platform.bindings import StreamOwned, decode_binding
-from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd
+from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, skip_lost
 from exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, BlockHeader, Run
 from exchange.streams.local.storage.lineage import SequencerStart
 
@@ -43,6 +43,8 @@ class PartitionTable:
     epochs: list[tuple[Epoch, Position]] = field(default_factory=list)
     streams: dict[int, StreamTable] = field(default_factory=dict)
     sequencing_time: Nanoseconds = Nanoseconds(0)
+    lost_ranges: list[tuple[End, Position]] = field(default_factory=list)
+    """The half-open ranges of positions that accepted losses have skipped. No two are adjacent."""
 
     def stream(self, name: str) -> StreamTable | None:
         """Return the named stream, or None."""
@@ -53,6 +55,13 @@ class PartitionTable:
         self.epochs.append((epoch, Position(self.end)))
         if BINDING_NUMBER not in self.streams:
             self.streams[BINDING_NUMBER] = StreamTable(BINDING_STREAM, BINDING_NUMBER, StreamEnd(0))
+
+    def skip_to(self, position: Position) -> None:
+        """Continue at a position beyond the end."""
+        is_adjacent = self.lost_ranges and End(self.lost_ranges[-1][1]) == self.end
+        first = self.lost_ranges.pop()[0] if is_adjacent else self.end
+        self.lost_ranges.append((first, position))
+        self.end = End(position)
 
     def cut_after(self, epoch: Epoch) -> Position | None:
         """Return the start of the epoch after `epoch`, or None. Records read in `epoch` at or above it were lost."""
@@ -78,6 +87,11 @@ class LogTable:
         """Return a partition's end, or 0 if it does not exist yet."""
         table = self.partitions.get(partition)
         return 0 if table is None else table.end
+
+    def skip_lost(self, partition: int, position: int) -> Position:
+        """Return the first position from `position` on that is not in a lost range of the partition."""
+        table = self.partitions.get(partition)
+        return skip_lost(table.lost_ranges, position) if table and table.lost_ranges else Position(position)
 
     def stream_end(self, partition: int, stream: int) -> int:
         """Return a stream's end, or 0 if it does not exist yet."""
@@ -109,6 +123,8 @@ class LogTable:
             partition = PartitionTable(name, header.partition)
             self.partitions[header.partition] = partition
         partition.epoch_starts(header.epoch)
+        if header.first > partition.end:
+            partition.skip_to(header.first)
         # In epoch blocks, `synced` is the log offset of the first block of that sequencer start.
         start = SequencerStart(header.epoch, header.synced, header.sequencing_time, settle_level)
         if self.starts[-1:] != [start]:
@@ -132,6 +148,7 @@ class LogTable:
                 table.epochs,
                 [[stream.name, stream.number, stream.end, stream.fencing_token] for stream in table.streams.values()],
                 table.sequencing_time,
+                *table.lost_ranges,
             ]
             for table in self.partitions.values()
         ]
@@ -143,7 +160,7 @@ class LogTable:
         table = cls()
         starts, partitions = fields
         table.starts = [SequencerStart(*start) for start in starts]
-        for name, number, end, epochs, streams, time in partitions:
+        for name, number, end, epochs, streams, time, *lost_ranges in partitions:
             table.partitions[number] = PartitionTable(
                 name,
                 number,
@@ -151,6 +168,7 @@ class LogTable:
                 [(Epoch(epoch), Position(start)) for epoch, start in epochs],
                 {key: StreamTable(stream, key, StreamEnd(last), token) for stream, key, last, token in streams},
                 Nanoseconds(time),
+                [(End(first), Position(following)) for first, following in lost_ranges],
             )
         return table
 

@@ -1,5 +1,6 @@
 """Handles the commands of the `operator` stream."""
 
+from exchange.records.platform.epochs import RecordsLost
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.operator_commands import (
     CancelOnBehalf,
@@ -31,6 +32,18 @@ class OperatorHandler:
                 self._change_phase(command.symbol, TradingPhase.CONTINUOUS, "is not halted")
             case CancelOnBehalf():
                 self._cancel(command.order_position)
+            case RecordsLost():
+                self._close_after_loss()
+
+    def _close_after_loss(self) -> None:
+        """Halt every instrument and cancel every order, because the lost records may have filled or canceled it."""
+        self._market.connections.lost_at = self._tape.now
+        for instrument in self._market.instruments.values():
+            if instrument.phase is TradingPhase.CONTINUOUS:
+                instrument.enter_phase(TradingPhase.HALTED)
+                self._tape.write_phase(instrument)
+        for order in list(self._market.resting_orders()):
+            self._executor.cancel(order, CancelReason.DATA_LOST)
 
     def _change_phase(self, symbol: str, phase: TradingPhase, unchanged_text: str) -> None:
         instrument = self._market.instruments.get(symbol)

@@ -144,8 +144,9 @@ async def test_a_lost_disk_at_level_1_is_rejected_until_the_loss_is_accepted(tmp
             async with sequencer(data, committers=("two",)):
                 pass
         loss = AcceptedLoss(Nanoseconds(1_700_000_000_500_000_000), "ada", "the disk burnt")
-        async with sequencer(data, committers=("two",), loss=loss) as running:
-            assert (running.appenders["sym-1"].epoch, running.appenders["sym-1"].end) == (1_700_000_000, 3)
+        async with sequencer(data, committers=("two",), loss=loss, wall_clock=lambda: loss.at) as running:
+            assert running.appenders["sym-1"].epoch == 1_700_000_000
+            assert running.log.reader.partitions["sym-1"].lost_ranges == [(3, 1_700_000_000_500_000)]
     assert tape_of(data) == [b"A", b"B"]
 
 
@@ -157,8 +158,9 @@ async def test_missing_log_is_not_mistaken_for_a_new_venue(tmp_path: Path) -> No
         async with sequencer(tmp_path):
             pass
     loss = AcceptedLoss(Nanoseconds(1_700_000_000_500_000_000), "ada", "the disk burnt")
-    async with sequencer(tmp_path, loss=loss) as running:
-        assert (running.appenders["sym-1"].epoch, running.appenders["sym-1"].end) == (1_700_000_000, 0)
+    async with sequencer(tmp_path, loss=loss, wall_clock=lambda: loss.at) as running:
+        assert running.appenders["sym-1"].epoch == 1_700_000_000
+        assert running.log.reader.partitions["sym-1"].lost_ranges == [(0, 1_700_000_000_500_000)]
 
 
 async def test_sequencer_reports_a_removed_log_directory_and_exits(tmp_path: Path) -> None:

@@ -1,0 +1,1 @@
+"""Backup and restore of a venue on the local engine (docs/operators/backup.md)."""
