@@ -2,8 +2,7 @@
 
 import os
 import shutil
-import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
@@ -28,7 +27,7 @@ from exchange.streams.local.storage.segment import (
 _CHUNK_BYTES = 1024 * 1024
 
 
-def copy_logs(data_dir: Path, target: Path) -> None:
+def copy_logs(data_dir: Path, target: Path, wall_clock: Callable[[], int]) -> None:
     """Copy a prefix of every log in `data_dir` to the same place in `target`. No record is copied without its cause.
 
     The copy may end in records that are not settled yet. Raises LogNotFoundError, another LogError, or OSError.
@@ -45,7 +44,7 @@ def copy_logs(data_dir: Path, target: Path) -> None:
             _copy_sealed(segment, destination)
         copied[directory] = len(sealed)
     logs = {directory: load_log(directory) for directory in targets}
-    for directory, end in _find_cut(logs).items():
+    for directory, end in _find_cut(logs, wall_clock).items():
         segments = [segment for segment in logs[directory].segments[copied[directory] :] if segment.base <= end]
         for segment, following in pairwise(segments):
             _copy_prefix(segment, following.base, targets[directory])
@@ -54,7 +53,7 @@ def copy_logs(data_dir: Path, target: Path) -> None:
             _copy_prefix(segments[-1], end, targets[directory])
 
 
-def _find_cut(logs: dict[Path, LoadedLog]) -> dict[Path, int]:
+def _find_cut(logs: dict[Path, LoadedLog], wall_clock: Callable[[], int]) -> dict[Path, int]:
     """Return the log offset at which each log's copy ends.
 
     Several logs are cut at one sequencing time. Their sequencers share this host's clock, and a cause is written before
@@ -63,7 +62,7 @@ def _find_cut(logs: dict[Path, LoadedLog]) -> dict[Path, int]:
     ends = {directory: loaded.end for directory, loaded in logs.items()}
     if len(logs) == 1:
         return ends
-    now = time.time_ns()
+    now = wall_clock()
     for directory, loaded in logs.items():
         if _find_last_time(loaded) > now:
             raise LogError(f"{directory}: has records that are later than this host's clock; correct the clock")

@@ -67,7 +67,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.STALE_ORDER: RejectMapping(
         8,
         OTHER,
-        "resent too long after OrigSendingTime(122), or after the session's orders were canceled on disconnect",
+        "resent too long after OrigSendingTime(122), or after a cancel on disconnect or a loss of the venue's data",
         "The FIX engine may have resent the order automatically. If it is still wanted, send it with a new ClOrdID.",
     ),
     # CxlRejReason 0 or 1 would make clients treat the order as closed, but it may be open under its correct symbol.

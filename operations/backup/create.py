@@ -64,7 +64,7 @@ def _write_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress
         copy_file(file, backup / CONFIG_DIR / file.name)
     config = f"{CONFIG_DIR}/{venue.file.name}"
     copied_venue = load_venue(backup / config, is_backup=True)  # the audit must need nothing but the backup
-    copy_logs(data_dir, backup)
+    copy_logs(data_dir, backup, time.time_ns)
     log = read_log(observer_config(copied_venue, backup))
     homes = {name: str(sequencer_dir(venue, Path(), table.home)) for name, table in venue.partitions.items()}
     if unknown := [name for name in log.partitions if name not in homes]:

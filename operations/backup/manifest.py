@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 
 from exchange.hosting.log_copy import create_file, sync_directories
-from exchange.telemetry.reasons import system_reason_of
+from exchange.telemetry.reasons import reason_of, system_reason_of
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, UsageError
 from operations.supervisor.data_directory import is_backup
@@ -78,7 +78,7 @@ def load_backup(backup: Path) -> Manifest:
         manifest = msgspec.json.decode(path.read_bytes(), type=Manifest)
         found = hash_files(backup)
     except msgspec.DecodeError as error:
-        raise CheckFailedError(f"{path}: damaged ({error}); {_REMEDY}") from error
+        raise CheckFailedError(f"{path}: damaged ({reason_of(error)}); {_REMEDY}") from error
     except OSError as error:
         raise CheckFailedError(f"{error.filename or backup}: {system_reason_of(error)}") from error
     problems = [

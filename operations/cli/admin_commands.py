@@ -386,6 +386,7 @@ def _attribution(by: str | None, why: str) -> Attribution:
 
 
 def login_name() -> str:
+    """Return the default of `--by`. Raises UsageError if the user has no name."""
     try:
         return getpass.getuser()
     except (OSError, KeyError) as error:  # a container may run as a user without a name

@@ -52,7 +52,8 @@ ORDER_TYPE = "UNSUPPORTED_ORDER_TYPE: OrdType(40) is not supported for this requ
 TIME_IN_FORCE = "UNSUPPORTED_TIME_IN_FORCE: TimeInForce(59) is not supported for this request"
 TERM = "UNSUPPORTED_TERM: the request has a field that the venue does not support"
 STALE = (
-    "STALE_ORDER: resent too long after OrigSendingTime(122), or after the session's orders were canceled on disconnect"
+    "STALE_ORDER: resent too long after OrigSendingTime(122), "
+    "or after a cancel on disconnect or a loss of the venue's data"
 )
 MISMATCH = (
     "ORDER_MISMATCH: Symbol(55), Side(54) or Account(1) differs from the order's "

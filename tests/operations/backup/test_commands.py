@@ -157,9 +157,7 @@ def test_restore_checks_the_config_and_the_clock(
 
 
 @pytest.mark.parametrize("command", ["backup", "restore"])
-def test_cluster_needs_the_nats_tools(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], command: str
-) -> None:
+def test_cluster_needs_the_nats_tools(tmp_path: Path, capsys: pytest.CaptureFixture[str], command: str) -> None:
     assert run_command([command, str(write_cluster(tmp_path)), str(tmp_path / "backup")]) == 2
     assert capsys.readouterr().err.endswith("use the NATS tools (docs/operators/backup.md, JetStream)\n")
 
@@ -169,12 +167,12 @@ async def test_archives_are_copied(tmp_path: Path, history: str) -> None:
     data, copy = tmp_path / "data", tmp_path / "copy"
     await test_retention.write(data)
     await test_retention.retain(data, history, test_retention.SEALED)
-    log_copy.copy_logs(data, copy)
+    log_copy.copy_logs(data, copy, lambda: 0)
     assert test_retention.files(copy) == test_retention.files(data)
     assert log_copy.verify_logs(copy)[1] == (history == ARCHIVE)
 
 
-async def test_several_logs_are_cut_at_one_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_several_logs_are_cut_at_one_time(tmp_path: Path) -> None:
     data, later, copy = tmp_path / "data", tmp_path / "later", tmp_path / "copy"
     limits = StreamLimits(segment_blocks=2)
 
@@ -192,6 +190,5 @@ async def test_several_logs_are_cut_at_one_time(tmp_path: Path, monkeypatch: pyt
         shutil.copytree(later / "log", data / "log", dirs_exist_ok=True)
         return 3_000
 
-    monkeypatch.setattr(log_copy, "time", SimpleNamespace(time_ns=append_while_reading_the_clock))
-    log_copy.copy_logs(data, copy)
+    log_copy.copy_logs(data, copy, append_while_reading_the_clock)
     assert (tape_of(copy), tape_of(copy / "sequencers/two")) == ([b"loaded", b"before the cut"], [b"loaded"])
