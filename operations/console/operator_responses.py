@@ -18,6 +18,7 @@ class SessionRow(Struct, frozen=True):
     next_in: int | None
     next_out: int | None
     in_flight: int
+    disabled: bool
 
 
 class RejectedLogonRow(Struct, frozen=True):

@@ -64,7 +64,9 @@ async def list_sessions(context: _Context, query: Request) -> SessionList:
 
 def _present_session(row: SessionStatus) -> SessionRow:
     gateway = row.gateway if row.connected else None
-    return SessionRow(row.name, row.participant, row.purpose, gateway, row.next_in, row.next_out, row.in_flight)
+    return SessionRow(
+        row.name, row.participant, row.purpose, gateway, row.next_in, row.next_out, row.in_flight, row.disabled
+    )
 
 
 async def list_orders(context: _Context, query: OrdersQuery) -> OrderList:

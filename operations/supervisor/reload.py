@@ -164,6 +164,7 @@ def _fixed_settings(plan: Mapping[str, ProcessConfig]) -> FixedSettings:
         if config.gateway is not None:
             fixed["tls"] = {key.name: getattr(config.gateway.tls, key.name, None) for key in fields(TlsEntry)}
             fixed["venue"] = {"comp_id": config.gateway.comp_id, "name": config.venue}
+            fixed["venue"]["message_log"] = config.gateway.message_log
             process |= {port.key: config.gateway.ports.get(port.name) for port in FIX_PORTS}
     return fixed
 

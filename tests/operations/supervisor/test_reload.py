@@ -91,7 +91,7 @@ async def trade(seller: FixClient, buyer: FixClient, number: int, symbol: str) -
 
 
 def test_documented_reload_example_is_valid(tmp_path: Path) -> None:
-    page = (Path(__file__).parents[3] / "docs" / "operators" / "operations.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "operators" / "reference-data.md").read_text()
     example = page.partition("## Extending a running venue")[2].partition("```toml")[2].partition("```")[0]
     config = write_demo(tmp_path, append=example, clearing=True, market_data=True)
     credentials, password = tmp_path / "demo.credentials.toml", f'DUNE-1 = "{hashed_password("secret")}"\n'

@@ -7,7 +7,7 @@ import { errorNotice, notice, panel, scroller, status, table } from "../widgets.
 
 const SESSION_COLUMNS = [
   ["Session", (session) => el("b", session.name), "title"],
-  ["State", (session) => (session.gateway ? status("ok", "Connected") : status("idle", "Not connected")), "aside"],
+  ["State", sessionState, "aside"],
   ["Participant", (session) => session.participant],
   ["Purpose", (session) => toLabel(session.purpose)],
   ["Gateway", (session) => session.gateway],
@@ -21,6 +21,11 @@ const LOGON_COLUMNS = [
   ["Count", (logon) => grouped(logon.count), "number"],
   ["Reason", (logon) => logon.reason, "text"],
 ];
+
+function sessionState(session) {
+  if (session.disabled) return status("idle", "Disabled");
+  return session.gateway ? status("ok", "Connected") : status("idle", "Not connected");
+}
 
 export function showSessions(root, _query, signal) {
   const [sessions, logons, count] = [scroller(notice("Loading…")), scroller(notice("Loading…")), el("span.hint")];
