@@ -13,6 +13,7 @@ from exchange.records.codec import encode
 from exchange.records.trading.reference_data import (
     CONFIG,
     AccountAdded,
+    CalendarSet,
     DayEndSet,
     DropCopyScopeSet,
     InstrumentAdded,
@@ -242,6 +243,15 @@ def test_price_band_changes_without_a_halt(tmp_path: Path) -> None:
     changed = InstrumentChanged("EPSI", (5, 2, 1, 0), 1_000, "ana", "ticket 7", InstrumentOptions(300))
     assert (plan.records["sym-1"], plan.interruptions) == ([changed], [])
     assert [*map(str, plan.market_changes)] == ['instrument[EPSI].price_band: "2.5" -> "3"']
+
+
+def test_reload_changes_the_day_end_in_every_partition(tmp_path: Path) -> None:
+    venue = load_venue(write_demo(tmp_path, ('day_end = "00:00"', 'day_end = "17:00"')))
+    plan = plan_reload(venue, published())
+    assert [*map(str, plan.market_changes)] == ['venue.day_end: "00:00" -> "17:00"']
+    changed = published(*plan.records["sym-1"], sym_2=plan.records["sym-2"])
+    assert [(record.time_of_day, record.who) for record in changed.find(CalendarSet)] == [(61_200, "ana")] * 2
+    assert plan_reload(venue, changed).records == NOTHING
 
 
 def test_delisted_instrument_is_not_listed_again_from_the_config(tmp_path: Path) -> None:

@@ -18,6 +18,7 @@ import pytest
 
 from bench.loopback_ports import free_port_base
 from exchange.telemetry.log import structlog
+from gateway.sessions.credentials import hashed_password
 from operations.cli.app import run_command
 from operations.ledger.client import connect
 from tests.operations.console.traded_venue import trade
@@ -218,6 +219,17 @@ def test_reload_changes_only_reference_data(run: Run, venue: RunningVenue) -> No
         f"{venue.config}: process.auditor: changed since the start of node n1, node n2, node n3; "
         "apply it with a rolling restart (docs/operators/cluster.md)\n"
     )
+    venue.config.write_text(changed + '[[session]]\ncomp_id = "ACME-9"\nparticipant = "ACME"\n')
+    credentials = next(venue.config.parent.glob("*.credentials.toml"))
+    hashes = credentials.read_text()
+    new = f'ACME-9 = "{hashed_password("other")}"\n'
+    credentials.write_text(re.sub(r"ACME-1 = .*\n", lambda _: new + new.replace("ACME-9", "ACME-1"), hashes, count=1))
+    restart = "instead, or apply it with a rolling restart (docs/operators/cluster.md)"
+    assert run("admin reload", 2).splitlines() == [
+        f"{venue.config}: session[ACME-1]: its password hash changed; use `session password` {restart}",
+        f"{venue.config}: session[ACME-9]: added to the config; use `session add` {restart}",
+    ]
+    credentials.write_text(hashes)
     venue.config.write_text(changed)
     run("admin instrument halt GAMA")
     assert mask(run("admin reload")).splitlines() == [

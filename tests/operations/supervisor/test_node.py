@@ -77,6 +77,9 @@ def test_changed_reference_data_is_rejected_before_any_port_opens(tmp_path: Path
         f"restore it, or start with --defer-changes, then run: ordinal admin {changed} reload"
     )
     assert "gateway-1" not in rejected.stderr
+    with running_demo(tmp_path / "data", changed, None, "--defer-changes") as venue:
+        deferred = [event for event in venue.events() if event["event"] == "change deferred until the next reload"]
+    assert [(event["key"], event["published"]) for event in deferred] == [("instrument[ALFA].tick", '"0.01"')]
 
 
 def test_killed_process_is_restarted(tmp_path: Path) -> None:

@@ -2,9 +2,14 @@
 
 import json
 from collections.abc import Iterator
+from unittest.mock import AsyncMock
 
 import pytest
 
+from operations.admin.client import Attribution, connect_admin
+from operations.config.loader import load_venue
+from operations.errors import UsageError
+from operations.supervisor.reload import reload
 from tests.gateway.fix_client import values
 from tests.operations.admin.test_admin import admin, records, summarize_reports
 from tests.operations.members import logged_on
@@ -12,6 +17,16 @@ from tests.operations.running_demo import RunningVenue, ordinal, running_demo
 from tests.operations.venues import write_demo
 
 UNCHANGED = "nothing to change: the venue already matches the config\n"
+SYM_3 = """[partition.sym-3]
+home = "sequencer"
+
+[process.market-3a]
+runs = ["matcher:sym-3:a", "partitioner:sym-3:a", "clock:sym-3:a", "clearer:sym-3:a"]
+
+[process.market-3b]
+runs = ["matcher:sym-3:b", "partitioner:sym-3:b", "clock:sym-3:b", "clearer:sym-3:b"]
+
+"""
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +67,54 @@ async def test_tick_size_changes_only_during_a_halt(venue: RunningVenue) -> None
     assert [(kind, fields["who"], fields["why"]) for _, kind, fields in records(venue, "sym-1", "refdata")[-2:]] == [
         ("instrument_changed", "ana", "wider"), ("session_configured", "ana", "wider"),
     ]  # fmt: skip
+    assert summarize_reports(await acme.frames(1)) == [("4", "INSTRUMENT_CHANGED")]
+    assert admin(venue, "instrument", "resume", "ALFA")[0] == 0
+    await acme.order("T2", "buy 10 ALFA 9.91")
+    await acme.order("T3", "buy 10 ALFA 9.95")
+    assert values(await acme.frames(2), 150) == ["8", "0"]
     await acme.log_off()
+
+
+async def test_interrupted_move_to_a_new_partition_is_completed(
+    venue: RunningVenue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    acme = await logged_on(venue, "ACME-1")
+    await acme.order("M1", "buy 10 BETA 9.90")
+    assert summarize_reports(await acme.frames(1)) == [("0", "")]
+    edit(venue, '"BETA"\npartition = "sym-1"', '"BETA"\npartition = "sym-3"')
+    edit(venue, "[[instrument]]", f"{SYM_3}[[instrument]]")
+    assert admin(venue, "instrument", "halt", "BETA") == (0, "BETA halted: sym-1 position N\n")
+    monkeypatch.setattr("operations.supervisor.reload.carry_cl_ord_ids", AsyncMock(side_effect=InterruptedError))
+    with pytest.raises(InterruptedError):
+        await reload(venue.config, venue.data, "ana", "")
+    assert summarize_reports(await acme.frames(1)) == [("4", "INSTRUMENT_MOVED")]
+    assert admin(venue, "reload") == (0, 'instrument[BETA].partition: none -> "sym-3"\npublished: sym-3 position N\n')
+    assert admin(venue, "instrument", "resume", "BETA") == (0, "BETA resumed: sym-3 position N\n")
+    await acme.order("M1", "buy 10 BETA 9.90")
+    await acme.order("M2", "buy 10 BETA 9.90")
+    assert summarize_reports(await acme.frames(2)) == [("8", "DUPLICATE_CL_ORD_ID"), ("0", "")]
+    await acme.log_off()
+
+
+async def test_delisted_instrument_returns_only_by_command(venue: RunningVenue) -> None:
+    bolt = await logged_on(venue, "BOLT-1")
+    await bolt.order("D1", "buy 10 GAMA 9.90")
+    assert summarize_reports(await bolt.frames(1)) == [("0", "")]
+    async with connect_admin(load_venue(venue.config), venue.data, Attribution("ana", "")) as client:
+        with pytest.raises(UsageError, match="delisting needs a halt and cancels 1 resting order; first run: "):
+            await client.delist("GAMA")
+    assert admin(venue, "instrument", "halt", "GAMA")[0] == 0
+    delisted = "GAMA delisted, 1 resting order canceled: sym-2 position N\n"
+    assert admin(venue, "instrument", "delist", "GAMA") == (0, delisted)
+    assert summarize_reports(await bolt.frames(1)) == [("4", "DELISTED")]
+    assert await reload(venue.config, venue.data, "ana", "") == (
+        f"{UNCHANGED}instrument[GAMA] stays delisted; `instrument add` lists it again"
+    )
+    settings = ("--partition", "sym-2", "--tick", "0.01", "--lot", "1", "--largest-order", "1000000")
+    assert admin(venue, "instrument", "add", "GAMA", *settings) == (0, "GAMA listed again, halted: sym-2 position N\n")
+    await bolt.order("D2", "buy 10 GAMA 9.90")
+    assert summarize_reports(await bolt.frames(1)) == [("8", "INSTRUMENT_HALTED")]
+    await bolt.log_off()
 
 
 def test_lot_that_the_ledger_cannot_book_is_rejected(venue: RunningVenue) -> None:
