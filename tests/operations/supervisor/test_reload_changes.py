@@ -78,7 +78,7 @@ async def test_tick_size_changes_only_during_a_halt(venue: RunningVenue) -> None
 async def test_interrupted_move_to_a_new_partition_is_completed(
     venue: RunningVenue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    acme = await logged_on(venue, "ACME-1")
+    acme = await logged_on(venue, "ACME-2")
     await acme.order("M1", "buy 10 BETA 9.90")
     assert summarize_reports(await acme.frames(1)) == [("0", "")]
     edit(venue, '"BETA"\npartition = "sym-1"', '"BETA"\npartition = "sym-3"')
