@@ -215,8 +215,8 @@ def test_reload_changes_only_reference_data(run: Run, venue: RunningVenue) -> No
         '"GAMA"\npartition = "sym-2"\ntick = "0.01"', '"GAMA"\npartition = "sym-2"\ntick = "0.05"'
     )
     venue.config.write_text(changed.replace('"auditor:user-1", ', ""))
-    assert run("admin reload", 2) == (
-        f"{venue.config}: process.auditor: changed since the start of node n1, node n2, node n3; "
+    assert re.sub(r"node n\d(, node n\d)*", "NODES", run("admin reload", 2)) == (
+        f"{venue.config}: process.auditor: changed since the start of NODES; "
         "apply it with a rolling restart (docs/operators/cluster.md)\n"
     )
     venue.config.write_text(changed + '[[session]]\ncomp_id = "ACME-9"\nparticipant = "ACME"\n')

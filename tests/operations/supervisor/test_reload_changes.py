@@ -32,7 +32,8 @@ runs = ["matcher:sym-3:b", "partitioner:sym-3:b", "clock:sym-3:b", "clearer:sym-
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("changes")
-    config = write_demo(directory, append="[limits]\nstall_timeout_ms = 120_000\n", clearing=True)
+    no_expiry = 'day_end = "00:00"', ""
+    config = write_demo(directory, no_expiry, append="[limits]\nstall_timeout_ms = 120_000\n", clearing=True)
     with running_demo(directory / "data", config) as running:
         yield running
 
