@@ -47,6 +47,7 @@ PARTS = {
     "ledger_history": Part("bench.ledger.history"),
     "clearing": Part("bench.ledger.clearing"),
     "market_data": Part("bench.market_data"),
+    "overhead": Part("bench.overhead", arguments=lambda options, scratch: (options, scratch)),
     "cluster": Part("bench.cluster.comparison", arguments=lambda options, scratch: (options.rounds, scratch)),
 }
 DEFAULT = ",".join(name for name, part in PARTS.items() if part.by_default)
@@ -55,11 +56,11 @@ DEFAULT = ",".join(name for name, part in PARTS.items() if part.by_default)
 def run(
     only: Annotated[str, typer.Option(help=f"Parts to measure: {', '.join(PARTS)}. Default: {DEFAULT}.")] = "",
     out: Annotated[Path, typer.Option(help="Directory for the results and temporary venue data.")] = OUT,
-    baseline: Annotated[str, typer.Option(help="A commit to compare with. Implies `--only latency`.")] = "",
+    baseline: Annotated[str, typer.Option(help="A commit to compare with. The default part is then latency.")] = "",
     targets: Annotated[str, typer.Option(help="Part latency: the systems to measure.")] = ",".join(TARGETS),
     rates: Annotated[str, typer.Option(help="Part latency: orders per second.")] = "200,1000,2000,5000,10000,20000",
     sessions: Annotated[str, typer.Option(help="Part latency: even numbers of sessions, up to 250.")] = "8,100",
-    rounds: Annotated[int, typer.Option(min=1, help="Parts latency and cluster: rounds for each load.")] = 5,
+    rounds: Annotated[int, typer.Option(min=1, help="Parts latency, overhead, cluster: rounds per load.")] = 5,
 ) -> None:
     """Benchmark the venue and comparable implementations on this machine."""
     parts = {name: PARTS[name] for name in _choose(only or ("latency" if baseline else DEFAULT), PARTS)}

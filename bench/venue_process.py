@@ -17,7 +17,7 @@ from tempfile import TemporaryDirectory
 import msgspec
 
 from bench.loopback_ports import HOST, free_port_base
-from bench.network_config import VenueLayout
+from bench.network_config import HTTP_OFFSET, VenueLayout
 from bench.venue_config import (
     CONFIG,
     DROP_COPY_OFFSET,
@@ -52,6 +52,7 @@ class VenueProcess:
         self.drop_copy_port = port_base + DROP_COPY_OFFSET
         self.market_data_port = port_base + MARKET_DATA_OFFSET
         self.ledger_url = f"http://{HOST}:{port_base + LEDGER_OFFSET}"
+        self.metrics_url = f"http://{HOST}:{port_base + HTTP_OFFSET}/metrics"
 
     async def status(self, process: str) -> StatusDocument:
         """Fetch a process's status. Raise OSError, TimeoutError or ValueError if it does not respond."""

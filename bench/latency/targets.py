@@ -135,7 +135,9 @@ def read_limits(tree: Path) -> dict[str, int]:
     return tomllib.loads((tree / "bench" / "bench.toml").read_text())["limits"] | {"cpus_awake_ms": 1}
 
 
-async def start_target(stack: AsyncExitStack, name: str, tree: Path, sessions: int, directory: Path) -> Target:
+async def start_target(
+    stack: AsyncExitStack, name: str, tree: Path, sessions: int, directory: Path, message_log: bool = True
+) -> Target:
     """Start a target with the demo's partitions. Each participant has two order-entry sessions and a drop copy."""
     directory.mkdir()
     members = sessions // 2
@@ -147,6 +149,8 @@ async def start_target(stack: AsyncExitStack, name: str, tree: Path, sessions: i
     config = replace(layout, market_data_count=int(name == DEMO)).write(directory)
     limits = read_limits(tree)
     tables = config.read_text().partition("[limits]")[0] + (read_clearing_section() if name == DEMO else "")
+    if not message_log:
+        tables = tables.replace("[venue]\n", "[venue]\nmessage_log = false\n")
     config.write_text(f"{tables}[limits]\n" + "".join(f"{key} = {value}\n" for key, value in limits.items()))
     shutil.copy(Path(__file__).with_name("call_counter.py"), directory / "sitecustomize.py")
     venue = stack.enter_context(venue_on(directory / "data", directory / "venue.log", config, tree, directory))

@@ -4,6 +4,7 @@ import os
 import sys
 
 from exchange.operating_system import die_with_parent
+from exchange.telemetry.log import hide_routine_events
 
 SUPERVISOR_PID = "ORDINAL_SUPERVISOR_PID"
 """The environment variable in which a supervisor passes its process ID to a child."""
@@ -16,6 +17,7 @@ def exit_with_supervisor() -> None:
     """
     supervisor = os.environ.pop(SUPERVISOR_PID, None)
     if supervisor is not None:
+        hide_routine_events(True)  # the supervisor reports the start
         die_with_parent(int(supervisor))
         if os.getppid() != int(supervisor):
             sys.exit(f"the supervisor, pid {supervisor}, exited while this process was starting")

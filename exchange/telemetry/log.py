@@ -1,14 +1,26 @@
-"""Logging: one JSON object per line on stderr, with the process name and bound context (partition, position, session).
+"""Logging: one line per event on stderr, with the process name and bound context (partition, position, session).
+
+Lines are text on a terminal, and JSON otherwise.
 
 Only a process's I/O layer logs; decoders do not (architecture, rule 1).
 """
 
+import json
 import os
 import sys
 from collections.abc import MutableMapping
 from typing import Any, Protocol, cast
 
 _STDERR = 2
+_ROUTINE_EVENTS = frozenset(
+    (
+        "NATS connected", "decoder resumed", "epoch started", "logs ready", "port open", "process ready",
+        "process started", "process stopped", "reference data published", "sequencer connected", "venue open",
+        "version activated", "waiting for reference data",
+    )
+)  # fmt: skip
+"""The info events of which every start or stop of a venue has dozens."""
+_LEVEL_COLOURS = {"warning": "\x1b[33m", "error": "\x1b[31m"}
 
 
 def _import_structlog() -> Any:
@@ -82,6 +94,39 @@ def _remember_error(_logger: object, _method: str, event: MutableMapping[str, An
     return event
 
 
+_hides_routine_events = False
+
+
+def hide_routine_events(is_hidden: bool) -> None:
+    """Choose whether a terminal omits the steps of a normal start or stop. JSON output always has them."""
+    global _hides_routine_events  # noqa: PLW0603 - one process, one log
+    _hides_routine_events = is_hidden
+
+
+def _render_text(_logger: object, _method: str, event: MutableMapping[str, Any]) -> str:
+    """Format an event for a terminal, with the time in UTC."""
+    time, level, process, name = (event.pop(key) for key in ("time", "level", "process", "event"))
+    if _hides_routine_events and level == "info" and name in _ROUTINE_EVENTS:
+        raise structlog.DropEvent
+    traceback = [_escape(line) for line in event.pop("exception", "").split("\n") if line]
+    label = f"{level:7}"
+    if level in _LEVEL_COLOURS and not os.environ.get("NO_COLOR"):
+        label = f"{_LEVEL_COLOURS[level]}{label}\x1b[0m"
+    values = "".join(f" {key}={_format_value(value)}" for key, value in event.items() if value is not None)
+    return "\n".join([f"{time[11:19]}Z {label} {process}: {name}{values}", *traceback])
+
+
+def _format_value(value: object) -> str:
+    """Return a plain word as it is, and anything else as JSON, which escapes a peer's control characters."""
+    if isinstance(value, str) and value.isprintable() and value and not set(value) & set(' "='):
+        return value
+    return _escape(json.dumps(value, default=str))
+
+
+def _escape(text: str) -> str:
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+
+
 def set_up_logging(process: str, level: str = "info") -> None:
     """Configure this process's log once, at its start. `process` is on every line; `level` is the lowest written."""
 
@@ -95,7 +140,7 @@ def set_up_logging(process: str, level: str = "info") -> None:
             lead,
             structlog.processors.format_exc_info,
             _remember_error,
-            structlog.processors.JSONRenderer(default=str),
+            _render_text if os.isatty(_STDERR) else structlog.processors.JSONRenderer(default=str),
         ],
         wrapper_class=structlog.make_filtering_bound_logger(level),
         logger_factory=lambda *_: _StderrLines(),

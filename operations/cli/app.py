@@ -61,8 +61,9 @@ from operations.config.process_plan import OPERATOR, default_data_dir, entry_mod
 from operations.config.venue import BOTS, Venue
 from operations.errors import NotProvedError, UsageError
 from operations.history.record_text import record_to_json, record_to_line
-from operations.history.venue_log import parse_order_id, read_settled_log
+from operations.history.venue_log import read_settled_log
 from operations.inspection.book import print_book, view_book
+from operations.inspection.order_search import find_orders
 from operations.inspection.status import print_status, venue_status
 from operations.inspection.tail import TailQuery, tail_partition
 from operations.inspection.trace import print_trace, trace_order
@@ -71,6 +72,9 @@ from operations.supervisor.child_process import command_line
 from operations.supervisor.data_directory import is_backup, prepare_data_dir
 from operations.supervisor.node import write_process_config
 from operations.supervisor.supervision import pid_of
+
+_MAX_TRACES = 10
+"""If more orders match an identifier, `trace` only lists them."""
 
 app = typer.Typer(
     name="ordinal",
@@ -241,25 +245,31 @@ def book(
 @app.command()
 def trace(
     config: Config,
-    order_id: Annotated[str, typer.Argument(metavar="ORDER_ID", help="OrderID(37), such as sym-1-1234.")],
+    identifier: Annotated[str, typer.Argument(metavar="ID", help="An OrderID(37), ClOrdID(11) or ExecID(17).")],
     as_json: Json = False,
     data: Data = None,
     port_base: PortBase = None,
 ) -> None:
-    """Show everything that one order caused: requests, acceptance, trades and execution reports.
+    """Show everything that one order caused: requests, acceptance, trades, and reports with their MsgSeqNums.
 
-    Works on a running venue and on a stopped one.
+    Several orders with the same ClOrdID are shown one after another. Works on a running venue and on a stopped one.
 
     Example: ordinal trace config/demo.toml sym-1-1234
     """
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
-    parse_order_id(venue, order_id)  # a usage error takes precedence over an unreachable venue
     log, settled = uvloop.run(read_settled_log(venue, data_dir))
     with progress_bars() as progress:
-        traced, units = trace_order(venue, log, settled, order_id, progress)
-    if as_json:
-        print("\n".join(json.dumps(entry.to_json()) for entry in traced))
-    else:
+        matches = find_orders(venue, log, settled, identifier, progress)
+        shown = matches if len(matches) <= _MAX_TRACES else []
+        traces = [(match, *trace_order(venue, log, settled, match.order_id, progress)) for match in shown]
+    if not shown:
+        raise UsageError([f"{identifier} matches {len(matches)} orders; repeat with an OrderID:", *map(str, matches)])
+    for number, (match, traced, units) in enumerate(traces):
+        if as_json:
+            print("\n".join(json.dumps({"order_id": match.order_id, **entry.to_json()}) for entry in traced))
+            continue
+        if match.order_id != identifier:
+            print("\n" * bool(number) + str(match), flush=True)
         print_trace(traced, units, console())
 
 

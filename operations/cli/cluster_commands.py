@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 import uvloop
 
-from exchange.telemetry.log import set_up_logging
+from exchange.telemetry.log import hide_routine_events, set_up_logging
 from operations.cli.parameters import Bots, Config, Data, Host, Node, PlainTcp, PortBase
 from operations.cli.venue_command import list_endpoints, print_banner
 from operations.config.loader import load_venue
@@ -46,6 +46,7 @@ def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, b
         lines += [f"To watch a failover, kill -9 a node, its server or both. They restart after {RESTART_DELAY_S} s."]
         print_banner(venue.name, lines)
 
+    hide_routine_events(True)
     set_up_logging("cluster")
     uvloop.run(run_local_cluster(venue, data_dir, program, announce, bot_plan))
 

@@ -8,7 +8,7 @@ import typer
 import uvloop
 
 from exchange.hosting.status_client import NODE
-from exchange.telemetry.log import set_up_logging
+from exchange.telemetry.log import hide_routine_events, set_up_logging
 from operations.cli.invocation import discard_stdout, invoke
 from operations.cli.parameters import Bots, Config, Data, DeferChanges, Host, Node, PlainTcp, PortBase
 from operations.config.loader import load_venue
@@ -49,6 +49,7 @@ def run(
         bot_plan = launch.plan_bots(venue, data_dir, node) if bots else None
         name = venue.name if node is None else f"node {node} of {venue.name}"
         lines = [*list_endpoints(venue, node, bots), f"  data             {data_dir.resolve()}"]
+        hide_routine_events(True)
         set_up_logging(NODE if node is None else f"{NODE}-{node}")
         uvloop.run(run_venue(venue, data_dir, lambda _: print_banner(name, lines), bot_plan, node, defer_changes))
     except CommandError as error:

@@ -17,8 +17,8 @@ from rich.text import Text
 from exchange.records.clearing.streams import TRANSACTIONS, trades_stream
 from exchange.records.clearing.trades import TradeExecuted
 from exchange.records.clearing.transactions import decode_transaction
-from exchange.records.codec import Payload, encode, try_decode
-from exchange.records.partitions import CLEARING
+from exchange.records.codec import Payload, try_decode
+from exchange.records.partitions import CLEARING, SESSION
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.registry import decode_record
@@ -58,6 +58,8 @@ from operations.errors import CheckFailedError
 from operations.history.record_text import RecordJson, price_text, quantity_text, record_to_json, time_text, value_text
 from operations.history.time_search import find_by_time
 from operations.history.venue_log import VenueLayout, parse_order_id, read_listings
+from operations.inspection.order_search import encode_needle
+from operations.inspection.sent_reports import Location, SentReport, find_sent_reports
 
 _HEADINGS = (
     "partition",
@@ -100,11 +102,12 @@ class Request(NamedTuple):
 
 
 class TraceEntryJson(RecordJson):
-    """A line of `ordinal trace --json`: the record, its partition, its ExecID(17) and the fields of its Request."""
+    """A line of `ordinal trace --json`: the record, its partition, its ExecID(17), Request and SentReports."""
 
     partition: str
     exec_id: str | None
     request: Mapping[str, str | int] | None
+    sent: list[Mapping[str, str | int | None]]
 
 
 class TraceEntry(NamedTuple):
@@ -116,11 +119,19 @@ class TraceEntry(NamedTuple):
     exec_id: str | None
     request: Request | None
     subject: Payload
+    sent: tuple[SentReport, ...] = ()
+    """The FIX messages that delivered a user stream's record, including drop copies."""
 
     def to_json(self) -> TraceEntryJson:
         """Return the `--json` output."""
         request = None if self.request is None else self.request._asdict()
-        return {"partition": self.partition, "exec_id": self.exec_id, "request": request, **record_to_json(self.record)}
+        return {
+            "partition": self.partition,
+            "exec_id": self.exec_id,
+            "request": request,
+            "sent": [message._asdict() for message in self.sent],
+            **record_to_json(self.record),
+        }
 
     def describe(self, units: Units | None) -> dict[str, str]:
         """Return the main fields of the subject as printable text, with prices and quantities in `units`."""
@@ -131,7 +142,10 @@ class TraceEntry(NamedTuple):
         if subject.kind.name.lower() != self.kind:
             fields["kind"] = subject.kind.name.lower()
         shown = _RESPONSE_FIELDS if isinstance(subject, TapeRecord) else _REQUEST_FIELDS
-        return {name: _text(name, fields[name], units) for name in shown if fields.get(name) not in (None, "")}
+        texts = {name: _text(name, fields[name], units) for name in shown if fields.get(name) not in (None, "")}
+        if self.sent:
+            texts["sent"] = ",".join(f"{message.session}:{message.msg_seq_num}" for message in self.sent)
+        return texts
 
 
 def trace_order(
@@ -174,6 +188,10 @@ class _Search:
         self._causes: set[int] = set()
         self._needles: dict[bytes, None] = {}
         self._found: dict[tuple[str, int], TraceEntry] = {}
+        self._reports: dict[bytes, tuple[str, int]] = {}
+        """The key in `_found` of each user stream record, by payload."""
+        self._locations: dict[Location, tuple[str, int]] = {}
+        """The same by location, which includes those in scope projections."""
 
     def run(self, ends: Mapping[str, End], progress: Progress) -> list[TraceEntry]:
         self._on_request(self._order, decode_record(self._order.payload))
@@ -185,7 +203,15 @@ class _Search:
                 self._scan(partition, report.position, end, progress)
         if CLEARING in ends:
             self._scan_ledger(ends[CLEARING])
+        if self._locations and SESSION in ends:
+            self._scan_journals(ends[SESSION])
         return sorted(self._found.values(), key=lambda traced: traced.record.sequencing_time)
+
+    def _scan_journals(self, end: End) -> None:
+        """Add the outbound messages to the order's reports."""
+        for location, message in find_sent_reports(self._log, self._locations, self._order.sequencing_time, end):
+            entry = self._found[key := self._locations[location]]
+            self._found[key] = entry._replace(sent=(*entry.sent, message))
 
     def _scan_ledger(self, end: End) -> None:
         """Find the transaction that booked each of the order's trades."""
@@ -194,7 +220,7 @@ class _Search:
         if not pending:
             return
         first = find_by_time(self._log, CLEARING, self._order.sequencing_time, self._log.partitions[CLEARING].end)
-        for record in self._log.search(CLEARING, first, end, {_needle(fill.transact_time) for fill in fills}):
+        for record in self._log.search(CLEARING, first, end, {encode_needle(fill.transact_time) for fill in fills}):
             if record.stream != TRANSACTIONS:
                 continue
             transaction = decode_transaction(record.payload)
@@ -213,7 +239,7 @@ class _Search:
                 self._on_record(partition, record)
 
     def _add_needle(self, identifier: int | str) -> None:
-        self._needles[_needle(identifier)] = None
+        self._needles[encode_needle(identifier)] = None
 
     def _on_record(self, partition: str, record: Record) -> None:
         # Every symbol partition has a tape, and the same position is a different order in each.
@@ -225,6 +251,8 @@ class _Search:
             for response in split_trade(payload) if isinstance(payload, Trade) else (payload,):
                 if isinstance(response, TapeRecord):
                     self._on_response(partition, record, payload.kind.name.lower(), response)
+        elif record.stream.startswith(f"{self._user_stream}/") and record.payload in self._reports:
+            self._locations[record.stream, record.stream_position] = self._reports[record.payload]
         elif (
             is_home
             and record.position > self._order.position
@@ -274,12 +302,9 @@ class _Search:
         has_exec_id = isinstance(response, OrderReport | OrderRejected) and not isinstance(response, StatusReport)
         exec_id = f"{self._partition}-{response.cause}-{response.ordinal}" if has_exec_id else None
         entry = TraceEntry(partition, record, kind, exec_id, _originating_request(response), response)
-        self._found[partition, record.position] = entry
-
-
-def _needle(identifier: int | str) -> bytes:
-    """Return the bytes with which a value appears inside a payload."""
-    return encode((identifier,))[1:]
+        self._found[key := (partition, record.position)] = entry
+        if record.stream == self._user_stream:
+            self._reports[record.payload] = self._locations[record.stream, record.stream_position] = key
 
 
 def _originating_request(response: TapeRecord) -> Request | None:
@@ -316,7 +341,7 @@ def _columns_that_fit(columns: list[tuple[str, ...]], width: int) -> list[tuple[
 
 def _rows(traced: list[TraceEntry], units: Units | None) -> Iterator[tuple[str, ...]]:
     for entry in traced:
-        partition, record, kind, exec_id, request, _ = entry
+        partition, record, kind, exec_id, request, *_ = entry
         location = f"{record.stream}[{record.stream_position}]"
         details = " ".join(f"{name}={text}" for name, text in entry.describe(units).items())
         yield (

@@ -15,7 +15,7 @@ from exchange.hosting.limits import SupervisionLimits
 from exchange.hosting.process_config import ProcessConfig, load_process_config
 from exchange.hosting.status_client import NODE, name_supervisor, open_status_client, relay_statuses
 from exchange.streams.api import ForeignRecordsError
-from exchange.telemetry.log import logger
+from exchange.telemetry.log import hide_routine_events, logger
 from exchange.telemetry.reasons import system_reason_of
 from exchange.telemetry.status import NodeStatus, ProcessState
 from exchange.telemetry.status_socket import serve_status
@@ -249,6 +249,7 @@ class _Node:
                 await activate_installed(self._venue, self._data_dir)
         self._is_open = True
         self._log.info("venue open", data=str(self._data_dir))
+        hide_routine_events(False)
         if self._bots is not None:
             self._tasks.append(asyncio.ensure_future(self._bots.keep_running()))
         announce(self._venue)
@@ -317,6 +318,7 @@ class _Node:
     async def _stop(self) -> None:
         grace_s = self._venue.limits.select(SupervisionLimits).stop_grace_ms / 1000
         self._log.info("venue stopping")
+        hide_routine_events(True)
         if self._bots is not None:
             await self._bots.stop(grace_s, self._force_stop)
         for group in self._group_by_rank(stop_rank):

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from bench import overhead
 from bench.latency import report, rounds
 from bench.latency.options import Options
 
@@ -39,3 +40,12 @@ def test_small_run_measures_the_venue_and_quickfix(tmp_path: Path, monkeypatch: 
     assert [table.row_count for table in rounds.tables(result)] == [6, 12, 7]
     assert result["sessions"][4]["current"]["audit"]["orders"] == 890
     assert "| measure | Ordinal | QuickFIX |\n" in (tmp_path / "latency.md").read_text()
+
+
+@pytest.mark.soak
+def test_small_run_measures_the_overhead_of_the_message_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(overhead, "SATURATED_ORDERS", 500)
+    monkeypatch.setattr(overhead, "WARM_UP_ORDERS", 100)
+    result = overhead.measure(Options("", [], rates=[], sessions=[], rounds=2), tmp_path)
+    assert {name: len(rates) for name, rates in result["orders_per_second"].items()} == {"on": 2, "off": 2}
+    assert [table.row_count for table in overhead.tables(result)] == [2]

@@ -132,6 +132,10 @@ def test_book_and_trace_are_the_same_after_the_venue_stops(tmp_path: Path) -> No
         ("sym-2", "tape", "order_accepted", f"{order_id}-0"),
         ("user-1", "sym-2/ACME", "order_accepted", f"{order_id}-0"),
     ]
+    assert [(sent["session"], sent["msg_seq_num"] > 1) for sent in traced[2]["sent"]] == [("ACME-1", True)]
+    cl_ord_id = traced[0]["payload"]["cl_ord_id"]
+    assert ordinal("trace", CONFIG, cl_ord_id, "--data", data, "--json").stdout == running[1]
+    assert ordinal("trace", CONFIG, f"{order_id}-0", "--data", data).stdout.startswith(f"OrderID {order_id}, session ")
     assert [line.split() for line in table.splitlines()] == [
         ["GAMA", "at", "position", str(after)],
         ["orders", "quantity", "bid", "ask", "quantity", "orders"],
@@ -355,7 +359,9 @@ def test_a_stopped_venue_is_read_from_its_log(tmp_path: Path) -> None:
         (["trace", CONFIG, "sym-1-1", "--data", "none"], 3, NO_LOG),
         (["admin", CONFIG, "accept-loss", "--why", "it burnt", "--data", "none"], 3,
          f"{Path.cwd()}/none: no venue has run here; use --data to select another data directory"),
-        (["trace", CONFIG, "x"], 2, "x is not an OrderID; expected PARTITION-POSITION with one of sym-1, sym-2"),
+        (["trace", CONFIG, "x", "--data", "none"], 3, NO_LOG),
+        (["messages", CONFIG, "ACME-1", "--data", "none"], 3,
+         "none: no message log; use --data to select another data directory"),
         (["client", "\x1b", "--session", "A"], 2, "\\x1b is not allowed; allowed: HOST:PORT, such as 127.0.0.1:9001"),
         (["client", "x", "--session", "A"], 2, "x is not allowed; allowed: HOST:PORT, such as 127.0.0.1:9001"),
         (["client", "x:1", "--session", "A", "--password", "", "--certificate", "a.pem"], 2,

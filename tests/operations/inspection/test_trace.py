@@ -25,6 +25,7 @@ from exchange.streams.api import HistoryRemovedError, LogError, RecordsLostError
 from exchange.streams.local.history import LocalHistory
 from operations.errors import CheckFailedError, UsageError
 from operations.history.venue_log import observer_config, read_log
+from operations.inspection.order_search import find_orders
 from operations.inspection.trace import TraceEntry, print_trace, trace_order
 from tests.operations.derived_log import write_derived_log
 from tests.operations.venues import demo_venue
@@ -273,3 +274,29 @@ async def test_malformed_and_unknown_order_ids_raise_different_errors(tmp_path: 
         with pytest.raises(CheckFailedError) as caught:
             trace(tmp_path, absent)
         assert caught.value.lines == (f"{absent}: no order has this OrderID",)
+
+
+async def test_orders_are_found_by_any_of_their_identifiers(tmp_path: Path) -> None:
+    later = [
+        order(8, "R1", SELL, 1, "NONE"),  # 18: rejected
+        order(9, "sym-1-0", SELL, 1),
+        encode(CancelOrder(1, 10, b"", "C2", "A2", None, "ALFA", SELL)),
+    ]
+    await write_derived_log(tmp_path, [*ORDERS, ("sym-1", ACME, None, later)])
+
+    def find(identifier: str) -> list[str]:
+        matches = find_orders(demo_venue(), open_local_history(tmp_path), {}, identifier, lambda *_: None)
+        return [f"{match.order_id} {match.session}" for match in matches]
+
+    for identifier in ("sym-1-6", "sym-1-6-0", "sym-1-9-1", "sym-1-16-0", "A3", "A7"):
+        assert find(identifier) == ["sym-1-6 ACME-1"]
+    assert find("sym-1-9-2") == ["sym-1-9 BOLT-1"]
+    assert find("A1") == ["sym-1-6 ACME-1", "sym-1-9 BOLT-1"]
+    assert find("R1") == find("sym-1-18-0") == ["sym-1-18 ACME-1"]
+    assert find("sym-1-0") == ["sym-1-19 ACME-1"]
+    assert find("C2") == ["sym-1-7 ACME-1"]
+    unanswered = find_orders(demo_venue(), open_local_history(tmp_path), {"sym-1": End(7)}, "sym-1-6", lambda *_: None)
+    assert [match.order_id for match in unanswered] == ["sym-1-6"]
+    for absent in ("A", "ALFA", "sym-1-10", "sym-1-6-9", "sym-1-99999", "\udcff"):
+        with pytest.raises(CheckFailedError, match="no order has this OrderID, ExecID or ClOrdID"):
+            find(absent)

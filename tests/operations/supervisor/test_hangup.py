@@ -4,6 +4,7 @@ import asyncio
 import fcntl
 import os
 import pty
+import re
 import shlex
 import signal
 import termios
@@ -116,3 +117,29 @@ async def test_a_repeated_sighup_does_not_cut_the_shutdown_short(tmp_path: Path)
                 await asyncio.sleep(0.005)
     stopped = [(event["child"], event["how"]) for event in venue.events() if event["event"] == "process stopped"]
     assert stopped == [("gateway-1", "exit code 0"), ("sequencer", "exit code 0")]
+
+
+async def test_a_terminal_shows_the_banner_first_and_then_events_as_text(tmp_path: Path) -> None:
+    base = free_port_base(PORT_OFFSETS)
+    async with on_terminal(ORDINAL, "run", *run_arguments(tmp_path, base)) as (process, terminal):
+
+        async def read_until(text: str) -> list[str]:
+            output = b""
+            while text.encode() not in output or not output.endswith(b"\n"):
+                output += await asyncio.to_thread(terminal.read, 65_536)
+            return re.sub(r"\x1b\[\d+m|\d\d:\d\d:\d\dZ ", "", output.decode()).splitlines()
+
+        start = await read_until("Ctrl-C stops it")
+        assert "warning gateway-1: echo mode: orders are not matched and passwords are not checked" in start
+        assert [line for line in start if line.startswith(("info", "{"))] == []
+        client = await log_on(tmp_path, base)
+        await client.send(client.frame("5", "58=\x1b]0;x\x07|"))
+        peer = f"127.0.0.1:{client.socket.getsockname()[1]}"
+        events = [line.removeprefix("info    gateway-1: ") for line in await read_until("logged out")]
+        assert [line.partition(" reset=")[0] for line in events if line.startswith("logged")] == [
+            f"logged on session=FIRM-1 peer={peer} version=FIX.4.4 msg_seq_num=1 next_in=2 next_out=2",
+            r'logged out session=FIRM-1 text="\u001b]0;x\u0007"',
+        ]
+        client.close()
+        process.terminate()
+        assert await process.wait() == 0
