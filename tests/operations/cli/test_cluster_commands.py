@@ -281,3 +281,12 @@ def test_unreachable_cluster_is_one_line(line: str) -> None:
         "",
         f"no NATS server is reachable: {servers}\n",
     )
+
+
+def test_messages_are_read_on_the_node_of_their_gateway(
+    run: Run, venue: RunningVenue, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert "gateway-1 keeps its message log on node n1; run this command there" in run("messages ACME-1", 3)
+    assert run_command(["messages", str(venue.config), "ACME-1", "--data", str(venue.data), "--grep", "Logon"]) == 0
+    out, err = capsys.readouterr()
+    assert (out.split()[2:4], err) == (["in", "Logon(A)"], "")
