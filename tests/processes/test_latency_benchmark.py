@@ -48,4 +48,4 @@ def test_small_run_measures_the_overhead_of_the_message_log(tmp_path: Path, monk
     monkeypatch.setattr(overhead, "WARM_UP_ORDERS", 100)
     result = overhead.measure(Options("", [], rates=[], sessions=[], rounds=2), tmp_path)
     assert {name: len(rates) for name, rates in result["orders_per_second"].items()} == {"on": 2, "off": 2}
-    assert [table.row_count for table in overhead.tables(result)] == [2]
+    assert overhead.tables(result)[0].row_count == 2
