@@ -33,7 +33,13 @@ from exchange.streams.levels import SEQUENCED
 from exchange.streams.limits import StreamLimits
 from exchange.symbol_partition.limits import MatcherLimits
 from exchange.telemetry.log import logger
-from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, HaltedInstrument, TradingStatus
+from exchange.telemetry.status import (
+    DecoderHostStatus,
+    DecoderStatus,
+    HaltedInstrument,
+    KillSwitchStatus,
+    TradingStatus,
+)
 from exchange.telemetry.status_socket import mark_progress
 
 if TYPE_CHECKING:
@@ -61,6 +67,7 @@ async def run_decoders(config: ProcessConfig, stop: Stop) -> int:
             sequencers=sequencer_status(config, clients),
             decoders=[_build_status(driver) for driver in drivers.values()],
             halted=[instrument for driver in drivers.values() for instrument in _list_halted(driver)],
+            kill_switches=[switch for driver in drivers.values() for switch in _list_kill_switches(driver)],
         )
 
     async def reload(updated: ProcessConfig) -> None:
@@ -165,6 +172,14 @@ def _list_halted(driver: Driver) -> list[HaltedInstrument]:
         return []
     symbols = cast("Matcher", driver.decoder).halted_symbols
     return [HaltedInstrument(symbol=symbol, partition=driver.partition) for symbol in symbols]
+
+
+def _list_kill_switches(driver: Driver) -> list[KillSwitchStatus]:
+    """Return a matcher's active kill switches. Other roles have none."""
+    if not isinstance(driver, DecoderDriver) or driver.decoder.kind != "matcher":
+        return []
+    switches = cast("Matcher", driver.decoder).kill_switches
+    return [KillSwitchStatus(it.scope.name.lower(), it.name, driver.partition, it.who, it.why) for it in switches]
 
 
 def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamClient]) -> Driver:

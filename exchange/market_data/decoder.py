@@ -62,6 +62,7 @@ _BULK_CANCELS = (
     CancelReason.INSTRUMENT_CHANGED,
     CancelReason.DELISTED,
     CancelReason.INSTRUMENT_MOVED,
+    CancelReason.KILL_SWITCH,
 )
 _PRIVATE_PART = "orders"
 _CLOCK_PART = "clock"

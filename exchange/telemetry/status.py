@@ -208,11 +208,23 @@ class HaltedInstrument(Struct, frozen=True):
     partition: str
 
 
+class KillSwitchStatus(Struct, frozen=True):
+    """A kill switch that is active in one symbol partition. `name` is empty for the venue."""
+
+    scope: str
+    """`session`, `participant` or `venue`."""
+    name: str
+    partition: str
+    who: str
+    why: str
+
+
 class DecoderHostStatus(ProcessStatus, tag="decoders"):
     """The status of a process that hosts decoders, clocks or auditors."""
 
     decoders: list[DecoderStatus]
     halted: list[HaltedInstrument] = []
+    kill_switches: list[KillSwitchStatus] = []
 
 
 # --- gateways

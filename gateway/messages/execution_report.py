@@ -58,6 +58,7 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     CancelReason.DELISTED: "378=8\x0158=DELISTED: the instrument was delisted\x01",
     CancelReason.INSTRUMENT_MOVED: "378=8\x0158=INSTRUMENT_MOVED: the instrument was moved to another partition\x01",
     CancelReason.OPERATOR: "378=8\x0158=OPERATOR: canceled by the operator of the venue\x01",
+    CancelReason.KILL_SWITCH: "378=8\x0158=KILL_SWITCH: the operator has blocked order entry\x01",
     CancelReason.CANCEL_ON_DISCONNECT: "378=99\x0158=CANCEL_ON_DISCONNECT: "
     "the session that entered the order was disconnected\x01",
     CancelReason.DATA_LOST: "378=8\x0158=DATA_LOST: the venue lost its latest records; see the News(B) at Logon\x01",

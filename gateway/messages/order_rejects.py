@@ -70,6 +70,12 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "resent too long after OrigSendingTime(122), or after a cancel on disconnect or a loss of the venue's data",
         "The FIX engine may have resent the order automatically. If it is still wanted, send it with a new ClOrdID.",
     ),
+    RejectReason.KILL_SWITCH: RejectMapping(
+        OTHER,
+        OTHER,
+        "the operator has blocked order entry",
+        "Contact the operator. Cancels and status requests are accepted while a kill switch is active.",
+    ),
     # CxlRejReason 0 or 1 would make clients treat the order as closed, but it may be open under its correct symbol.
     RejectReason.UNKNOWN_SYMBOL: RejectMapping(
         1, OTHER, "Symbol(55) is not listed on this venue", "Use a symbol that the venue trades."

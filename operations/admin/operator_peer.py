@@ -15,6 +15,7 @@ from exchange.hosting.status_client import StatusClient, open_status_client
 from exchange.records.partitions import SESSION
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.trading import trade_tape
+from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.streams.api import ForeignRecordsError, Publication, ReadRun, StreamClient, StreamClientError
 from exchange.streams.levels import SETTLED
 from exchange.telemetry.reasons import reason_of
@@ -37,7 +38,7 @@ class Confirmation:
         self.positions: list[Position] = []
         """Partition positions of the settled records, in order."""
         self.response: trade_tape.TapePayload | None = None
-        """The tape record caused by the first published record."""
+        """The first tape record caused by the first published record, apart from the cancels of a kill switch."""
         self._stream = writer.name
         self._next = writer.next
         self._end = writer.next + count
@@ -70,22 +71,26 @@ class Confirmation:
                     self._next = StreamPosition(self._next + 1)
         elif run.stream == trade_tape.STREAM and self.positions and self.response is None:
             records = map(trade_tape.decode_tape, run.payloads)
-            responses = (record for record in records if record.cause == self.positions[0])
+            responses = (record for record in records if record.cause == self.positions[0] and not _is_killed(record))
             self.response = next(responses, None)
 
     def on_level(self, end: End) -> None:
         """Ignore level updates."""
 
 
+def _is_killed(record: trade_tape.TapePayload) -> bool:
+    return isinstance(record, trade_tape.OrderCanceled) and record.reason is CancelReason.KILL_SWITCH
+
+
 class OperatorPeer:
     """Stream clients connected as the operator. Call `open` on a stream before publishing to it."""
 
-    def __init__(self, venue: Venue, config: ProcessConfig, statuses: StatusClient) -> None:
+    def __init__(self, venue: Venue, config: ProcessConfig, statuses: StatusClient, only: str | None = None) -> None:
         self.statuses = statuses
         self.engine = "the sequencer" if venue.jetstream is None else "the NATS cluster"
         """What error messages call the stream engine."""
         self._venue = venue
-        self._clients = stream_clients(config)
+        self._clients = {name: client for name, client in stream_clients(config).items() if only in (None, name)}
         self._writers: dict[tuple[str, str], Publication] = {}
 
     @property
@@ -157,13 +162,18 @@ class OperatorPeer:
         return self._writers[partition, stream].next
 
     async def publish(
-        self, partition: str, stream: str, payloads: Sequence[bytes], await_matcher: bool = False
+        self,
+        partition: str,
+        stream: str,
+        payloads: Sequence[bytes],
+        await_matcher: bool = False,
+        repeatable: bool = False,
     ) -> Confirmation:
         """Publish records and wait until they are settled.
 
         With `await_matcher`, also wait for the matcher's response to the first record. Raises CheckFailedError on
-        timeout; its message states how far the records got, so that the operator does not publish them twice. Raises
-        UnreachableError if the sequencer stops responding before anything is sent.
+        timeout; its message states how far the records got, so that the operator does not publish them twice unless
+        they are `repeatable`. Raises UnreachableError if the sequencer stops responding before anything is sent.
         """
         client, writer = self._clients[partition], self._writers[partition, stream]
         confirmation = Confirmation(writer, len(payloads), await_matcher)
@@ -179,31 +189,35 @@ class OperatorPeer:
             writer.stage(list(payloads))
             await _wait_until(lambda: confirmation.done, client)
         except (TimeoutError, StreamClientError, ForeignRecordsError) as error:
-            raise CheckFailedError(self._describe_incomplete(writer, confirmation, error)) from error
+            raise CheckFailedError(self._describe_incomplete(writer, confirmation, error, repeatable)) from error
         return confirmation
 
     def _timeout_error(self, partition: str) -> UnreachableError:
         text = f"{self.engine} did not respond within {TIMEOUT_S:g} s; nothing was published there"
         return UnreachableError(f"{partition}: {text}")
 
-    def _describe_incomplete(self, writer: Publication, confirmation: Confirmation, error: Exception) -> str:
+    def _describe_incomplete(
+        self, writer: Publication, confirmation: Confirmation, error: Exception, repeatable: bool
+    ) -> str:
         partition, tail = writer.partition, f"ordinal tail {self._venue.file} {writer.partition}"
         if confirmation.settled:
             position = confirmation.positions[0]
+            advice = "" if repeatable else f". Do not repeat it; check {tail} --stream tape --from {position}"
             return (
                 f"{partition} position {position}: published, but no matcher responded in {TIMEOUT_S:g} s. It will "
-                f"be applied when one runs. Do not repeat it; check {tail} --stream tape --from {position}"
+                f"be applied when one runs{advice}"
             )
         why = f"not settled in {TIMEOUT_S:g} s" if isinstance(error, TimeoutError) else str(error)
-        return f"{partition}: published, but {why}. Before repeating it, check {tail} --stream {writer.name}"
+        advice = "" if repeatable else f". Before repeating it, check {tail} --stream {writer.name}"
+        return f"{partition}: published, but {why}{advice}"
 
 
 @asynccontextmanager
-async def operator_peer(venue: Venue, data_dir: Path) -> AsyncIterator[OperatorPeer]:
-    """Connect as the operator. Raise UnreachableError if the sequencer does not respond."""
-    config, name = peer_config(venue, data_dir, OPERATOR), name_venue(venue, data_dir)
+async def operator_peer(venue: Venue, data_dir: Path, only: str | None = None) -> AsyncIterator[OperatorPeer]:
+    """Connect as the operator, to all partitions or `only` one. Raise UnreachableError if a sequencer is silent."""
+    config, name = peer_config(venue, data_dir, OPERATOR), only or name_venue(venue, data_dir)
     async with open_status_client(config) as statuses:
-        peer = OperatorPeer(venue, config, statuses)
+        peer = OperatorPeer(venue, config, statuses, only)
         try:
             await peer.connect()
             yield peer

@@ -171,6 +171,9 @@ class _Planner:
             if self._changes_market or not changes:
                 record = build_calendar_record(self._venue, records, now, *self._changed_by)
                 self._plan.records[partition] += [] if record is None else [record]
+                if record is not None and not changes and not is_new:
+                    change = Change("venue.time_zone", "the published offsets", "those of the time zone database")
+                    self._note(self._plan.other_changes, partition, change)
 
     # --- instruments
 

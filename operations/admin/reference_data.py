@@ -7,6 +7,7 @@ from pathlib import Path
 from exchange.records.codec import encode
 from exchange.records.trading.reference_data import STREAM
 from exchange.telemetry.log import logger
+from operations.admin.kill_switch import copy_kill_switches
 from operations.admin.ledger_reference_data import (
     find_missing_assets,
     missing_limits,
@@ -49,6 +50,7 @@ async def publish_reference_data(venue: Venue, data_dir: Path, defer_changes: bo
         ledger = await read_ledger_records(venue, peer)
         assets = await find_missing_assets(venue, data_dir, ledger, plan.listings.values())
         await publish_ledger_records(peer, [*missing_limits(venue, ledger), *assets])
+        await copy_kill_switches(peer, published.records)
         await asyncio.gather(
             *(peer.publish(partition, STREAM, [*map(encode, entries)]) for partition, entries in missing.items())
         )

@@ -4,15 +4,17 @@ import getpass
 import tomllib
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 import uvloop
 
+from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from exchange.records.trading.reference_data import CONFIG
 from exchange.telemetry.log import set_up_logging
 from gateway.sessions.credentials import hashed_password
 from operations.admin.client import AdminClient, Attribution, accept_loss, check_local_engine, connect_admin
+from operations.admin.kill_switch import set_kill_switch
 from operations.cli import completion
 from operations.cli.parameters import Config, Data, read_password
 from operations.config.loader import load_venue
@@ -34,6 +36,10 @@ CompId = Annotated[
         metavar="COMP_ID", help="SenderCompID of the session, such as ACME-1.", autocompletion=completion.sessions
     ),
 ]
+Scope = Annotated[
+    Literal["session", "participant", "venue"], typer.Argument(metavar="SCOPE", help="session, participant or venue.")
+]
+ScopeName = Annotated[str, typer.Argument(metavar="[NAME]", help="The session or participant.", show_default=False)]
 
 admin_app = typer.Typer(no_args_is_help=True)
 _instrument = typer.Typer(no_args_is_help=True)
@@ -256,6 +262,57 @@ def cancel(
     Example: ordinal admin config/demo.toml cancel sym-1-1234 --why "requested by phone"
     """
     _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.cancel(order_id))
+
+
+@admin_app.command()
+def kill(
+    context: typer.Context,
+    scope: Scope,
+    name: ScopeName = "",
+    data: Data = None,
+    port_base: PortBase = None,
+    by: By = None,
+    why: Why = "",
+) -> None:
+    """Cancel all orders of a session, a participant or the venue, and reject its new orders and replaces.
+
+    The kill switch stays active until `unkill`. Repeating the command is safe.
+
+    Example: ordinal admin config/demo.toml kill participant ACME --why "runaway algorithm"
+    """
+    _set_kill_switch(context, data, port_base, _build_kill_switch(scope, name, True, by, why))
+
+
+@admin_app.command()
+def unkill(
+    context: typer.Context,
+    scope: Scope,
+    name: ScopeName = "",
+    data: Data = None,
+    port_base: PortBase = None,
+    by: By = None,
+    why: Why = "",
+) -> None:
+    """Lift a kill switch. Other switches stay active, and canceled orders are not restored.
+
+    Example: ordinal admin config/demo.toml unkill participant ACME --why "algorithm stopped"
+    """
+    _set_kill_switch(context, data, port_base, _build_kill_switch(scope, name, False, by, why))
+
+
+def _build_kill_switch(scope: str, name: str, active: bool, by: str | None, why: str) -> KillSwitchSet:
+    if scope == "venue" and name:
+        raise UsageError(f'NAME: "{name}" is not allowed; the scope venue takes no name')
+    if scope != "venue" and not name:
+        raise UsageError(f"NAME: missing; name the {scope}")
+    attribution = _attribution(by, why)
+    return KillSwitchSet(KillScope[scope.upper()], name, active, attribution.who, attribution.why)
+
+
+def _set_kill_switch(context: typer.Context, data: Path | None, port_base: int | None, command: KillSwitchSet) -> None:
+    config: Path = context.obj
+    set_up_logging("admin", "critical")
+    print(uvloop.run(set_kill_switch(load_venue(config, port_base), data or default_data_dir(config), command)))
 
 
 @admin_app.command("quarantine")

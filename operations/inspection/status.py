@@ -20,6 +20,7 @@ from exchange.telemetry.status import (
     GatewayStatus,
     HaltedInstrument,
     IndexerStatus,
+    KillSwitchStatus,
     LedgerIndexes,
     LedgerStatus,
     MonitorStatus,
@@ -126,6 +127,7 @@ class VenueStatus(Struct):
     rejected_logons: list[RejectedLogon]
     health: Health | UnknownHealth
     ledgers: list[LedgerRow] = []
+    kill_switches: list[KillSwitchStatus] = []
 
 
 class NodeSummary(Struct):
@@ -202,6 +204,7 @@ def _combine(
             for row in gateway.sessions
         ],
         halted=sorted(halted, key=lambda instrument: (instrument.partition, instrument.symbol)),
+        kill_switches=sorted({switch for host in hosts for switch in host.kill_switches}, key=astuple),
         history=[
             RetentionRow(name, retention.history, retention.free_point, retention.segments)
             for name, status in sequencers.items()
@@ -336,5 +339,6 @@ def _list_tables(status: VenueStatus) -> list[_Table]:
         ("ledger", ("name", "compute", "commit", "snapshot", "in flight", "accounts", "alerts"), ledgers),
         ("retention", ("sequencer", "history", "segments"), retention),
         ("halted instruments", ("symbol", "partition"), [(row.symbol, row.partition) for row in status.halted]),
+        ("kill switches", ("scope", "name", "partition", "by", "why"), list(map(astuple, status.kill_switches))),
         ("rejected logons", ("last", "times", "session", "reason"), rejected),
     ]

@@ -28,6 +28,7 @@ from operations.admin.activation import activate_installed, check_input_retained
 from operations.admin.client import encode_checked
 from operations.admin.halts import explain_halt, format_resting, lock_books
 from operations.admin.instrument_move import carry_cl_ord_ids
+from operations.admin.kill_switch import copy_kill_switches
 from operations.admin.ledger_reference_data import (
     find_missing_assets,
     missing_limits,
@@ -251,7 +252,7 @@ class _Reloader:
         lines += (f"instrument[{symbol}] stays delisted; `instrument add` lists it again" for symbol in plan.delisted)
         if dry_run:
             return "\n".join([*lines, "dry run: nothing was changed"])
-        supervised = await self._apply(plan, ledger, assets)
+        supervised = await self._apply(plan, published, ledger, assets)
         if self._locations:
             lines.append(f"published: {', '.join(self._locations)}")
         if self._processes and not supervised:
@@ -283,9 +284,12 @@ class _Reloader:
         errors.raise_if_any()
         return {symbol: books[partition][symbol].resting for symbol, partition, _ in plan.interruptions}
 
-    async def _apply(self, plan: Plan, ledger: Sequence[LedgerRefdata], assets: Sequence[LedgerRefdata]) -> bool:
+    async def _apply(
+        self, plan: Plan, published: PublishedData, ledger: Sequence[LedgerRefdata], assets: Sequence[LedgerRefdata]
+    ) -> bool:
         """Apply a validated plan. Return whether a supervisor has started the added processes."""
         await self._update_configs("sequencer")
+        await copy_kill_switches(self._peer, published.records)
         await publish_ledger_records(self._peer, missing_limits(self._venue, ledger))
         positions = await publish_ledger_records(self._peer, assets)
         self._locations += [f"{CLEARING} position {position}" for position in positions]

@@ -21,7 +21,7 @@ def test_golden_files_cover_every_output_kind() -> None:
     payloads = [payload for name in CASES for event, *_, payload in load(name)["events"] if event != "snapshot"]
     output_kinds = {kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind < Kind.EPOCH_BEGAN}
     output_kinds |= {Kind.INSTRUMENT_LISTED, Kind.PARTICIPANT_LISTED, Kind.TRADE_EXECUTED, Kind.TRADE_NOT_CLEARED}
-    output_kinds |= {Kind.TRANSACTION, Kind.LISTING_CHANGED, Kind.INSTRUMENT_REDEFINED}
+    output_kinds |= {Kind.TRANSACTION, Kind.LISTING_CHANGED, Kind.INSTRUMENT_REDEFINED, Kind.KILL_SWITCH_CHANGED}
     output_kinds |= {kind for kind in Kind if Kind.GRANT_BUDGET <= kind <= Kind.ALLOCATE_BUDGET}
     output_kinds |= {kind for kind in Kind if Kind.INSTRUMENT_DEFINED <= kind <= Kind.INPUT_SKIPPED}
     assert {decode_record(payload).kind for payload in payloads} == output_kinds

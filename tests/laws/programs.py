@@ -25,7 +25,13 @@ from exchange.records.trading.connection_state import (
     SessionDisconnected,
 )
 from exchange.records.trading.moved_orders import ClOrdIdsMoved
-from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
+from exchange.records.trading.operator_commands import (
+    CancelOnBehalf,
+    InstrumentHalted,
+    InstrumentResumed,
+    KillScope,
+    KillSwitchSet,
+)
 from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidCancel,
@@ -42,6 +48,7 @@ from exchange.records.trading.order_entry import (
     StatusRequest,
 )
 from exchange.records.trading.reference_data import (
+    CalendarSet,
     DayEndSet,
     InstrumentAdded,
     InstrumentChanged,
@@ -54,6 +61,7 @@ from exchange.records.trading.reference_data import (
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import OrderAccepted, decode_tape
+from exchange.records.trading.zone_offsets import ZoneOffsets
 from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.matching import cl_ord_ids
@@ -82,6 +90,8 @@ STREAMS = (
     *(f"orders/{session.split('-')[0]}/{session}" for session in SESSIONS),
 )  # fmt: skip
 
+
+_KILL_SWITCHES = (KillScope.PARTICIPANT, "ACME"), (KillScope.SESSION, "BOLT-1"), (KillScope.VENUE, "")
 
 FIVE_MINUTES = 300_000_000_000
 """The interval between records, long enough for trading days to end within a program."""
@@ -138,6 +148,7 @@ def program(seed: int, length: int) -> list[Record]:
         ParticipantAdded("ACME", "user-9"),
         LimitSet("remembered_orders", 4),
         SessionAdded("ACME-3", "ACME", "order_entry", "hash", "jane", ""),
+        CalendarSet(61_200, ZoneOffsets("Zone", -5 * 3600, ((1_750_100_000, -4 * 3600),))),
     ]
     for number in range(length):
         if number % 9 == 4 and late:
@@ -148,6 +159,9 @@ def program(seed: int, length: int) -> list[Record]:
             sequence.put("operator", encode((InstrumentHalted, InstrumentResumed)[number % 40 == 24]("ALFA", "", "")))
         elif number % 40 == 30:
             sequence.put("operator", encode(CancelOnBehalf(choice.randrange(len(sequence.records)), "jane", "")))
+        elif number % 200 in (192, 198):
+            scope, name = _KILL_SWITCHES[number // 200 % 3]
+            sequence.put("operator", encode(KillSwitchSet(scope, name, number % 200 == 192, "jane", "")))
         elif number % 40 == 34:
             sequence.put(*_epoch_or_heartbeat(choice))
         else:

@@ -48,7 +48,7 @@ def test_programs_cover_every_tape_record_kind() -> None:
     """The laws would pass vacuously on inputs that produce no output."""
     records = [record for seed in range(3) for record in program(seed, 600)]
     kinds = Counter(decode_tape(record.payload).kind for record in records if record.stream == "tape")
-    assert set(kinds) == set(range(Kind.ORDER_ACCEPTED, Kind.ORDER_RESTATED + 1))
+    assert set(kinds) == {*range(Kind.ORDER_ACCEPTED, Kind.ORDER_RESTATED + 1), Kind.KILL_SWITCH_CHANGED}
     assert min(kinds.values()) > 10
     for case in CASES:
         inputs = [record for seed in range(3) for record in case.inputs(seed, 600)]

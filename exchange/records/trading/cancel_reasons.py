@@ -28,5 +28,7 @@ class CancelReason(IntEnum):
     """The operator delisted the instrument."""
     INSTRUMENT_MOVED = 62
     """The operator moved the instrument to another symbol partition."""
+    KILL_SWITCH = 65
+    """The operator activated the kill switch of the order's session, of its participant or of the venue."""
     DATA_LOST = 70
     """The venue lost its latest records, which may have filled or canceled the order."""

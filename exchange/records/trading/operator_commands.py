@@ -5,6 +5,7 @@ outcome to the tape.
 """
 
 from collections.abc import Callable
+from enum import IntEnum
 
 import msgspec
 
@@ -47,7 +48,39 @@ class SessionReset(Payload, frozen=True, tag=Kind.SESSION_RESET.value):
     why: str
 
 
-OperatorCommand = RecordsLost | InstrumentHalted | InstrumentResumed | CancelOnBehalf | SessionReset
+class KillScope(IntEnum):
+    """What a kill switch covers. Values are persisted and never change meaning."""
+
+    SESSION = 1
+    PARTICIPANT = 2
+    VENUE = 3
+
+
+class KillSwitchSet(Payload, frozen=True, tag=Kind.KILL_SWITCH_SET.value):
+    """Activates or lifts a kill switch. Written to every symbol partition. `name` is empty for the venue.
+
+    Activation cancels the orders in scope. New orders and replaces are rejected until the switch is lifted.
+    """
+
+    scope: KillScope
+    name: str
+    active: bool
+    who: str
+    why: str
+
+    @property
+    def target(self) -> str:
+        """The scope and the name as text: `session ACME-1`, `participant ACME` or `the venue`."""
+        return "the venue" if self.scope is KillScope.VENUE else f"{self.scope.name.lower()} {self.name}"
+
+    def covers(self, participant: str, session: str) -> bool:
+        """Return whether a participant's session is in scope."""
+        if self.scope is KillScope.VENUE:
+            return True
+        return self.name == (session if self.scope is KillScope.SESSION else participant)
+
+
+OperatorCommand = RecordsLost | InstrumentHalted | InstrumentResumed | CancelOnBehalf | SessionReset | KillSwitchSet
 _decode: Callable[[bytes], OperatorCommand] = msgspec.msgpack.Decoder(OperatorCommand).decode
 
 

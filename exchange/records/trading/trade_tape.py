@@ -11,6 +11,7 @@ import msgspec
 from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
 from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.operator_commands import KillScope
 from exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Route, Side
 from exchange.records.trading.reference_data import Units, ValidUnits
 from exchange.records.trading.reject_reasons import RejectReason
@@ -289,6 +290,15 @@ class ListingChanged(TapeRecord, frozen=True, tag=Kind.LISTING_CHANGED.value):
     quote_asset: str
 
 
+class KillSwitchChanged(TapeRecord, frozen=True, tag=Kind.KILL_SWITCH_CHANGED.value):
+    """A kill switch was activated or lifted. The cancels of `orders` orders precede this record."""
+
+    scope: KillScope
+    name: str
+    active: bool
+    orders: int
+
+
 class CommandRejected(TapeRecord, frozen=True, tag=Kind.COMMAND_REJECTED.value):
     """An operator command was rejected with `reject_reason`."""
 
@@ -321,7 +331,15 @@ ReportPayload = (
 )
 """The records that appear both on the tape and in user streams."""
 
-TapePayload = ReportPayload | Trade | InstrumentStateChanged | ListingChanged | CommandRejected | InputRejected
+TapePayload = (
+    ReportPayload
+    | Trade
+    | InstrumentStateChanged
+    | ListingChanged
+    | KillSwitchChanged
+    | CommandRejected
+    | InputRejected
+)
 
 decode_tape: Callable[[bytes], TapePayload] = msgspec.msgpack.Decoder(TapePayload).decode
 """Decode and validate a tape record. Raises one of DECODE_ERRORS if it is malformed."""

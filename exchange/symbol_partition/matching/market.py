@@ -9,6 +9,7 @@ import msgspec
 from exchange.records.codec import MAX_INT
 from exchange.records.trading import reference_data
 from exchange.records.trading.clock import TICK_INTERVALS_MS
+from exchange.records.trading.operator_commands import KillSwitchSet
 from exchange.records.trading.order_entry import NO_ORDER
 from exchange.records.trading.reference_data import (
     AccountAdded,
@@ -51,6 +52,8 @@ class Market:
         """Each participant's orders, in creation order of the participants."""
         self.budgets: dict[str, Budgets] = {}
         """By participant, for those with credit checks."""
+        self.kill_switches: dict[str, KillSwitchSet] = {}
+        """The commands that activated them, by target, in order of activation."""
         self.accounts = Accounts()
         self.day = TradingDay(None, None)
         self.connections = ConnectionTracker()
@@ -81,6 +84,11 @@ class Market:
             case ["orders", participant, session] if participant and session:
                 return OrderSource(participant, session, self.participants.get(participant))
         return None
+
+    def find_kill_switch(self, source: OrderSource) -> KillSwitchSet | None:
+        """Return the oldest active kill switch that covers a session."""
+        switches = self.kill_switches.values()
+        return next((each for each in switches if each.covers(source.participant, source.session)), None)
 
     def consume_cl_ord_id(self, source: OrderSource, cl_ord_id: str, reject: Reject | None) -> None:
         """Remember a ClOrdID that identifies no order, unless the request's reject leaves it available."""

@@ -22,7 +22,7 @@ from exchange.records.trading import (
 )
 from exchange.records.trading.connection_state import GATEWAY_STREAMS, decode_gateway_alive
 from exchange.records.trading.moved_orders import ClOrdIdsMoved
-from exchange.records.trading.operator_commands import decode_operator_command
+from exchange.records.trading.operator_commands import KillSwitchSet, decode_operator_command
 from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidOrder,
@@ -94,6 +94,11 @@ class Matcher:
     def halted_symbols(self) -> list[str]:
         """The symbols of the halted instruments, for inspection."""
         return [symbol for symbol, each in self.instruments.items() if each.phase is trade_tape.TradingPhase.HALTED]
+
+    @property
+    def kill_switches(self) -> list[KillSwitchSet]:
+        """The commands that activated the active kill switches, for inspection."""
+        return list(self._market.kill_switches.values())
 
     @property
     def budgets(self) -> Mapping[str, Budgets]:

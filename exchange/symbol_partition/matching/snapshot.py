@@ -9,6 +9,7 @@ from msgspec import structs
 from exchange.decoding.snapshot import Part
 from exchange.records.clearing.amounts import Amount, pack_amount
 from exchange.records.codec import DECODE_ERRORS
+from exchange.records.trading.operator_commands import KillSwitchSet
 from exchange.records.trading.order_entry import OrderAttributes, Route
 from exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, Units
 from exchange.records.trading.trade_tape import Notional, TradingPhase, pack_notional
@@ -66,6 +67,7 @@ class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=T
     """The asset, scale and amount of each budget, by participant. Reservations follow from the orders."""
     adopted_ids: dict[str, int] = {}
     """The number of adopted ClOrdIDs in the younger generation, for each participant that has any."""
+    kill_switches: list[KillSwitchSet] = []
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -86,6 +88,7 @@ def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
         ) from error
     market.day, market.connections = state.day, state.connections
     market.remembered_orders, market.stall_timeout_ns = state.remembered_orders, state.stall_timeout_ns
+    market.kill_switches = {switch.target: switch for switch in state.kill_switches}
     for account, participant in state.account_owners.items():
         market.accounts.add(account, participant)
     for participant, (older, younger) in state.participants.items():
@@ -110,6 +113,7 @@ def _encode_state(market: Market) -> bytes:
         remembered_orders=market.remembered_orders,
         stall_timeout_ns=market.stall_timeout_ns,
         adopted_ids={name: ids.younger.adopted for name, ids in market.participants.items() if ids.younger.adopted},
+        kill_switches=list(market.kill_switches.values()),
         budgets={
             participant: [(each.asset, each.scale, pack_amount(each.amount)) for each in budgets.by_asset.values()]
             for participant, budgets in market.budgets.items()

@@ -10,6 +10,7 @@ from exchange.records.codec import encode
 from exchange.records.record import Destination
 from exchange.records.trading import trade_tape
 from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.operator_commands import KillSwitchSet
 from exchange.records.trading.order_entry import (
     CancelOrder,
     ChangeRequest,
@@ -33,6 +34,7 @@ from exchange.records.trading.trade_tape import (
     ConnectionStateReported,
     InputRejected,
     InstrumentStateChanged,
+    KillSwitchChanged,
     ListingChanged,
     MassCanceled,
     MassStatusReported,
@@ -244,6 +246,10 @@ class TapeWriter:
             instrument.price_band, instrument.base_asset, instrument.quote_asset,
         )  # fmt: skip
         self._append(record)
+
+    def write_kill_switch(self, command: KillSwitchSet, orders: int) -> None:
+        """Write the KillSwitchChanged that follows the cancels of `orders` orders."""
+        self._append(KillSwitchChanged(*self._header(), command.scope, command.name, command.active, orders))
 
     def write_command_rejected(self, reason: RejectReason, detail: str) -> None:
         """Write a CommandRejected."""

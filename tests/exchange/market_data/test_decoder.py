@@ -16,12 +16,14 @@ from exchange.records.trading.market_data import (
     InputSkipped,
     MarketDataRecord,
     MarketHeartbeat,
+    TradingDayStarted,
     decode_market_data,
 )
-from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted
+from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, KillScope, KillSwitchSet
 from exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes, OrderOptions
-from exchange.records.trading.reference_data import DayEndSet, InstrumentAdded, LimitSet, ParticipantAdded
+from exchange.records.trading.reference_data import CalendarSet, DayEndSet, InstrumentAdded, LimitSet, ParticipantAdded
 from exchange.records.trading.trade_tape import TradingPhase
+from exchange.records.trading.zone_offsets import ZoneOffsets
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.exchange.market_data.subscriber import SubscriberBook, book_of
 from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher
@@ -110,7 +112,7 @@ def test_subscribers_at_every_depth_hold_the_matchers_book(seed: int) -> None:
         for symbol, instrument in market.state.instruments.items():
             assert instrument.phase is market.matcher.instruments[symbol].phase
             if choice.random() < 0.02:
-                subscribers.append((symbol, SubscriberBook(instrument, choice.randrange(5))))
+                subscribers.append((symbol, SubscriberBook(instrument, len(subscribers) % 5)))
     assert {subscriber.depth for _, subscriber in subscribers} >= {0, 1}
 
 
@@ -158,6 +160,28 @@ def test_mass_cancel_is_one_event(market: Market) -> None:
     market.put(STREAM, MassCancel(1, 9, b"", "M", 7, None, None, False, ("sym-1",)))
     first, second, end = market.unread
     assert (first.ends_event, second.ends_event, type(end)) == (False, False, MarketHeartbeat)
+
+
+def test_kill_switch_is_one_event(market: Market) -> None:
+    market.order(BUY, 10, 99)
+    market.order(SELL, 10, 101)
+    market.publish()
+    market.put("operator", KillSwitchSet(KillScope.VENUE, "", True, "jane", ""))
+    first, second, end = market.unread
+    assert (first.ends_event, second.ends_event, type(end)) == (False, False, MarketHeartbeat)
+    assert market.changes() == [("DELETE", "BUY", 99, 0, 0), ("DELETE", "SELL", 101, 0, 0)]
+
+
+def test_statistics_restart_at_the_local_day_end(market: Market) -> None:
+    market.time_offset += -market.now % (86_400 * SECOND) + 3600 * SECOND  # 01:00 UTC
+    market.put("refdata", CalendarSet(17 * 3600, ZoneOffsets("America/New_York", -5 * 3600)))
+    started = []
+    for hours in (0, 20, 1):  # the first tick ends the previous day
+        market.time_offset += hours * 3600 * SECOND
+        market.put("clock", None)
+        started.append(any(isinstance(record, TradingDayStarted) for record in market.unread))
+        market.publish()
+    assert started == [True, False, True]
 
 
 def test_level_that_moves_into_a_limited_view_is_sent(market: Market) -> None:

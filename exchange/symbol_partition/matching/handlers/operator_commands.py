@@ -6,6 +6,7 @@ from exchange.records.trading.operator_commands import (
     CancelOnBehalf,
     InstrumentHalted,
     InstrumentResumed,
+    KillSwitchSet,
     OperatorCommand,
 )
 from exchange.records.trading.reject_reasons import RejectReason
@@ -32,6 +33,8 @@ class OperatorHandler:
                 self._change_phase(command.symbol, TradingPhase.CONTINUOUS, "is not halted")
             case CancelOnBehalf():
                 self._cancel(command.order_position)
+            case KillSwitchSet():
+                self._set_kill_switch(command)
             case RecordsLost():
                 self._close_after_loss()
 
@@ -56,6 +59,27 @@ class OperatorHandler:
         else:
             instrument.enter_phase(phase)
             self._tape.write_phase(instrument)
+
+    def _set_kill_switch(self, command: KillSwitchSet) -> None:
+        switches = self._market.kill_switches
+        if (command.target in switches) == command.active:
+            state = "is active already" if command.active else "is not active"
+            detail = f"the kill switch of {command.target} {state}"
+            self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, detail)
+        elif command.active:
+            switches[command.target] = command
+            orders = self._market.sort_for_reporting(
+                order
+                for ids in self._market.participants.values()
+                for order in ids.live_positions.values()
+                if command.covers(order.participant, order.session)
+            )
+            for order in orders:
+                self._executor.cancel(order, CancelReason.KILL_SWITCH)
+            self._tape.write_kill_switch(command, len(orders))
+        else:
+            del switches[command.target]
+            self._tape.write_kill_switch(command, 0)
 
     def _cancel(self, order_position: int) -> None:
         reason = RejectReason.UNKNOWN_ORDER

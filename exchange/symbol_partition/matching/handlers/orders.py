@@ -9,6 +9,7 @@ from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.order_entry import (
     CancelOrder,
     ChangeRequest,
+    InvalidCancel,
     InvalidOrder,
     InvalidRequest,
     NewOrder,
@@ -68,7 +69,7 @@ class OrderHandler:
     def on_cancel(self, source: OrderSource, request: CancelOrder) -> None:
         """Cancel an order, or reject the request. A cancel is never late or stale."""
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
-        reject = self._validate_request(source, request.cl_ord_id) or _validate_target(request, target)
+        reject = self._validate_request(source, request.cl_ord_id, is_cancel=True) or _validate_target(request, target)
         if reject is not None:
             self._reject_change(source, request, target, reject)
             return
@@ -109,7 +110,8 @@ class OrderHandler:
             instrument = self._market.instruments.get(request.symbol)
             if instrument is not None and instrument.phase is TradingPhase.DELISTED and reject.reason in UNIT_REJECTS:
                 reject = Reject(RejectReason.INSTRUMENT_DELISTED)
-            reject = self._validate_request(source, request.cl_ord_id, stale=stale) or reject
+            is_cancel = isinstance(request, InvalidCancel)
+            reject = self._validate_request(source, request.cl_ord_id, stale=stale, is_cancel=is_cancel) or reject
         if isinstance(request, InvalidOrder):
             self._reject_order(source, request, reject)
         else:
@@ -117,7 +119,7 @@ class OrderHandler:
             self._reject_change(source, request, target, reject)
 
     def _validate_request(
-        self, source: OrderSource, cl_ord_id: str, delay: int = 0, stale: bool = False
+        self, source: OrderSource, cl_ord_id: str, delay: int = 0, stale: bool = False, is_cancel: bool = False
     ) -> Reject | None:
         if source.ids is None:
             return Reject(RejectReason.UNKNOWN_PARTICIPANT)
@@ -126,7 +128,11 @@ class OrderHandler:
         limit = self._market.stall_timeout_ns
         if delay > limit:
             return Reject(RejectReason.LATE_ORDER, f"delay {delay // MILLISECOND} ms, limit {limit // MILLISECOND} ms")
-        return Reject(RejectReason.STALE_ORDER) if stale else None
+        if stale:
+            return Reject(RejectReason.STALE_ORDER)
+        if self._market.kill_switches and not is_cancel and (switch := self._market.find_kill_switch(source)):
+            return Reject(RejectReason.KILL_SWITCH, switch.target)
+        return None
 
     def _validate_order(
         self, source: OrderSource, request: NewOrder, attributes: OrderAttributes, instrument: Instrument | None

@@ -14,7 +14,13 @@ from msgspec import structs
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
 from exchange.records.trading.moved_orders import ClOrdIdsMoved
-from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
+from exchange.records.trading.operator_commands import (
+    CancelOnBehalf,
+    InstrumentHalted,
+    InstrumentResumed,
+    KillScope,
+    KillSwitchSet,
+)
 from exchange.records.trading.order_entry import (
     CancelOrder,
     ChangeRequest,
@@ -33,6 +39,7 @@ from exchange.records.trading.order_entry import (
 )
 from exchange.records.trading.reference_data import (
     AccountAdded,
+    CalendarSet,
     DayEndSet,
     InstrumentAdded,
     InstrumentChanged,
@@ -48,6 +55,7 @@ from exchange.records.trading.trade_tape import (
     CommandRejected,
     ConnectionStateReported,
     InstrumentStateChanged,
+    KillSwitchChanged,
     ListingChanged,
     MassCanceled,
     MassStatusReported,
@@ -66,6 +74,7 @@ from exchange.records.trading.trade_tape import (
     TradeHalf,
     TradingPhase,
 )
+from exchange.records.trading.zone_offsets import ZoneOffsets
 
 BUY, SELL = 1, 2
 MARKET, LIMIT = 1, 2
@@ -194,6 +203,12 @@ class SlowMatcher:
         self.used: dict[str, UsedIds] = {}
         self.orders: list[SlowOrder] = []
         self.remembered_orders = 100_000
+        self.kill_switches: list[tuple[KillScope, str]] = []
+        self.sender = "", ""
+        """The participant and session of the current request."""
+        self.zone = ZoneOffsets("UTC")
+        self.carried: tuple[int, int] | None = None
+        """The date that was in progress at the last change of the calendar, and its end."""
         self.day_end: int | None = None
         self.days_ended_until = 0
         self.day_is_over = False
@@ -234,6 +249,7 @@ class SlowMatcher:
             self.on_gateway_alive(stream.split("/")[1], request.instance_id)
             return []
         _, participant, session = stream.split("/")
+        self.sender = participant, session
         match request:
             case NewOrder() | ReplaceOrder() if self.is_late(participant, request):
                 detail = f"delay {(now - event_time) // 10**6} ms, limit {self.stall_timeout_ms} ms"
@@ -336,14 +352,41 @@ class SlowMatcher:
             case DayEndSet():
                 self.day_is_over = self.is_day_over()  # an end of day that has already passed still applies
                 self.day_end, self.days_ended_until = added.time_of_day, self.now
+                self.zone, self.carried = ZoneOffsets("UTC"), None
+            case CalendarSet():
+                self.day_is_over = self.is_day_over()
+                today, old_end = self.today()
+                self.day_end, self.zone, self.days_ended_until = added.time_of_day, added.zone, self.now
+                new_end = self.end_of(today)
+                self.carried = None if added.initial else (today, new_end if new_end > self.now else old_end)
+
+    def end_of(self, date: int) -> int:
+        """Return the first time at which the local clocks have reached a date's day end."""
+        local = date * 86_400 + (self.day_end or 86_400)
+        periods = [(0, self.zone.first_offset), *self.zone.transitions]
+
+        def clock(time: int) -> int:
+            return time + [offset for since, offset in periods if since <= time][-1]
+
+        candidates = [time for since, offset in periods for time in (since, local - offset)]
+        return min(time for time in candidates if clock(time) >= local) * SECOND
+
+    def list_day_ends(self) -> list[tuple[int, int]]:
+        """Return the dates around the current time, each with its end."""
+        dates = range(self.now // (86_400 * SECOND) - 3, self.now // (86_400 * SECOND) + 4)
+        ends = [(date, self.end_of(date)) for date in dates]
+        if self.carried is None:
+            return ends
+        return [self.carried, *(each for each in ends if each[1] > self.carried[1])]
+
+    def today(self) -> tuple[int, int]:
+        return next((date, end) for date, end in self.list_day_ends() if end > self.now)
 
     def is_day_over(self) -> bool:
         """Return whether an end of day has passed since the last expiry, or since `day_end` was set."""
         if self.day_is_over or self.day_end is None:
             return self.day_is_over
-        today = self.now - self.now % (86_400 * SECOND) + self.day_end * SECOND
-        latest = today if today <= self.now else today - 86_400 * SECOND
-        return latest > self.days_ended_until
+        return any(self.days_ended_until < end <= self.now for _, end in self.list_day_ends())
 
     def tick(self) -> list[Any]:
         if not self.is_day_over():
@@ -362,8 +405,26 @@ class SlowMatcher:
         ]
         return tape + [OrderRestated(*self.report(order)) for order in carried_over]
 
+    def find_kill_switch(self, participant: str, session: str) -> str | None:
+        """Describe the oldest active switch that covers a session."""
+        own = (KillScope.VENUE, ""), (KillScope.PARTICIPANT, participant), (KillScope.SESSION, session)
+        return next((describe_switch(*switch) for switch in self.kill_switches if switch in own), None)
+
+    def set_kill_switch(self, command: KillSwitchSet) -> list[Any]:
+        switch = command.scope, command.name
+        if (switch in self.kill_switches) == command.active:
+            state = "is active already" if command.active else "is not active"
+            detail = f"the kill switch of {describe_switch(*switch)} {state}"
+            return [self.reject_command(RejectReason.NOTHING_TO_DO, detail)]
+        (self.kill_switches.append if command.active else self.kill_switches.remove)(switch)
+        orders = [order for order in self.live_in_order() if self.find_kill_switch(order.participant, order.session)]
+        tape = [self.mark_canceled(order, UNSOLICITED, CancelReason.KILL_SWITCH) for order in orders]
+        return assign_ordinals([*tape, KillSwitchChanged(*self.head(), *switch, command.active, len(orders))])
+
     def apply_command(self, command: Any) -> list[Any]:
         match command:
+            case KillSwitchSet():
+                return self.set_kill_switch(command)
             case InstrumentHalted() | InstrumentResumed():
                 instrument = self.instruments.get(command.symbol)
                 halted = isinstance(command, InstrumentHalted)
@@ -812,6 +873,8 @@ class SlowMatcher:
 
     def validate_order(self, participant: str, request: NewOrder) -> Iterator[RejectReason]:
         yield from self.validate_ids(participant, request.cl_ord_id)
+        if self.find_kill_switch(*self.sender):
+            yield RejectReason.KILL_SWITCH
         order = request.attributes
         if order.symbol not in self.instruments:
             yield RejectReason.UNKNOWN_SYMBOL
@@ -839,6 +902,8 @@ class SlowMatcher:
 
     def validate_request(self, participant: str, request: CancelOrder | ReplaceOrder) -> Iterator[RejectReason]:
         yield from self.validate_ids(participant, request.cl_ord_id)
+        if isinstance(request, ReplaceOrder) and self.find_kill_switch(*self.sender):
+            yield RejectReason.KILL_SWITCH
         if isinstance(request, ReplaceOrder) and request.symbol in self.instruments:
             instrument = self.instruments[request.symbol]
             yield from self.validate_listing(request, request.symbol)
@@ -875,6 +940,8 @@ class SlowMatcher:
             return RejectReason.UNKNOWN_PARTICIPANT, ""
         if self.is_duplicate(participant, request.cl_ord_id):
             return RejectReason.DUPLICATE_CL_ORD_ID, ""
+        if not isinstance(request, InvalidCancel) and (switch := self.find_kill_switch(*self.sender)):
+            return RejectReason.KILL_SWITCH, switch
         is_off_unit = request.reject_reason in (RejectReason.PRICE_OFF_TICK, RejectReason.QUANTITY_OFF_LOT)
         if is_off_unit and request.symbol in self.instruments and self.instruments[request.symbol].delisted:
             return RejectReason.INSTRUMENT_DELISTED, ""
@@ -885,6 +952,8 @@ class SlowMatcher:
         if reject_reason == RejectReason.UNITS_CHANGED:
             tick, tick_decimals, lot, lot_decimals = self.instruments[request.symbol].units
             return f"tick size {Decimal(tick).scaleb(-tick_decimals)}, lot size {Decimal(lot).scaleb(-lot_decimals)}"
+        if reject_reason == RejectReason.KILL_SWITCH:
+            return str(self.find_kill_switch(*self.sender))
         if reject_reason == RejectReason.UNKNOWN_ACCOUNT:
             return str(request.account)
         if reject_reason in (RejectReason.ORDER_MISMATCH, RejectReason.SUPERSEDED_CL_ORD_ID):
@@ -946,6 +1015,10 @@ class SlowMatcher:
 def book_of(order: SlowOrder | CancelOrder | ReplaceOrder | StatusRequest) -> tuple[str, int]:
     """Return the symbol and the side of its book: short sales (5 and 6) are sells."""
     return order.symbol, SELL if order.side in (5, 6) else order.side
+
+
+def describe_switch(scope: KillScope, name: str) -> str:
+    return {KillScope.SESSION: f"session {name}", KillScope.PARTICIPANT: f"participant {name}"}.get(scope, "the venue")
 
 
 def sign(side: int) -> int:

@@ -22,6 +22,8 @@ from exchange.records.trading.operator_commands import (
     CancelOnBehalf,
     InstrumentHalted,
     InstrumentResumed,
+    KillScope,
+    KillSwitchSet,
     SessionReset,
 )
 from exchange.records.trading.order_entry import (
@@ -44,6 +46,7 @@ from exchange.records.trading.order_entry import (
 )
 from exchange.records.trading.reference_data import (
     AccountAdded,
+    CalendarSet,
     DayEndSet,
     InstrumentAdded,
     InstrumentChanged,
@@ -54,6 +57,7 @@ from exchange.records.trading.reference_data import (
     ParticipantAdded,
 )
 from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.zone_offsets import ZoneOffsets
 from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher, SlowOrder
 from tests.exchange.symbol_partition.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SEQ_INDEX, UNITS
 from tests.records import in_units
@@ -89,6 +93,8 @@ class RandomProgram:
             self.tick: choice.choice((0, 0, 1, 6)),
             self.publish_reference_data: 2,
             self.change_listing: choice.choice((0, 2, 6)),
+            self.set_kill_switch: choice.choice((0, 0, 2)),
+            self.set_calendar: choice.choice((0, 2)),
             self.send_mass_request: choice.choice((0, 1, 4)),
             self.connect_or_disconnect: choice.choice((0, 0, 10, 30)),
         }
@@ -117,6 +123,8 @@ class RandomProgram:
             return 0, "operator", InstrumentResumed("ALFA", "jane", "")
         if self.slow.instruments["ALFA"].delisted and self.one_in(6):
             return 0, "refdata", self.draw_listing(self.choice.choice((InstrumentAdded, InstrumentRelisted)), "ALFA")
+        if self.slow.kill_switches and self.one_in(8):
+            return 0, "operator", KillSwitchSet(*self.choice.choice(self.slow.kill_switches), False, "jane", "")
         make = self.choice.choices(list(self.steps), list(self.steps.values()))[0]
         return make()
 
@@ -362,12 +370,28 @@ class RandomProgram:
             return 0, "refdata", InstrumentDelisted(symbol, moved_to="sym-2" if draw == 3 else None)
         return 0, "refdata", self.draw_listing(InstrumentRelisted if self.one_in(5) else InstrumentChanged, symbol)
 
+    def set_kill_switch(self) -> Step:
+        session = self.choice.choice(SESSIONS)
+        switches = (KillScope.SESSION, session), (KillScope.PARTICIPANT, session.split("-")[0]), (KillScope.VENUE, "")
+        return 0, "operator", KillSwitchSet(*self.choice.choice(switches), not self.one_in(6), "jane", "")
+
+    def set_calendar(self) -> Step:
+        """Change the day end, to a zone whose clocks change by an hour at, or shortly before, a coming day end."""
+        time_of_day = self.choice.choice((None, 0, 9_000, 54_400, 86_399))
+        offset = self.choice.choice((-11, -5, 0, 14)) * 3600
+        day_end = (self.now // A_DAY + self.choice.randrange(3)) * 86_400 + (time_of_day or 0) - offset
+        transition = day_end + self.choice.choice((-1800, 0, 1800)), offset + self.choice.choice((-3600, 3600))
+        return 0, "refdata", CalendarSet(time_of_day, ZoneOffsets("Zone", offset, (transition,)), self.one_in(10))
+
     def tick(self) -> Step:
         """Return a clock tick, often within a nanosecond of the end of day."""
         if self.slow.day_end is None or self.one_in(3):
             return self.choice.choice((0, 0, SECOND, A_DAY, 5 * A_DAY)), "clock", None
-        until_day_end = (self.slow.day_end * SECOND - self.now) % A_DAY
+        until_day_end = self.until_day_end()
         return max(0, until_day_end + self.choice.choice((-1, 0, 1))), "clock", None
+
+    def until_day_end(self) -> int:
+        return next(end for _, end in self.slow.list_day_ends() if end >= self.now) - self.now
 
     def publish_reference_data(self) -> Step:
         records = (
@@ -384,5 +408,5 @@ class RandomProgram:
         )
         delay = 0
         if self.slow.day_end is not None and self.one_in(3):
-            delay = (self.slow.day_end * SECOND - self.now) % A_DAY + self.choice.choice((0, 1))
+            delay = self.until_day_end() + self.choice.choice((0, 1))
         return delay, "refdata", self.choice.choice(records)

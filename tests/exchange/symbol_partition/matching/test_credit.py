@@ -11,6 +11,7 @@ from exchange.records.clearing.credit import BudgetExceeded, BudgetOpened, Budge
 from exchange.records.codec import encode
 from exchange.records.registry import decode_record
 from exchange.records.trading.connection_state import SessionConnected, SessionDisconnected
+from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes, OrderOptions
 from exchange.records.trading.reference_data import (
     DayEndSet,
@@ -125,9 +126,10 @@ def end_day(market: CreditPartition) -> None:
         lambda market: market.cancel_on_behalf(market.next_position - 1),
         lambda market: market.put(ORDERS, MassCancel(1, 2, b"", "B", 7, None, None, False, ("sym-1",))),
         lambda market: market.put(ORDERS, SessionDisconnected(1, 2, 1, True)),
+        lambda market: market.put("operator", KillSwitchSet(KillScope.PARTICIPANT, "DUNE", True, "jane", "")),
         end_day,
     ],
-    ids=["cancel", "operator", "mass cancel", "disconnect", "expiry"],
+    ids=["cancel", "operator", "mass cancel", "disconnect", "kill switch", "expiry"],
 )
 def test_removed_order_frees_its_reservation(remove: Callable[[CreditPartition], object]) -> None:
     market = CreditPartition()

@@ -94,7 +94,7 @@ def test_long_programs_match_the_oracle(monkeypatch: pytest.MonkeyPatch) -> None
         kinds |= comparison.kinds
         reasons |= comparison.reasons
     everything = {kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind <= Kind.ORDER_RESTATED}
-    assert kinds == everything - {Kind.INPUT_REJECTED} | {Kind.LISTING_CHANGED}
+    assert kinds == everything - {Kind.INPUT_REJECTED} | {Kind.LISTING_CHANGED, Kind.KILL_SWITCH_CHANGED}
     assert reasons == set(CancelReason)
 
 
