@@ -1,5 +1,6 @@
 """Prometheus metrics from polled status. Labels come from config, reference data and code, never from traffic."""
 
+from collections import Counter
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from itertools import accumulate
 
@@ -10,6 +11,7 @@ from prometheus_client.registry import Collector
 from exchange.decoding.spec import DecoderSpec
 from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.process_config import ProcessConfig
+from exchange.records.trading.operator_commands import KillScope
 from exchange.records.trading.trade_tape import TradingPhase
 from exchange.streams.address import JETSTREAM
 from exchange.telemetry.health import DEGRADED, FAILED, OK, Health
@@ -68,6 +70,7 @@ class VenueCollector(Collector):
             yield from _cluster_metrics(self.config, self._polled, decoders)
         yield from _decoder_metrics(select_statuses(self._polled, DecoderHostStatus).values(), self._health)
         yield from _trading_metrics(self._trading)
+        yield _kill_switch_metric(select_statuses(self._polled, DecoderHostStatus).values())
         gateways = select_statuses(self._polled, GatewayStatus)
         yield from _gateway_metrics(gateways)
         yield from _delivery_metrics(gateways)
@@ -325,6 +328,14 @@ def _trading_metrics(totals: Mapping[str, PartitionTotals]) -> Iterator[Metric]:
             for phase in TradingPhase.__members__
         ),
     )  # fmt: skip
+
+
+def _kill_switch_metric(hosts: Collection[DecoderHostStatus]) -> Metric:
+    partitions = sorted({role.partition for host in hosts for role in host.decoders if role.kind == "matcher"})
+    active = {(it.partition, it.scope, it.name) for host in hosts for it in host.kill_switches}  # once per pair
+    counts = Counter(switch[:2] for switch in active)
+    keys = [(partition, scope.name.lower()) for partition in partitions for scope in KillScope]
+    return _gauge("kill_switches", "Active kill switches.", ("partition", "scope"), ((it, counts[it]) for it in keys))
 
 
 def _delivery_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:

@@ -4,6 +4,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from exchange.telemetry.status import (
     CheckpointStatus,
+    KillSwitchStatus,
     RejectedLogon,
 )
 from gateway.messages.order_rejects import CODES
@@ -44,6 +45,15 @@ def test_records_are_counted_by_writer_kind() -> None:
         'ordinal_absorbed_total{partition="sym-1",tag="a",writer="matcher"}': 3.0,
         'ordinal_absorbed_total{partition="sym-1",tag="b",writer="matcher"}': 5.0,
     }
+
+
+def test_kill_switch_counts_once_for_both_matchers() -> None:
+    results = round_at(1.0)
+    for name in ("matcher-a", "matcher-b"):
+        results[name].status.kill_switches = [KillSwitchStatus("session", "ACME-1", "sym-1", "ana", "")]
+    samples = {name: value for name, value in scrape(results).items() if name.startswith("ordinal_kill_switches")}
+    assert (len(samples), sum(samples.values())) == (6, 1)
+    assert samples['ordinal_kill_switches{partition="sym-1",scope="session"}'] == 1
 
 
 def test_traffic_adds_no_series() -> None:
