@@ -1,0 +1,107 @@
+"""The commands of docs/operators/own-venue.md work as written, from a wheel in an empty directory."""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from bench.loopback_ports import free_port_base
+from bench.venue_config import PORT_OFFSETS
+from tests.tidy.sources import PACKAGES, ROOT
+
+pytestmark = pytest.mark.long
+
+GUIDE = (ROOT / "docs" / "operators" / "own-venue.md").read_text()
+TIMEOUT_S = 600
+RUN = "ordinal run\n"
+
+
+def blocks(heading: str, language: str = "sh") -> list[str]:
+    """Return the code blocks of one section of the guide."""
+    section = GUIDE.split(f"\n## {heading}\n")[1].partition("\n## ")[0]
+    return re.findall(f"```{language}\n(.*?)```", section, re.DOTALL)
+
+
+class Terminal:
+    """A shell in the operator's directory, with nothing of this repository on its paths."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
+        self.environment["PATH"] = f"{Path(sys.executable).resolve().parent}:{os.defpath}"
+
+    def run(self, commands: str) -> str:
+        """Run commands, which must succeed, and return their output."""
+        done = subprocess.run(
+            ["sh", "-ec", commands], cwd=self.directory, env=self.environment, capture_output=True, text=True,
+            timeout=TIMEOUT_S, check=False,
+        )  # fmt: skip
+        assert done.returncode == 0, f"{commands}\n{done.stdout}{done.stderr}"
+        return done.stdout
+
+    @contextmanager
+    def venue(self) -> Iterator[None]:
+        """Keep `ordinal run` open inside the block, then press Ctrl-C."""
+        log = self.directory / "venue.log"
+        with (
+            log.open("a") as errors,
+            subprocess.Popen(
+                RUN.split(), cwd=self.directory, env=self.environment, stdout=subprocess.PIPE, stderr=errors, text=True
+            ) as process,
+        ):
+            try:
+                assert "Ctrl-C stops it\n" in process.stdout, log.read_text()
+                yield
+            finally:
+                process.send_signal(signal.SIGINT)
+        assert process.returncode == 0, log.read_text()
+
+
+def build_wheel(scratch: Path, destination: Path) -> None:
+    """Build from a copy, because setuptools would pack stale files from the repository's `build/`."""
+    for package in PACKAGES:
+        shutil.copytree(ROOT / package, scratch / package, ignore=shutil.ignore_patterns("__pycache__"))
+    for name in ("pyproject.toml", "README.md", "LICENSE"):
+        shutil.copy(ROOT / name, scratch)
+    command = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", str(destination), "."]
+    subprocess.run(command, cwd=scratch, check=True, timeout=TIMEOUT_S)
+
+
+@pytest.fixture
+def terminal(tmp_path: Path) -> Terminal:
+    """Follow the guide up to the first start. Only the ports and the stall timeout differ from it."""
+    terminal = Terminal(tmp_path / "operator")
+    build_wheel(tmp_path / "sources", terminal.directory)
+    terminal.run(*blocks("Install"))
+    terminal.environment["PATH"] = f"{terminal.directory}/.venv/bin:{os.defpath}"
+    terminal.run(*blocks("Create the venue"))
+    terminal.environment["ORDINAL_CONFIG"] = "venue.toml"
+    base, config = free_port_base(PORT_OFFSETS), terminal.directory / "venue.toml"
+    text = config.read_text().replace("port_base = 9000", f"port_base = {base}")
+    config.write_text(text + "\n[limits]\nstall_timeout_ms = 120_000\n")
+    (settings,), (program,) = blocks("Trade with QuickFIX", "ini"), blocks("Trade with QuickFIX", "python")
+    (terminal.directory / "quickfix.cfg").write_text(settings.replace("=9001", f"={base + 1}"))
+    (terminal.directory / "order.py").write_text(program)
+    return terminal
+
+
+def test_guide_works_from_a_wheel(terminal: Terminal) -> None:
+    start, status = blocks("Start the venue")
+    backup, restore, reopen = blocks("Back up and restore")
+    assert start == RUN and restore.endswith(RUN)
+    with terminal.venue():
+        print(terminal.run(status))
+        print(terminal.run("".join(blocks("Trade with QuickFIX"))))
+        print(terminal.run(*blocks("Change the tick size")))
+        print(terminal.run(*blocks("Find a rejected order")))
+        print(terminal.run(backup))
+    print(terminal.run(restore.removesuffix(RUN)))
+    with terminal.venue():
+        print(terminal.run(reopen))
