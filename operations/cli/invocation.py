@@ -3,6 +3,7 @@
 import errno
 import os
 import sys
+from pathlib import Path
 
 import typer
 
@@ -63,7 +64,8 @@ def _insert_config(app: typer.Typer, arguments: list[str]) -> list[str]:
         if word in with_value:
             next(words, None)
         elif not word.startswith("-"):
-            return arguments if word.endswith(".toml") else [name, config, *rest]
+            is_backup = name == "audit" and Path(word).is_dir()
+            return arguments if word.endswith(".toml") or is_backup else [name, config, *rest]
     return arguments if hasattr(command, "commands") else [name, config, *rest]  # a bare group shows its help
 
 

@@ -97,11 +97,28 @@ def test_guide_works_from_a_wheel(terminal: Terminal) -> None:
     backup, restore, reopen = blocks("Back up and restore")
     assert start == RUN and restore.endswith(RUN)
     with terminal.venue():
-        print(terminal.run(status))
-        print(terminal.run("".join(blocks("Trade with QuickFIX"))))
-        print(terminal.run(*blocks("Change the tick size")))
-        print(terminal.run(*blocks("Find a rejected order")))
-        print(terminal.run(backup))
-    print(terminal.run(restore.removesuffix(RUN)))
+        assert terminal.run(status).startswith("health: ")
+        traded = terminal.run("".join(blocks("Trade with QuickFIX")))
+        changed = terminal.run(*blocks("Change the tick size"))
+        found = terminal.run(*blocks("Find a rejected order"))
+        backed_up = terminal.run(backup)
+        lost = terminal.run("python order.py ACME-1 L1 sell 0.1 60000.50; python order.py BOLT-1 L2 buy 0.1 60000.50")
+    terminal.run(restore.removesuffix(RUN))
     with terminal.venue():
-        print(terminal.run(reopen))
+        reopened = terminal.run(reopen)
+
+    assert re.findall(r"11=(\w+) 37=\S+ 150=0", traded) == ["S1", "B1"]
+    assert "60000.00 0.3000 1" in " ".join(traded.split())
+    plan = 'instrument[BTC/USD].tick: "0.01" -> "0.50"\ninstrument[BTC/USD]: cancels 1 resting order\n'
+    assert f"{plan}dry run: nothing was changed\n{plan}published: " in changed
+    report, received, sent = found.splitlines()
+    assert report.endswith(
+        "150=8 58=PRICE_OFF_TICK: Price(44) is not a multiple of the tick (60000.25; tick size 0.50)"
+    )
+    assert " in  NewOrderSingle(D) " in received and " ClOrdID(11)=S2 " in received
+    assert " out ExecutionReport(8) " in sent and " ExecType(150)=8(REJECTED) " in sent
+    assert backed_up.count("no difference") == 2
+    lost_ids = [int(number) for number in re.findall(r"11=L\d 37=sym-1-(\d+) 150=0", lost)]
+    (new_id,) = re.findall(r"11=S3 37=sym-1-(\d+) 150=0", reopened)
+    assert len(lost_ids) == 2 and int(new_id) > 10**15 > max(lost_ids)
+    assert "no difference" in reopened.splitlines()[-1]
