@@ -3,6 +3,9 @@
 import math
 from random import Random
 
+from msgspec import structs
+
+from exchange.records.trading.reference_data import Units
 from operations.order_flow.bots.plan import BotInstrument
 
 _MIN_DEPTH = 14
@@ -19,10 +22,13 @@ class MarketModel:
     def __init__(self, instrument: BotInstrument, seed: int, fair_value: float) -> None:
         self.instrument = instrument
         self.fair_value = fair_value
-        self.depth = round(_MIN_DEPTH * max(1.0, instrument.volatility))
-        """The number of prices, on each side of the fair value, at which makers quote."""
         self._random = Random(f"{seed}/{instrument.symbol}")
         self._pause_s = 0.0
+
+    @property
+    def depth(self) -> int:
+        """The number of prices, on each side of the fair value, at which makers quote."""
+        return round(_MIN_DEPTH * max(1.0, self.instrument.volatility))
 
     @property
     def is_paused(self) -> bool:
@@ -46,6 +52,15 @@ class MarketModel:
         """Move far enough into the price band that quotes on both sides are accepted."""
         margin = min(2 * self.depth, (highest - lowest) / 2)
         self.fair_value = min(max(self.fair_value, lowest + margin), highest - margin)
+
+    def on_units(self, units: Units) -> None:
+        """Adopt the venue's new tick size or lot size."""
+        old, self.instrument = self.instrument, self.instrument.convert(units)
+        self.fair_value *= float(old.format_price(1)) / float(self.instrument.format_price(1))
+
+    def on_largest_order(self, lots: int) -> None:
+        """Adopt the venue's new limit."""
+        self.instrument = structs.replace(self.instrument, largest_order=lots)
 
     def pause(self) -> None:
         """Stop trading briefly. The first orders after the pause show whether a halt or a stall has ended."""

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from exchange.hosting.process_config import ProcessConfig
 from exchange.records.trading.reference_data import Units
@@ -31,6 +31,19 @@ class BotInstrument(Struct, frozen=True):
     def position_limit(self) -> int:
         """The largest net position of one bot, long or short, in lots."""
         return _POSITION_LIMIT_SIZES * self.size
+
+    def convert(self, units: Units) -> "BotInstrument":
+        """Return the instrument with the same prices and quantities, rounded to other units."""
+        other = structs.replace(self, units=units)
+        return structs.replace(
+            other,
+            largest_order=max(
+                1, int(float(self.format_quantity(self.largest_order)) / float(other.format_quantity(1)))
+            ),
+            price=max(2, other.parse_price(self.format_price(self.price))),
+            volatility=self.volatility * float(self.format_price(1)) / float(other.format_price(1)),
+            size=max(1, other.parse_quantity(self.format_quantity(self.size))),
+        )
 
     def format_price(self, ticks: int) -> str:
         """Format a price as decimal text."""

@@ -24,7 +24,7 @@ from operations.fix_tools.fix_terminal import LogonSettings
 from operations.ledger.api.errors import ApiError
 from operations.order_flow.bots.funding import fund_accounts
 from operations.order_flow.bots.market_model import MarketModel
-from operations.order_flow.bots.plan import BotPlan
+from operations.order_flow.bots.plan import BotInstrument, BotPlan
 from operations.order_flow.bots.strategies import Strategy, make_market, take_liquidity
 from operations.order_flow.bots.trader import Trader
 from operations.order_flow.session import OrderSession
@@ -95,7 +95,7 @@ async def run_bots(plan: BotPlan) -> None:
     """Fund the bots, and trade until canceled."""
     state_file = Path(plan.state_file)
     fair_values = _load_fair_values(state_file)
-    markets = [MarketModel(it, plan.seed, fair_values.get(it.symbol, it.price)) for it in plan.instruments]
+    markets = [MarketModel(it, plan.seed, fair_values.get(_format_key(it), it.price)) for it in plan.instruments]
     strategies = dict.fromkeys(plan.makers, make_market) | dict.fromkeys(plan.takers, take_liquidity)
     bots = {name: _Bot(plan, name, strategy) for name, strategy in strategies.items()}
     async with asyncio.TaskGroup() as tasks:
@@ -125,6 +125,11 @@ async def _fund(plan: BotPlan) -> None:
         await asyncio.sleep(_FUNDING_RETRY_S)
 
 
+def _format_key(instrument: BotInstrument) -> str:
+    """Return the key of a saved fair value. The value is in ticks, so it must not outlive its tick size."""
+    return f"{instrument.symbol} {instrument.format_price(1)}"
+
+
 def _load_fair_values(file: Path) -> dict[str, float]:
     try:
         return msgspec.json.decode(file.read_bytes(), type=dict[str, float])
@@ -138,7 +143,7 @@ def _load_fair_values(file: Path) -> dict[str, float]:
 def _save_fair_values(file: Path, markets: list[MarketModel]) -> None:
     with suppress(OSError):  # the venue reports a full disk, and older values are good enough
         temporary = file.with_suffix(".new")
-        temporary.write_bytes(msgspec.json.encode({market.instrument.symbol: market.fair_value for market in markets}))
+        temporary.write_bytes(msgspec.json.encode({_format_key(it.instrument): it.fair_value for it in markets}))
         temporary.replace(file)
 
 

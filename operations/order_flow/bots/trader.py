@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from gateway.fix.codec.fields import Fields
 from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTION_REPORT
 from operations.order_flow.bots.market_model import MarketModel
+from operations.order_flow.bots.plan import BotInstrument
 from operations.order_flow.requests import (
     TERMINAL_STATUSES,
     Cancel,
@@ -19,7 +20,8 @@ from operations.order_flow.requests import (
     read_text,
 )
 
-_BAND = re.compile(r"allowed: ([0-9.]+) to ([0-9.]+)")
+_RANGE = re.compile(r"allowed: ([0-9.]+) to ([0-9.]+)")
+_UNIT = re.compile(r"(tick|lot) size ([0-9]+)\.?([0-9]*)")
 
 
 @dataclass(slots=True)
@@ -40,6 +42,8 @@ class Trader:
     def __init__(self, prefix: str) -> None:
         self.positions: Counter[str] = Counter()
         """Net positions in lots since the process started, by symbol."""
+        self._instruments: dict[str, BotInstrument] = {}
+        """By symbol: the instrument in whose units the orders and the net position are."""
         self._prefix = prefix
         self._last_id = 0
         self._orders: dict[str, Order] = {}
@@ -47,6 +51,7 @@ class Trader:
 
     def list_orders(self, market: MarketModel, side: Side) -> list[Order]:
         """Return the orders on one side, including those with a pending cancel."""
+        self._convert_orders(market)
         return [order for order in self._orders.values() if order.market is market and order.side is side]
 
     def enter(self, market: MarketModel, side: Side, price: int, lots: int, time_in_force: TimeInForce) -> None:
@@ -83,6 +88,7 @@ class Trader:
         if order is None:
             return ""
         market, instrument = order.market, order.market.instrument
+        self._convert_orders(market)
         if fields.get(b"150") == b"F":
             lots = instrument.parse_quantity(read_text(fields, b"32"))
             order.leaves -= lots
@@ -94,11 +100,35 @@ class Trader:
         if fields[b"35"] != BUSINESS_MESSAGE_REJECT and fields.get(b"150") != b"8":
             return ""
         code = read_reject_code(fields)
-        if code == "PRICE_OUTSIDE_BAND" and (band := _BAND.search(read_text(fields, b"58"))):
-            market.on_band(*map(instrument.parse_price, band.groups()))
+        _learn_from_reject(market, code, read_text(fields, b"58"))
         market.pause()
         return code
+
+    def _convert_orders(self, market: MarketModel) -> None:
+        """Convert the orders and the net position if a reject, to any bot, has changed the market's units."""
+        new = market.instrument
+        old, self._instruments[new.symbol] = self._instruments.get(new.symbol, new), new
+        if old.units != new.units:
+            position = self.positions[new.symbol]
+            lots = new.parse_quantity(old.format_quantity(abs(position)))
+            self.positions[new.symbol] = lots if position > 0 else -lots
+            for order in self._orders.values():
+                if order.market is market:
+                    order.price = new.parse_price(old.format_price(order.price))
+                    order.leaves = new.parse_quantity(old.format_quantity(order.leaves))
 
     def _next_id(self) -> str:
         self._last_id += 1
         return f"{self._prefix}-{self._last_id}"
+
+
+def _learn_from_reject(market: MarketModel, code: str, text: str) -> None:
+    """Apply the price band, largest order, tick size or lot size that the text of a reject names."""
+    instrument = market.instrument
+    if code == "PRICE_OUTSIDE_BAND" and (allowed := _RANGE.search(text)):
+        market.on_band(*map(instrument.parse_price, allowed.groups()))
+    elif code == "QUANTITY_TOO_LARGE" and (allowed := _RANGE.search(text)):
+        market.on_largest_order(instrument.parse_quantity(allowed[2]))
+    elif code in ("PRICE_OFF_TICK", "QUANTITY_OFF_LOT") and (unit := _UNIT.search(text)):
+        size, units = (int(unit[2] + unit[3]), len(unit[3])), instrument.units
+        market.on_units((*size, *units[2:]) if unit[1] == "tick" else (*units[:2], *size))

@@ -19,9 +19,22 @@ from exchange.records.trading.market_data import (
     TradingDayStarted,
     decode_market_data,
 )
-from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, KillScope, KillSwitchSet
+from exchange.records.trading.operator_commands import (
+    CancelOnBehalf,
+    InstrumentHalted,
+    InstrumentResumed,
+    KillScope,
+    KillSwitchSet,
+)
 from exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes, OrderOptions
-from exchange.records.trading.reference_data import CalendarSet, DayEndSet, InstrumentAdded, LimitSet, ParticipantAdded
+from exchange.records.trading.reference_data import (
+    CalendarSet,
+    DayEndSet,
+    InstrumentAdded,
+    InstrumentChanged,
+    LimitSet,
+    ParticipantAdded,
+)
 from exchange.records.trading.trade_tape import TradingPhase
 from exchange.records.trading.zone_offsets import ZoneOffsets
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
@@ -30,6 +43,7 @@ from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher
 from tests.exchange.symbol_partition.matching.random_programs import RandomProgram
 from tests.exchange.symbol_partition.tape import BUY, DAY, GTC, IOC, LIMIT, SELL, UNITS, EmptyPartition
 from tests.laws.programs import program
+from tests.records import in_units
 
 STREAM = "orders/ACME/ACME-1"
 
@@ -287,3 +301,19 @@ def test_output_names_no_participant() -> None:
     assert any(isinstance(each, BookChanged) and each.trade for each in map(decode_market_data, outputs))
     public = b"".join(outputs) + next(decoder.snapshot()).encode()
     assert [name for name in (b"ACME", b"BOLT", b"CRUX", b"HOUSE") if name in public] == []
+
+
+def test_history_stays_exact_across_changes_of_units(market: Market) -> None:
+    trade(market, 3, 1001)
+    market.put("refdata", InstrumentChanged("ALFA", (25, 3, 10, 0), 100))
+    market.put("operator", InstrumentResumed("ALFA", "", ""))
+    for side in (BUY, SELL):  # 20 at 10.025
+        order = NewOrder(1, 1, b"", f"U{side}", OrderAttributes(None, "ALFA", side, LIMIT, DAY, 2, 401))
+        market.put(STREAM, in_units(order, (25, 3, 10, 0)))
+    restored = MarketDataDecoder("sym-1")
+    restored.restore(decode_snapshot(encode_snapshot(market.decoder.snapshot())))
+    alfa = restored.state.instruments["ALFA"]
+    assert (alfa.definition.units, alfa.trade_units) == ((25, 3, 10, 0), (5, 3, 1, 0))
+    assert [(each.price, each.quantity) for each in alfa.trades] == [(2002, 3), (2005, 20)]
+    for candle in (alfa.statistics, *(candles[-1] for candles in alfa.candles.values())):
+        assert (candle.open, candle.high, candle.low, candle.close, candle.volume) == (2002, 2005, 2002, 2005, 23)

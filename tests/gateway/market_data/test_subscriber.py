@@ -14,6 +14,7 @@ from exchange.market_data.updates import apply_records
 from exchange.records.trading.market_data import (
     BookChanged,
     InstrumentDefined,
+    InstrumentRedefined,
     MarketDataRecord,
     PhaseChanged,
     PublicTrade,
@@ -402,3 +403,29 @@ def test_notices_are_repeated_after_a_gap_fill() -> None:
     assert client.read_due() == ["35=B|148=MARKET_DATA_CURRENT|33=1|58=ALFA BETA|"]
     client.subscriber.on_gap_fill()
     assert client.read_due() == ["35=B|148=MARKET_DATA_CURRENT|33=1|58=ALFA BETA|"]
+
+
+def test_subscriptions_continue_across_a_change_of_units_and_report_a_delisting() -> None:
+    client = Client()
+    client.publish(trade(991, 3))
+    client.request("V", f"262=M1|263=1|264=0|267=3|269=2|269=8|269=B|{ALFA}")
+    client.request("x", "320=L1|559=4|263=1|")
+    client.request("e", "324=S1|55=ALFA|263=1|")
+    changed = InstrumentDefined("ALFA", (5, 2, 10, 0), 7, None, "ALFA", "USD")
+    head = f"35=y|320=L1|322={NOW}-1|560=0|393=1|893=Y|146=1|55=ALFA|561=10|"
+    assert client.publish(InstrumentRedefined(changed, 8, NOW, TradingPhase.HALTED)) == [
+        f"{head}58=tick size 0.05; largest order 70; quoted in USD|",
+        "35=f|324=S1|55=ALFA|325=Y|326=2|",
+    ]
+    assert client.publish(trade(200, 2, 1)) == [
+        "35=X|262=M1|268=3|279=0|269=2|278=sym-1-7-T1|55=ALFA|270=10.00|271=20|272=20260105|273=09:00:00.123456|"
+        "279=0|269=8|55=ALFA|270=9.91|279=0|269=B|55=ALFA|271=23|"
+    ]
+    assert client.request("V", f"262=M2|263=0|264=0|267=1|269=2|{ALFA}") == [
+        "35=W|262=M2|55=ALFA|268=1|269=2|270=10.00|271=20|272=20260105|273=09:00:00.123456|"
+    ]
+    assert client.publish(PhaseChanged("ALFA", 9, NOW, TradingPhase.DELISTED)) == [
+        f"{head}58=delisted|",
+        "35=f|324=S1|55=ALFA|325=Y|326=18|",
+    ]
+    assert "|146=1|55=BETA|" in client.request("x", "320=L2|559=4|")[0]

@@ -128,3 +128,19 @@ def test_an_order_is_forgotten_when_it_ends(report: str, remaining: int) -> None
     bot.enter()
     assert bot.trader.on_message(parse(report)) == ""
     assert len(bot.trader.list_orders(bot.market, Side.SELL)) == remaining
+
+
+def test_bots_adopt_the_sizes_that_a_reject_names() -> None:
+    bot = Bot()
+    bot.fill(bot.enter(20))
+    bot.enter(30)
+    for text in (
+        "PRICE_OFF_TICK: Price(44) is not a multiple of the tick (10.01; tick size 0.05)",
+        "QUANTITY_OFF_LOT: OrderQty(38) is not a multiple of the lot (3; lot size 10)",
+        "QUANTITY_TOO_LARGE: OrderQty(38) exceeds the maximum size (100; allowed: 10 to 50)",
+    ):
+        bot.trader.on_message(parse(f"35=8|150=8|39=8|11={bot.enter().cl_ord_id}|58={text}"))
+    assert [(order.price, order.leaves) for order in bot.trader.list_orders(bot.market, Side.SELL)] == [(200, 3)]
+    assert (bot.trader.positions["DLTA"], round(bot.market.fair_value)) == (-2, 200)
+    bot.trader.enter(bot.market, Side.BUY, 199, 7, TimeInForce.DAY)
+    assert [(order.quantity, order.price) for order in bot.trader.take_requests()] == [("50", "9.95")]

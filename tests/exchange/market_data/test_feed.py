@@ -1,0 +1,50 @@
+"""The feed's handling of instruments that change or move, with records delivered by hand."""
+
+import pytest
+
+from exchange.market_data.feed import _PartitionReader, select_updates
+from exchange.market_data.state import InstrumentState, MarketState
+from exchange.market_data.updates import apply_records
+from exchange.records.codec import encode
+from exchange.records.trading.market_data import BookChanged, InstrumentDefined, InstrumentRedefined, PhaseChanged
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.trade_tape import TradingPhase
+from exchange.streams.api import ReadRun
+
+CENTS = InstrumentDefined("ALFA", (1, 2, 1, 0), 100, None, "ALFA", "USD")
+NICKELS = InstrumentDefined("ALFA", (5, 2, 1, 0), 100, None, "ALFA", "USD")
+
+
+def test_changes_in_the_old_units_are_published_before_the_new_units_apply() -> None:
+    state = MarketState("sym-1")
+    apply_records(state, [CENTS, BookChanged("ALFA", 1, 1, ((Side.BUY, 990, 5, 1),), None, True)])
+    reader = _PartitionReader(state, 0)
+    records = [
+        BookChanged("ALFA", 2, 2, ((Side.BUY, 990, 0, 0),), None, True),
+        InstrumentRedefined(NICKELS, 2, 2, TradingPhase.CONTINUOUS),
+        BookChanged("ALFA", 3, 3, ((Side.BUY, 198, 5, 1),), None, True),
+    ]
+    reader.on_records(ReadRun("market-data", 0, 0, 0, 0, [*map(encode, records)]))
+    published = []
+    while reader.has_events:
+        update = reader.apply_events()["ALFA"]
+        changes = [(change.action.name, change.level.price) for change in update.level_changes(0)]
+        published.append((update.instrument.definition.units[0], changes))
+    assert published == [(1, [("DELETE", 990)]), (5, [("NEW", 198)])]
+
+
+@pytest.mark.parametrize("order", [("sym-1", "sym-2"), ("sym-2", "sym-1")])
+def test_moved_instrument_is_served_from_its_new_partition_in_either_order(order: tuple[str, ...]) -> None:
+    markets = {name: MarketState(name) for name in order}
+    served: dict[str, InstrumentState] = {}
+    halves = {
+        "sym-1": PhaseChanged("ALFA", 9, 10, TradingPhase.DELISTED),
+        "sym-2": InstrumentRedefined(NICKELS, 4, 11, TradingPhase.HALTED),
+    }
+    seen = []
+    for name, record in (("sym-1", CENTS), *((name, halves[name]) for name in order)):
+        updates = select_updates(served, markets.values(), apply_records(markets[name], [record]).values())
+        seen += [(it.instrument.partition, it.instrument.phase.name, it.is_new_instrument) for it in updates.values()]
+    delisting = [("sym-1", "DELISTED", False)] if order[0] == "sym-1" else []
+    assert seen == [("sym-1", "CONTINUOUS", True), *delisting, ("sym-2", "HALTED", True)]
+    assert served["ALFA"].partition == "sym-2"
