@@ -172,7 +172,7 @@ class DropCopyHandler(SessionHandler):
 
     def _schedule_feed_heartbeat(self, now: Instant) -> None:
         if interval_s := self._session.entry.options.feed_heartbeat_s:
-            self._feed_heartbeat_at = now.monotonic + int(interval_s * NANOSECONDS_PER_SECOND)
+            self._feed_heartbeat_at = now.monotonic + interval_s * NANOSECONDS_PER_SECOND
 
     # --- requests
 

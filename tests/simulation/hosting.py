@@ -15,6 +15,7 @@ from types import ModuleType
 from typing import Any, cast
 
 import gateway.clock
+import gateway.drop_copy.application
 import gateway.order_entry.cancel_on_disconnect
 import gateway.reports.dispatcher
 import gateway.run_gateway
@@ -67,7 +68,8 @@ SESSIONS: Mapping[str, Mapping[str, Any]] = {
 ACME-1 may not resend stale orders. ACME-2 may mass cancel for its whole participant and receives its open orders at
 each logon. ACME-DC covers whole participants in both user partitions, and CRUX-DC has a narrow scope.
 """
-FEED_HEARTBEAT_S = 0.2
+FEED_HEARTBEAT_NS = 200 * MILLISECOND
+"""The interval that `feed_heartbeat_s = 1` stands for. A session's record can hold only whole seconds."""
 GATEWAY_TIMEOUT_TICKS = 5
 """Clock ticks after which a silent gateway counts as dead. Low enough to occur in a short run."""
 PAGE_TRANSACTIONS = 64
@@ -274,7 +276,7 @@ def simulated_venue(committers: int = 0) -> Venue:
         ),
         accounts=(AccountTable(name=ACCOUNT, participant="ACME"),),
         sessions=tuple(
-            session.model_copy(update={"feed_heartbeat_s": FEED_HEARTBEAT_S, **SESSIONS.get(session.comp_id, {})})
+            session.model_copy(update={"feed_heartbeat_s": 1, **SESSIONS.get(session.comp_id, {})})
             for session in venue.sessions
             if session.purpose == "order_entry" or session.comp_id in SESSIONS
         ),
