@@ -150,6 +150,27 @@ def check_replay_is_not_counted(port: int, venue: RunningVenue) -> None:
     assert query(port, "sum(resets(ordinal_orders_total[1h]))") == {"": 0}
 
 
+def administer(venue: RunningVenue, line: str) -> None:
+    options = ("--why", "test", "--data", str(venue.data), "--port-base", str(venue.port_base))
+    result = ordinal("admin", str(venue.config), *line.split(), *options)
+    assert result.returncode == 0, result.stderr
+
+
+def check_moved_instrument(port: int, venue: RunningVenue) -> None:
+    """Move ALFA to another partition with a lot of 5, and trade there."""
+    old, new = (
+        f'"ALFA"\npartition = "{name}"\ntick = "0.01"\nlot = "{lot}"' for name, lot in (("sym-1", 1), ("sym-2", 5))
+    )
+    venue.config.write_text(venue.config.read_text().replace(old, new))
+    for line in ("instrument halt ALFA", "reload", "instrument resume ALFA"):
+        administer(venue, line)
+    asyncio.run(trade(venue, "C"))
+    wait_for(lambda: query(port, "ordinal_volume_total > 0", "partition"), {"sym-1": 130, "sym-2": 65})
+    statuses = 'ordinal_instrument_status{symbol="ALFA"} == 1'
+    wait_for(lambda: query(port, statuses, "status"), {"delisted": 1, "continuous": 1})
+    wait_for(lambda: query(port, "ordinal_resting_orders", "partition"), {"sym-1": 0, "sym-2": 4})
+
+
 @pytest.mark.long
 @pytest.mark.usefixtures("installed")
 def test_prometheus_scrapes_the_venue_and_answers_every_query(tmp_path: Path) -> None:
@@ -162,9 +183,9 @@ def test_prometheus_scrapes_the_venue_and_answers_every_query(tmp_path: Path) ->
         for expression in ("count(ordinal_orders_total) == 4", "ordinal_order_latency_seconds_count"):
             wait_for(lambda expression=expression: has_data(port, expression), True)
         asyncio.run(trade(venue, "A"))
-        options = ("--data", str(venue.data), "--port-base", str(venue.port_base))
-        assert ordinal("admin", str(config), "instrument", "halt", "BETA", "--why", "test", *options).returncode == 0
+        administer(venue, "instrument halt BETA")
         check_trading_metrics(port)
         check_dashboard(port)
         check_alerts(port)
         check_replay_is_not_counted(port, venue)
+        check_moved_instrument(port, venue)

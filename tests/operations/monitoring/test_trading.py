@@ -2,8 +2,14 @@
 
 from decimal import Decimal
 
+from exchange.decoding.driver import DecoderDriver
+from exchange.decoding.limits import CheckpointLimits
+from exchange.streams.api import ReadRun
+from exchange.streams.levels import SEQUENCED
+from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, TradingStatus
 from operations.monitoring.trading import PartitionTotals, update_totals
+from tests.gateway.in_process_venue import PARTITIONS, on_uvloop, until, venue
 
 
 def replica(tag: str, tape_end: int, orders: int, started: int = 1, rewinds: int = 0) -> DecoderHostStatus:
@@ -92,3 +98,26 @@ def test_volume_is_exact_and_gauges_follow_the_most_advanced_replica() -> None:
     assert totals["sym-1"].latest.resting_orders == 4
     update_totals(totals, [])
     assert totals["sym-1"].latest is None
+
+
+@on_uvloop
+async def test_a_replica_reports_no_tape_end_until_its_replay_is_complete() -> None:
+    ends: list[int | None] = []
+
+    class ObservedDriver(DecoderDriver):
+        def on_records(self, run: ReadRun) -> None:
+            super().on_records(run)
+            if run.stream.startswith("orders/"):
+                ends.append(self.live_end("tape"))
+
+    async with venue() as running:
+        acme = await running.logged_on()
+        for number in range(3):
+            await acme.order(f"A{number}", "buy 1 ALFA 9.90")
+            await acme.frames(1)
+        clients = dict.fromkeys(PARTITIONS, running._clients["matcher"])
+        driver = ObservedDriver(lambda: Matcher("sym-1"), "sym-1", "b", SEQUENCED, clients, CheckpointLimits())
+        assert driver.live_end("tape") is None
+        await driver.start()
+        await until(lambda: len(ends) == 3)
+        assert ends == [None, None, 3]
