@@ -209,6 +209,23 @@ tests:
               summary: "ALFA has been halted for 15 minutes."
               runbook: docs/operators/monitoring.md#ordinalinstrumenthalted
 
+  - name: a kill switch alerts once for all partitions
+    interval: 1m
+    input_series:
+      - series: 'ordinal_kill_switches{job="ordinal",instance="m",partition="sym-1",scope="venue"}'
+        values: '0 1'
+      - series: 'ordinal_kill_switches{job="ordinal",instance="m",partition="sym-2",scope="venue"}'
+        values: '0 1'
+    alert_rule_test:
+      - {alertname: OrdinalKillSwitchActive, eval_time: 0m, exp_alerts: []}
+      - alertname: OrdinalKillSwitchActive
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: ordinal, scope: venue, severity: warning}
+            exp_annotations:
+              summary: "A kill switch with the scope venue is active."
+              runbook: docs/operators/monitoring.md#ordinalkillswitchactive
+
   - name: a backlog that drains is ignored
     interval: 1m
     input_series:

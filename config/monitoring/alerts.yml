@@ -93,6 +93,13 @@ groups:
           summary: "{{ $labels.symbol }} has been halted for 15 minutes."
           runbook: docs/operators/monitoring.md#ordinalinstrumenthalted
 
+      - alert: OrdinalKillSwitchActive
+        expr: max by (job, scope) (ordinal_kill_switches) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A kill switch with the scope {{ $labels.scope }} is active."
+          runbook: docs/operators/monitoring.md#ordinalkillswitchactive
+
       - alert: OrdinalDropCopyLagging
         expr: max by (job, gateway) (ordinal_drop_copy_lag_records) > 1000
         for: 2m
