@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve
 from exchange.hosting.process_config import ProcessConfig
 from exchange.hosting.retention import build_retention
-from exchange.records.partitions import Ticks, select_by_ticks
+from exchange.records.partitions import PartitionKind, Ticks, select_by_ticks
 from exchange.streams.access import AccessTable
 from exchange.streams.address import SequencerAddress
 from exchange.streams.api import LogError
@@ -100,9 +100,15 @@ async def _start(
         for home in config.partitions
         if home.sequencer != config.name and home.name in repaired.reader.partitions
     ]
-    if moved:
+    # Its orders would be abandoned, and its instruments could be listed again elsewhere.
+    dropped = [
+        f"partition.{name}: missing, but the log has this partition; add [partition.{name}] to the config"
+        for name in PartitionKind.SYMBOL.select(repaired.reader.partitions)
+        if all(home.name != name for home in config.partitions)
+    ]
+    if moved or dropped:
         repaired.close()
-        raise LogError("; ".join(moved))
+        raise LogError("; ".join(moved + dropped))
     partitions, secret = _local_partitions(config), config.sequencers[config.name].secret
     sequencer = Sequencer(
         repaired, partitions, AccessTable(config.access), limits, secret, wall_clock, committers,

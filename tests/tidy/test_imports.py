@@ -28,6 +28,7 @@ SANS_IO_MODULES = (
     "operations.monitoring.trading",
     "operations.order_flow.replay.player",
     "operations.supervisor.restarts",
+    "operations.testing.faults",
 )
 
 
@@ -101,6 +102,7 @@ ENTRY_MODULES = {
     "operations.console.run_monitor",
     "operations.order_flow.bots.run_bots",
     "operations.cli.console_script",
+    "operations.testing.pytest_plugin",
     "operations.supervisor.run_program",
     "exchange.hosting.run_committer",
     "backoffice.database.migrations.env",  # Alembic loads these by path

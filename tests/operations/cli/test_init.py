@@ -8,9 +8,12 @@ from pathlib import Path
 import argon2
 import pytest
 
+from bench.loopback_ports import free_port_base
+from bench.venue_config import PORT_OFFSETS
 from operations.cli.app import run_command
 from operations.config.loader import load_venue
 from operations.ledger.api.tokens import hash_token
+from tests.operations.running_demo import ordinal, running_demo, wait_until_healthy
 from tests.operations.venues import DEMO
 
 
@@ -29,6 +32,23 @@ def test_init_writes_a_valid_config_with_private_generated_passwords(
     assert [(it.sha256, it.permission) for it in venue.tokens] == [(hash_token(secrets["tokens"]["console"]), "admin")]
     for name in ("venue.credentials.toml", "passwords.toml"):
         assert stat.S_IMODE((directory / name).stat().st_mode) == 0o600
+
+
+@pytest.mark.long
+def test_standard_layout_runs_and_keeps_its_symbol_partitions(tmp_path: Path) -> None:
+    assert run_command(["init", str(tmp_path)]) == 0
+    config, data = tmp_path / "venue.toml", tmp_path / "data"
+    written = config.read_text()
+    config.write_text(written.replace('symbol = "BTC/USD"', 'symbol = "BTC/USD"\npartition = "sym-2"'))
+    with running_demo(data, config) as venue:
+        wait_until_healthy(venue.port_base + 80)
+    config.write_text(written)
+    done = ordinal("run", str(config), "--data", str(data), "--port-base", str(free_port_base(PORT_OFFSETS)))
+    assert (done.returncode, done.stderr.splitlines()[-1]) == (
+        1,
+        "sequencer: failed before the venue was open: log cannot be used: "
+        "partition.sym-2: missing, but the log has this partition; add [partition.sym-2] to the config",
+    )
 
 
 @pytest.mark.parametrize("name", ["venue.toml", "venue.credentials.toml", "passwords.toml"])
