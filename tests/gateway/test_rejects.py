@@ -398,6 +398,7 @@ def test_every_reject_reason_is_tested() -> None:
     assert {code_of(it) for it in reject_texts} == {reason.name for reason in RejectReason} - {
         "UNKNOWN_PARTICIPANT", "UNKNOWN_ACCOUNT", "NOTHING_TO_DO",
         "KILL_SWITCH",  # tests/gateway/order_entry/test_kill_switch.py
+        "INSTRUMENT_DELISTED", "UNITS_CHANGED", "ORDER_MOVED",  # tests/gateway/order_entry/test_instrument_changes.py
         "LATE_ORDER",  # tests/processes/test_stalls.py
         "PRICE_BOUND_REQUIRED", "INSUFFICIENT_CREDIT",  # tests/processes/test_credit.py
     }  # fmt: skip

@@ -132,6 +132,9 @@ BODIES = [
     (amend(UNSOLICITED, reason=CancelReason.KILL_SWITCH), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=8|58=KILL_SWITCH: the operator has blocked order entry|"),
+    (amend(UNSOLICITED, reason=CancelReason.DATA_LOST), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
+     "378=8|58=DATA_LOST: the venue lost its latest records; see the News(B) at Logon|"),
     (amend(UNSOLICITED, reason=CancelReason.CANCEL_ON_DISCONNECT), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=99|58=CANCEL_ON_DISCONNECT: the session that entered the order was disconnected|"),

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from exchange.records.codec import encode
-from exchange.records.trading.reference_data import SessionOptions
+from exchange.records.trading.reference_data import SessionOptions, decode_reference_data
 from gateway.limits import GatewayLimits
 from operations.config.drop_copy_scopes import missing_scopes
 from operations.config.limits import check_limits, read_limits
@@ -120,7 +120,7 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
     [
         ([('name = "demo"', 'nmae = "demo"')], [
             'venue.toml: venue.nmae: no such key; allowed: name, comp_id, engine, credentials, host, port_base, '
-            "day_end, time_zone, session_reset, plain_tcp, http_hosts",
+            "day_end, time_zone, session_reset, plain_tcp, message_log, http_hosts",
         ]),
         ([('credentials = "demo.credentials.toml"\n', "")], [
             "venue.toml: venue.credentials: missing, and there is no venue.credentials.toml; "
@@ -443,7 +443,7 @@ def test_drop_copy_scope_must_fit_in_a_record(tmp_path: Path) -> None:
         "venue.toml: session[RISK-DC]: the names in its scope take 57024 bytes; allowed: 49152, fewer or shorter names",
     ]
     venue = load_venue(with_drop_copy(tmp_path, f"scope_accounts = {names[:2_400]}\n", accounts))
-    published = [encode(scope) for scope in missing_scopes(venue, "sym-1", [])]
+    published = [decode_reference_data(encode(scope)) for scope in missing_scopes(venue, "sym-1", [])]
     assert missing_scopes(venue, "sym-1", published) == []
 
 

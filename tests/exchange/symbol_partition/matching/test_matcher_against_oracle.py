@@ -95,7 +95,7 @@ def test_long_programs_match_the_oracle(monkeypatch: pytest.MonkeyPatch) -> None
         reasons |= comparison.reasons
     everything = {kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind <= Kind.ORDER_RESTATED}
     assert kinds == everything - {Kind.INPUT_REJECTED} | {Kind.LISTING_CHANGED, Kind.KILL_SWITCH_CHANGED}
-    assert reasons == set(CancelReason)
+    assert reasons == set(CancelReason) - {CancelReason.DATA_LOST}  # test_poss_dup.py covers an accepted loss
 
 
 @given(st.randoms(use_true_random=False), st.integers(0, 50))
