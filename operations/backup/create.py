@@ -80,15 +80,22 @@ def _write_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress
 
 
 async def _wait_until_settled(venue: Venue, data_dir: Path, copied: History) -> None:
-    """Wait until the venue has settled every copied record. The whole log of a stopped venue is settled."""
-    level, deadline = f"committed:{venue.settle_level}", time.monotonic() + _SETTLE_TIMEOUT_S
-    while (partitions := await fetch_partitions(venue, data_dir)) is not None:
-        pairs = [(status, copied.partitions[status.name]) for status in partitions if status.name in copied.partitions]
-        if any(status.epoch != stored.epoch for status, stored in pairs):
-            raise CheckFailedError(f"{data_dir}: a sequencer restarted during the backup; try again")
-        unsettled = [status.name for status, stored in pairs if status.levels[level] < stored.end]
-        if not unsettled:
-            return
+    """Wait until the venue has settled every copied record. Raises CheckFailedError on timeout."""
+    deadline = time.monotonic() + _SETTLE_TIMEOUT_S
+    while reason := await _describe_unsettled(venue, data_dir, copied):
         if time.monotonic() > deadline:
-            raise CheckFailedError(f"{unsettled[0]}: not settled within {_SETTLE_TIMEOUT_S} s; see ordinal status")
+            raise CheckFailedError(f"{data_dir}: after {_SETTLE_TIMEOUT_S} s, {reason}; see ordinal status")
         await asyncio.sleep(_POLL_S)
+
+
+async def _describe_unsettled(venue: Venue, data_dir: Path, copied: History) -> str:
+    """Return why a copied record may not be settled, or "". The whole log of a stopped venue is settled."""
+    try:
+        partitions = await fetch_partitions(venue, data_dir) or []
+    except UnreachableError as error:
+        return error.lines[0]
+    pairs = [(status, copied.partitions[status.name]) for status in partitions if status.name in copied.partitions]
+    if any(status.epoch != stored.epoch for status, stored in pairs):
+        raise CheckFailedError(f"{data_dir}: a sequencer restarted during the backup; try again")
+    level = f"committed:{venue.settle_level}"
+    return next((f"{status.name} is not settled" for status, stored in pairs if status.levels[level] < stored.end), "")

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from bench.fix_text import PASSWORD
 from bench.load_client import LoadClient
 from bench.order_program import seeded_program
 from bench.venue_config import COMP_IDS, CONFIG
@@ -16,6 +17,7 @@ from bench.venue_process import VenueError, VenueProcess, venue_on
 from exchange.records.platform import epochs
 from exchange.records.record import Record
 from exchange.streams.local.storage.log_reader import open_log
+from tests.gateway.fix_client import FixClient, values
 from tests.processes.audits import assert_audit_passes
 from tests.processes.test_kills import DEADLINE_S, RATE, load_with_kills
 
@@ -123,9 +125,16 @@ async def test_lost_log_at_settle_level_1_requires_accept_loss(scratch: Path) ->
     assert ordinal(*accept).stdout == (f"loss accepted: the next start on {data} will use the longest remaining log\n")
     with venue_on(data, scratch / "venue.log", config) as venue:
         await venue.wait_until_open()
-        for symbol in ("ALFA", "BETA", "GAMA", "DLTA"):  # the loss has halted them
-            assert ordinal("admin", str(config), "instrument", "resume", symbol, "--data", str(data)).returncode == 0
-        await trade(venue)
+        assert ordinal("admin", str(config), "instrument", "resume", "ALFA", "--data", str(data)).returncode == 0
+        member = await FixClient.connect(venue.order_entry_port, "CRUX-2")
+        await member.log_on(f"98=0|108=30|141=Y|554={PASSWORD}|")
+        await member.until("|148=DATA_LOST|")
+        await member.order("after-B", "buy 1 ALFA 10.00")
+        await member.order("after-S", "sell 1 ALFA 10.00")
+        await member.until("|11=after-S|")
+        (order_id,) = values((await member.until("|150=F|"))[-1:], 37)
+        assert int(order_id.removeprefix("sym-1-")) > 10**15
+        member.close()
     log = open_log(data)
     commands = [
         epochs.decode_epoch_record(record.payload)

@@ -11,13 +11,17 @@ from types import SimpleNamespace
 import pytest
 
 from exchange.hosting import log_copy
+from exchange.hosting.history import open_local_history
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.replication.accepted_loss import load_accepted_loss
 from exchange.streams.local.replication.repair import open_own_log
 from exchange.streams.retention import ARCHIVE, REMOVE
+from exchange.telemetry.status import PartitionStatus
 from operations.backup import restore
 from operations.backup.manifest import hash_files
 from operations.cli.app import run_command
+from operations.config.loader import load_venue
+from operations.errors import UnreachableError
 from operations.supervisor.node import lock_data_dir
 from tests.exchange.streams.local.harness import client, sequencer
 from tests.exchange.streams.local.replication.test_committers import publish, tape_of
@@ -97,6 +101,36 @@ def test_backup_that_fails_its_audit_has_no_manifest(ordinal: Command) -> None:
     code, output = ordinal("backup", "venue.toml", "second", "--data", "forged")
     assert (code, output.splitlines()[-1]) == (1, "second: the backup is incomplete; delete it")
     assert not Path("second/manifest.json").exists()
+
+
+@pytest.mark.parametrize(
+    ("replies", "error"),
+    [
+        ([None, (1, 4), (1, 5)], ""),
+        ([(1, 4), (2, 5)], "data: a sequencer restarted during the backup; try again"),
+    ],
+)
+def test_backup_waits_until_its_records_are_settled(
+    ordinal: Command, monkeypatch: pytest.MonkeyPatch, replies: list[tuple[int, int] | None], error: str
+) -> None:
+    first_epoch, end, *_ = open_local_history(Path("data")).partitions["sym-1"]
+    assert end == 5
+    pending = iter(replies)
+
+    async def fetch_partitions(*_: object) -> list[PartitionStatus]:
+        if (reply := next(pending)) is None:
+            raise UnreachableError("sequencer does not respond")
+        epoch, levels = first_epoch + reply[0] - 1, {"committed:1": reply[1]}
+        return [PartitionStatus(name="sym-1", epoch=epoch, levels=levels, streams=1, last_append=0)]
+
+    monkeypatch.setattr("operations.backup.create.fetch_partitions", fetch_partitions)
+    code, output = ordinal("backup", "venue.toml", "second", "--data", "data")
+    assert (code, output.startswith(error), list(pending)) == (1 if error else 0, True, [])
+
+
+def test_backup_is_loaded_without_its_tls_files(tmp_path: Path) -> None:
+    config = write_demo(tmp_path, append='[tls]\ncertificate = "absent.crt"\nkey = "absent.key"\n')
+    assert load_venue(config, is_backup=True).name == "demo"
 
 
 def test_venue_does_not_run_in_a_backup(ordinal: Command) -> None:

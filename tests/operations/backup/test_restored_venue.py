@@ -87,16 +87,18 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path
         await wait_for(read_alfa_total, venue, -301)
         assert FIRST_RESTORED_ID < read_last_id(venue) < 2**53
         wait_until_healthy(venue.port_base + 80)
-        check_tools(venue, values(lost, 37)[0], values(new, 37)[0], lost_transaction)
+        await check_tools(venue, values(lost, 37)[0], values(new, 37)[0], lost_transaction)
         check_ingestion(tmp_path, venue, values(lost, 17)[1])
     assert "no difference in" in run_tool(venue, "audit")
 
 
-def check_tools(venue: RunningVenue, lost_order: str, new_order: str, lost_transaction: int) -> None:
+async def check_tools(venue: RunningVenue, lost_order: str, new_order: str, lost_transaction: int) -> None:
     where = ("--data", str(venue.data))
     assert "its position was lost" in ordinal("trace", str(venue.config), lost_order, *where).stderr
-    assert str(read_last_id(venue)) in run_tool(venue, "trace", new_order, "--json")
-    shown = ordinal("ledger", str(venue.config), "transaction", str(read_last_id(venue)), "--json", *where)
+    last_id = str(read_last_id(venue))
+    await wait_for(lambda venue: run_tool(venue, "ledger", "status").count(last_id), venue, 3)
+    await wait_for(lambda venue: last_id in run_tool(venue, "trace", new_order, "--json"), venue, True)
+    shown = ordinal("ledger", str(venue.config), "transaction", last_id, "--json", *where)
     assert json.loads(shown.stdout)["operation"]["quantity"] == "300"
     assert ordinal("ledger", str(venue.config), "transaction", str(lost_transaction), *where).returncode == 1
 
@@ -106,10 +108,9 @@ def check_ingestion(directory: Path, venue: RunningVenue, lost_exec_id: str) -> 
     with Deployment(directory, CONFIG.read_text(), None, venue.port_base + 2) as member:
         member.start()
         member.wait_for(lambda: [hole["detail"][:9] for hole in member.health().get("holes", ())], ["DATA_LOST"])
-        health = member.health()
-        hole = str(health["holes"][0]["id"])
-        assert health["status"] == "failed"
-        assert f"`fills --hole {hole}` lists the booked fills" in health["checks"][0]["reason"]
+        status = json.loads(member.command("status", "--json", exit_code=1))
+        hole = str(status["holes"][0]["id"])
+        member.wait_for(lambda: f"`fills --hole {hole}` lists the booked fills" in str(member.health()))
         (fill,) = json.loads(member.command("fills", "--hole", hole, "--json"))
         assert (fill["exec_id"], fill["quantity"]) == (lost_exec_id, "20")
         (directory / "busts.csv").write_text(

@@ -1,5 +1,6 @@
 """After an accepted loss, a symbol partition skips the positions that the lost log can have used."""
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -50,6 +51,16 @@ async def test_scans_skip_a_lost_range(data: Path) -> None:
     assert history.partitions["sym-1"].lost_ranges == ((3, NEXT),)
     assert list(history.partitions["sym-1"].split(0, NEXT + 2, 2)) == [(0, 2), (2, 4), (NEXT, NEXT + 2)]
     assert list(history.records("sym-1", Position(3), End(NEXT))) == []
+
+
+async def test_log_that_is_restored_twice_continues_at_different_positions(tmp_path: Path) -> None:
+    first, second = tmp_path / "first", tmp_path / "second"
+    async with sequencer(first, wall_clock=lambda: 1), client(first, "writer") as writer:
+        await publish(writer, b"A")
+    shutil.copytree(first / "log", second / "log")
+    for data, microseconds in ((first, NEXT), (second, NEXT + 1_000_000)):
+        await start_after_loss(data, microseconds, StreamLimits(), b"B")
+        assert [it.position for it in open_local_history(data).stream_records("sym-1", "tape")] == [1, microseconds]
 
 
 async def test_partition_added_later_does_not_reuse_positions_either(data: Path) -> None:

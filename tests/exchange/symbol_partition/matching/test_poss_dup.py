@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
+from exchange.records.platform.epochs import RecordsLost
 from exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
 from exchange.records.trading.order_entry import (
     InvalidOrder,
@@ -168,3 +169,18 @@ def test_malformed_poss_dup_request_is_rejected(changes: dict[str, Any]) -> None
     partition = ResendPartition()
     record = structs.replace(PossDupRequest(1, 2, 0, False, partition.make_order("A9")), **changes)
     assert outcomes(partition.put("orders/ACME/ACME-1", record)) == ["InputRejected"]
+
+
+def test_accepted_loss_halts_cancels_and_makes_earlier_orders_stale() -> None:
+    partition = ResendPartition()
+    partition.halt("BETA")
+    lost_at = partition.now
+    closed = partition.put("operator", RecordsLost("ada", "it burnt", 0, 0, 0))
+    assert outcomes(closed) == ["InstrumentStateChanged", "OrderCanceled"]
+    partition.restart()
+    partition.resume()
+    partition.time_offset += SECOND
+    assert rejections(partition.resend(partition.make_order("X1"), partition.now - lost_at)) == [
+        RejectReason.STALE_ORDER
+    ]
+    assert outcomes(partition.resend(partition.make_order("A2"), partition.now - lost_at - 1)) == ["OrderAccepted"]
