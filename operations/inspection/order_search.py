@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from exchange.records.codec import encode, try_decode
-from exchange.records.positions import End, Position
+from exchange.records.positions import End, Position, skip_lost
 from exchange.records.registry import decode_record
 from exchange.records.trading import trade_tape
 from exchange.records.trading.order_entry import InvalidOrder, NewOrder, PossDupRequest
@@ -56,6 +56,8 @@ def find_orders(
         parts = _VENUE_ID.fullmatch(identifier, len(partition)) if identifier.startswith(partition) else None
         if parts is not None and int(parts[1]) < end:
             position = Position(int(parts[1]))
+            if skip_lost(log.partitions[partition].lost_ranges, position) > position:
+                raise CheckFailedError(f"{identifier}: its position was lost in a restore or an accepted loss")
             if parts[2] is None:
                 match = _find_by_position(log, partition, position)
             else:
