@@ -94,7 +94,7 @@ def _summarize(command: KillSwitchSet, outcomes: Mapping[str, _Outcome]) -> str:
             lines.append(f"{partition}: already {state}" if outcome is None else str(outcome))
     if failed := [partition for partition, outcome in outcomes.items() if isinstance(outcome, Exception)]:
         heading = f"kill switch of {command.target} NOT CONFIRMED in {', '.join(failed)}; repeat the command"
-        raise CheckFailedError("\n  ".join((heading, *lines)))
+        raise CheckFailedError((heading, *(f"  {line}" for line in lines)))
     if not command.active and not any(outcomes.values()):
         raise CheckFailedError(f"no kill switch of {command.target} is active; ordinal status lists those that are")
     return "\n  ".join((f"kill switch of {command.target} {state}{total}", *lines))

@@ -9,6 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from exchange.records.trading.trade_tape import KillSwitchChanged
+from operations.admin.kill_switch import _summarize
+from operations.errors import CheckFailedError, UnreachableError
 from tests.operations.admin.test_admin import admin, summarize_reports
 from tests.operations.members import logged_on
 from tests.operations.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
@@ -32,6 +36,18 @@ def add_sym_3(config: Path) -> None:
     for tag in "ab":
         text = text.replace(f'"partitioner:sym-2:{tag}"', f'"partitioner:sym-2:{tag}", "partitioner:sym-3:{tag}"')
     config.write_text(text + SYM_3)
+
+
+def test_unconfirmed_partition_fails_the_command() -> None:
+    command = KillSwitchSet(KillScope.VENUE, "", True, "ana", "")
+    done = KillSwitchChanged(7, 2, 0, KillScope.VENUE, "", True, 2)
+    with pytest.raises(CheckFailedError) as raised:
+        _summarize(command, {"sym-1": done, "sym-2": UnreachableError("sym-2: the sequencer is not responding")})
+    assert raised.value.lines == (
+        "kill switch of the venue NOT CONFIRMED in sym-2; repeat the command",
+        "  sym-1 position 7: active, canceled orders: 2",
+        "  sym-2: the sequencer is not responding",
+    )
 
 
 def test_mistakes_are_reported(venue: RunningVenue) -> None:

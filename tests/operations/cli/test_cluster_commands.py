@@ -147,6 +147,11 @@ def test_export_and_surveillance(run: Run, tmp_path: Path) -> None:
     assert run("surveillance").splitlines()[0] == "Self-trades: 0"
 
 
+def test_kill_switch(run: Run) -> None:
+    assert run("admin kill session CRUX-2").startswith("kill switch of session CRUX-2 active, canceled orders: 0\n")
+    assert run("admin unkill session CRUX-2").startswith("kill switch of session CRUX-2 lifted\n")
+
+
 def test_ledger(run: Run, venue: RunningVenue) -> None:
     assert re.fullmatch(r"transaction \d+: ok\n", run("ledger deposit CRUX 12.50 USD --ref first"))
     assert json.loads(run("ledger balance CRUX --json"))["balances"] == {"USD": {"total": "12.50", "held": "0.00"}}
