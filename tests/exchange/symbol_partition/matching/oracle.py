@@ -583,7 +583,10 @@ class SlowMatcher:
         if order is not None and order.leaves and order.symbol == request.symbol:
             omitted = [name for name in ("price", "quantity") if getattr(request, name) is None]
             request = structs.replace(request, **{name: getattr(order, name) for name in omitted})
-        reject_reason = next(self.validate_request(participant, request), None)
+        reasons = self.validate_request(participant, request)
+        # An order keeps its quantity even if the largest order has since been lowered.
+        exempt = RejectReason.QUANTITY_TOO_LARGE if as_sent.quantity is None else None
+        reject_reason = next((reason for reason in reasons if reason is not exempt), None)
         if reject_reason is not None:
             return [
                 self.reject_request(
