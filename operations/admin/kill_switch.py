@@ -12,7 +12,12 @@ from exchange.records.codec import encode
 from exchange.records.partitions import PartitionKind
 from exchange.records.trading import operator_commands, reference_data
 from exchange.records.trading.operator_commands import KillScope, KillSwitchSet, decode_operator_command
-from exchange.records.trading.reference_data import ParticipantAdded, SessionAdded, decode_reference_data
+from exchange.records.trading.reference_data import (
+    ParticipantAdded,
+    SessionAdded,
+    SessionConfigured,
+    decode_reference_data,
+)
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import CommandRejected, KillSwitchChanged
 from operations.admin.client import encode_checked
@@ -129,7 +134,8 @@ async def _read_names(venue: Venue, data_dir: Path, partition: str, scope: KillS
         records = list(map(decode_reference_data, await peer.read(partition, reference_data.STREAM)))
     if scope is KillScope.PARTICIPANT:
         return [record.participant for record in records if isinstance(record, ParticipantAdded)]
-    return [it.session for it in records if isinstance(it, SessionAdded) and it.purpose == "order_entry"]
+    sessions = (record for record in records if isinstance(record, SessionAdded | SessionConfigured))
+    return [record.session for record in sessions if record.purpose == "order_entry"]
 
 
 async def copy_kill_switches(peer: OperatorPeer, refdata: Mapping[str, Sized]) -> None:

@@ -127,12 +127,14 @@ def test_lot_that_the_ledger_cannot_book_is_rejected(venue: RunningVenue) -> Non
     assert outcome == (2, f"{venue.config}: instrument[GAMA].lot: {problem}\n")
 
 
-async def test_session_is_disabled_and_removed(venue: RunningVenue) -> None:
+async def test_session_is_disabled_then_removed_and_killed(venue: RunningVenue) -> None:
     assert admin(venue, "session", "disable", "CRUX-2") == (0, "CRUX-2 disabled: sym-2 position N\n")
     status = json.loads(ordinal("status", str(venue.config), "--data", str(venue.data), "--json").stdout)
     assert [session["name"] for session in status["sessions"] if session["disabled"]] == ["CRUX-2"]
     assert admin(venue, "session", "enable", "CRUX-2") == (0, "CRUX-2 enabled: sym-2 position N\n")
     crux = await logged_on(venue, "CRUX-2")
+    await crux.order("R1", "buy 10 DLTA 9.90")
+    assert summarize_reports(await crux.frames(1)) == [("0", "")]
     table = next(part for part in venue.config.read_text().split("\n\n") if 'comp_id = "CRUX-2"' in part)
     edit(venue, table, "")
     credentials = venue.config.parent / "demo.credentials.toml"
@@ -140,3 +142,5 @@ async def test_session_is_disabled_and_removed(venue: RunningVenue) -> None:
     assert admin(venue, "reload") == (0, "session[CRUX-2] removed: logs out its client\npublished: sym-2 position N\n")
     assert values(await crux.frames(1), 58) == ["SESSION_REMOVED: the operator revoked the session or its password"]
     crux.close()
+    code, output = admin(venue, "kill", "session", "CRUX-2")
+    assert (code, output.splitlines()[0]) == (0, "kill switch of session CRUX-2 active, canceled orders: 1")
