@@ -305,7 +305,7 @@ def _build_kill_switch(scope: str, name: str, active: bool, by: str | None, why:
         raise UsageError(f'NAME: "{name}" is not allowed; the scope venue takes no name')
     if scope != "venue" and not name:
         raise UsageError(f"NAME: missing; name the {scope}")
-    attribution = _attribution(by, why)
+    attribution = build_attribution(by, why)
     return KillSwitchSet(KillScope[scope.upper()], name, active, attribution.who, attribution.why)
 
 
@@ -371,7 +371,7 @@ def reload(
     Example: ordinal admin config/demo.toml reload --dry-run
     """
     config: Path = context.obj
-    attribution, data_dir = _attribution(by, why), data or default_data_dir(config)
+    attribution, data_dir = build_attribution(by, why), data or default_data_dir(config)
     set_up_logging("admin", "critical")
     print(uvloop.run(reload_venue(config, data_dir, attribution.who, attribution.why, dry_run, port_base)))
 
@@ -390,7 +390,7 @@ def accept_loss_of_log(
     Example: ordinal admin config/demo.toml accept-loss --why "log disk failed"
     """
     config: Path = context.obj
-    attribution = Attribution(login_name() if by is None else by, why)
+    attribution = build_attribution(by, why)
     print(accept_loss(load_venue(config), data or default_data_dir(config), attribution))
 
 
@@ -424,7 +424,7 @@ def _run_admin_command(
     """Run one AdminClient command and print its result."""
     config: Path = context.obj
     venue = load_venue(config, port_base)
-    attribution = _attribution(by, why)
+    attribution = build_attribution(by, why)
     set_up_logging("admin", "critical")
 
     async def work() -> str:
@@ -434,16 +434,15 @@ def _run_admin_command(
     print(uvloop.run(work()))
 
 
-def _attribution(by: str | None, why: str) -> Attribution:
+def build_attribution(by: str | None, why: str) -> Attribution:
     """Build the command's signature. Raise UsageError if the name is empty or reserved."""
-    who = login_name() if by is None else by
+    who = _login_name() if by is None else by
     if who in ("", CONFIG):
         raise UsageError(f'--by: "{who}" is not allowed; allowed: the name of a person or a program')
     return Attribution(who, why)
 
 
-def login_name() -> str:
-    """Return the default of `--by`. Raises UsageError if the user has no name."""
+def _login_name() -> str:
     try:
         return getpass.getuser()
     except (OSError, KeyError) as error:  # a container may run as a user without a name

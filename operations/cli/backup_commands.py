@@ -5,11 +5,10 @@ from typing import Annotated
 
 import typer
 
-from operations.admin.client import Attribution
 from operations.backup.create import create_backup
 from operations.backup.manifest import CONFIG_DIR
 from operations.backup.restore import list_changed_files, restore_backup
-from operations.cli.admin_commands import By, Why, login_name
+from operations.cli.admin_commands import By, Why, build_attribution
 from operations.cli.parameters import Config, Data, PortBase, progress_bars
 from operations.config.loader import load_venue
 from operations.config.process_plan import default_data_dir
@@ -50,7 +49,7 @@ def restore(
     Example: ordinal restore config/demo.toml /backups/monday --why "disk failure"
     """
     venue, data_dir = load_venue(config), data or default_data_dir(config)
-    attribution = Attribution(login_name() if by is None else by, why or "restored from a backup")
+    attribution = build_attribution(by, why or "restored from a backup")
     manifest = restore_backup(venue, directory, data_dir, attribution)
     print(f"{data_dir}: restored up to {time_text(manifest.last_time)}; later records are lost")
     print("The next start halts every instrument, cancels every order and resets every session.")
