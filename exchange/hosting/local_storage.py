@@ -44,8 +44,7 @@ def accept_lost_logs(sequencer_dirs: Sequence[Path], at: Nanoseconds, who: str, 
     if intact:
         lost_logs = ", ".join(str(log_directory(directory)) for directory in lost)
         raise NotApplicableError(f"{lost_logs}: lost, but {intact} has records derived from it; move that log away too")
-    for directory in lost:
-        save_accepted_loss(directory, AcceptedLoss(at, who, why))
+    save_accepted_losses(lost, at, who, why)
 
 
 def has_log(directory: Path) -> bool:
@@ -65,8 +64,8 @@ def delete_log(directory: Path) -> None:
         file.unlink()
 
 
-def accept_restored_logs(sequencer_dirs: Sequence[Path], at: Nanoseconds, who: str, why: str) -> None:
-    """Store the loss of everything after the logs that were just restored, for the next start. Raises OSError."""
+def save_accepted_losses(sequencer_dirs: Sequence[Path], at: Nanoseconds, who: str, why: str) -> None:
+    """Store, for each sequencer's next start, that the records beyond its log are lost. Raises OSError."""
     for directory in sequencer_dirs:
         save_accepted_loss(directory, AcceptedLoss(at, who, why))
 

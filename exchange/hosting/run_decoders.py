@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Iterable
 from functools import partial
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, TypeGuard, cast
 
 from exchange.decoding.checkpoints.forked_encoding import encode_in_child, encode_in_process
 from exchange.decoding.decisions import decisions_about
@@ -148,12 +148,14 @@ class _Decoders:
             await asyncio.wait([asyncio.ensure_future(driver.finish()) for driver in self._drivers], timeout=timeout_s)
 
 
+def _is_matcher(driver: Driver) -> TypeGuard[DecoderDriver]:
+    return isinstance(driver, DecoderDriver) and driver.decoder.kind == "matcher"
+
+
 def _build_status(driver: Driver) -> DecoderStatus:
     """Return a role's progress and, for a matcher, its trading."""
     status = driver.status()
-    if not isinstance(driver, DecoderDriver) or driver.decoder.kind != "matcher":
-        return status
-    if (tape_end := driver.live_end(trade_tape.STREAM)) is not None:
+    if _is_matcher(driver) and (tape_end := driver.live_end(trade_tape.STREAM)) is not None:
         matcher = cast("Matcher", driver.decoder)
         status.trading = TradingStatus(
             tape_end=tape_end,
@@ -168,7 +170,7 @@ def _build_status(driver: Driver) -> DecoderStatus:
 
 def _list_halted(driver: Driver) -> list[HaltedInstrument]:
     """Return a matcher's halted instruments. Other roles have none."""
-    if not isinstance(driver, DecoderDriver) or driver.decoder.kind != "matcher":
+    if not _is_matcher(driver):
         return []
     symbols = cast("Matcher", driver.decoder).halted_symbols
     return [HaltedInstrument(symbol=symbol, partition=driver.partition) for symbol in symbols]
@@ -176,7 +178,7 @@ def _list_halted(driver: Driver) -> list[HaltedInstrument]:
 
 def _list_kill_switches(driver: Driver) -> list[KillSwitchStatus]:
     """Return a matcher's active kill switches. Other roles have none."""
-    if not isinstance(driver, DecoderDriver) or driver.decoder.kind != "matcher":
+    if not _is_matcher(driver):
         return []
     switches = cast("Matcher", driver.decoder).kill_switches
     return [KillSwitchStatus(it.scope.name.lower(), it.name, driver.partition, it.who, it.why) for it in switches]

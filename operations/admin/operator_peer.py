@@ -71,14 +71,14 @@ class Confirmation:
                     self._next = StreamPosition(self._next + 1)
         elif run.stream == trade_tape.STREAM and self.positions and self.response is None:
             records = map(trade_tape.decode_tape, run.payloads)
-            responses = (record for record in records if record.cause == self.positions[0] and not _is_killed(record))
-            self.response = next(responses, None)
+            responses = (record for record in records if record.cause == self.positions[0])
+            self.response = next((record for record in responses if not _is_kill_switch_cancel(record)), None)
 
     def on_level(self, end: End) -> None:
         """Ignore level updates."""
 
 
-def _is_killed(record: trade_tape.TapePayload) -> bool:
+def _is_kill_switch_cancel(record: trade_tape.TapePayload) -> bool:
     return isinstance(record, trade_tape.OrderCanceled) and record.reason is CancelReason.KILL_SWITCH
 
 

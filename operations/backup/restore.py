@@ -3,7 +3,7 @@
 import time
 from pathlib import Path
 
-from exchange.hosting.local_storage import SEQUENCERS, accept_restored_logs, delete_log, has_log
+from exchange.hosting.local_storage import SEQUENCERS, delete_log, has_log, save_accepted_losses
 from exchange.hosting.log_copy import copy_file, sync_directories
 from exchange.records.positions import Nanoseconds
 from exchange.telemetry.reasons import system_reason_of
@@ -44,7 +44,7 @@ def restore_backup(venue: Venue, backup: Path, data_dir: Path, attribution: Attr
             marker.touch()
             sync_directories(data_dir)
             _copy_logs(backup, manifest, data_dir)
-            accept_restored_logs(sequencers, Nanoseconds(time.time_ns()), attribution.who, attribution.why)
+            save_accepted_losses(sequencers, Nanoseconds(time.time_ns()), attribution.who, attribution.why)
             sync_directories(data_dir)
             marker.unlink()
             sync_directories(data_dir)

@@ -85,8 +85,7 @@ def search_messages(entries: Iterable[LogEntry], text: str) -> Iterator[LogEntry
         needles |= {b"\x01" + tag + named[2] for tag, name in _FIELD_NAMES.items() if name.encode() == named[1]}
     needles |= {b"\x0135=%b\x01" % msg_type for msg_type, name in _message_names().items() if name == text}
     pattern = re.compile(b"|".join(map(re.escape, needles)))
-    matched: set[tuple[bool, bytes]] = set()
-    """Whether each matching message is inbound, and its MsgSeqNum."""
+    matched: set[tuple[bool, bytes]] = set()  # whether each matching message is inbound, and its MsgSeqNum
     for entry in entries:
         is_match = pattern.search(entry.data) is not None
         if (is_match or matched) and entry.kind is not ChunkKind.EVENT and not entry.is_garbled:

@@ -218,10 +218,9 @@ def _by_writer(sequencers: Iterable[RecordCounts], decoders: Mapping[str, Decode
 
 def _writer_of(partition: str, stream: str, decoders: Mapping[str, DecoderSpec]) -> str:
     # Heartbeats have a label of their own, so that the matcher's count shows only trading.
-    known = {"heartbeat": "heartbeat", "clock": "clock", "refdata": "operator", "operator": "operator"}
-    if stream in known:
-        return known[stream]
-    if stream == "moved-orders":
+    if stream in ("heartbeat", "clock"):
+        return stream
+    if stream in ("refdata", "operator", "moved-orders"):
         return "operator"
     if stream.startswith(("orders/", "gateways/")):
         return "gateway"

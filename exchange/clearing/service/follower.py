@@ -11,7 +11,7 @@ from exchange.streams.api import ReadGapError, ReadRun
 
 
 class ComputeFollower:
-    """Handles the subscription to sequenced transactions. `index` is their number."""
+    """Handles the subscription to sequenced transactions. `index` counts them."""
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline = pipeline

@@ -127,7 +127,7 @@ class LimitSet(Payload, frozen=True, tag=Kind.LIMIT_SET.value):
 
 
 class DayEndSet(Payload, frozen=True, tag=Kind.DAY_END_SET.value):
-    """Sets the first day end of a venue in UTC. `time_of_day` is in seconds after midnight."""
+    """Sets the initial day end of a venue whose time zone is UTC. `time_of_day` is in seconds after midnight."""
 
     time_of_day: _TimeOfDay
     who: str = CONFIG

@@ -106,8 +106,8 @@ class Sequencer:
         self.log = repaired
         self.log.committed = self._on_committed
         started = Nanoseconds(wall_clock())
-        minimums = () if loss is None else (loss.min_epoch, first_unused_id(max(started, loss.at)))
-        self.log.begin_epochs(partitions, started, settle_level, *minimums)
+        min_epoch, min_position = (1, 0) if loss is None else (loss.min_epoch, first_unused_id(max(started, loss.at)))
+        self.log.begin_epochs(partitions, started, settle_level, min_epoch, min_position)
         self.settle_level = settle_level
         self._committers = committers
         self._levels = range(1, len(committers) + 2)

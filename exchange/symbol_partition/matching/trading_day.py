@@ -10,7 +10,7 @@ from exchange.symbol_partition.trading_calendar import DayRule
 class TradingDay(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
     """Tracks the end of the trading day. `next_end` is in nanoseconds UTC, or None if no day end is set.
 
-    The other fields are those of the DayRule in force.
+    The other fields are those of the DayRule in force. The first two have no default, so that snapshots include them.
     """
 
     time_of_day: int | None

@@ -19,7 +19,7 @@ from operations.ledger.api.errors import ApiError
 _SNAPSHOT_TRADES = 50
 _INTERVALS = {"1s": (1, 1), "5s": (5, 1), "1m": (60, 60), "5m": (300, 60), "1h": (3_600, 3_600)}
 """The seconds of each candle interval, and of the stored candles from which it is built."""
-STATUSES: Mapping[TradingPhase, messages.Status] = {
+_STATUSES: Mapping[TradingPhase, messages.Status] = {
     TradingPhase.CONTINUOUS: "continuous",
     TradingPhase.HALTED: "halted",
     TradingPhase.DELISTED: "delisted",
@@ -61,7 +61,7 @@ class InstrumentPresenter:
         self._is_stale = is_stale
         self._symbol = instrument.definition.symbol
         self._units = instrument.definition.units
-        self._status = STATUSES[instrument.phase]
+        self._status = _STATUSES[instrument.phase]
 
     def present_instrument(self) -> messages.Instrument:
         """Return the definition, the best prices and the statistics."""

@@ -169,7 +169,7 @@ def test_interrupted_restore_must_be_repeated(ordinal: Command, monkeypatch: pyt
         raise OSError(errno.ENOSPC, "No space left on device")
 
     with monkeypatch.context() as patch:
-        patch.setattr(restore, "accept_restored_logs", fill_disk)
+        patch.setattr(restore, "save_accepted_losses", fill_disk)
         assert ordinal(*RESTORE)[0] == 1
     assert ordinal("run", "venue.toml", "--data", "restored") == (
         2, "--data restored: its restore was interrupted; repeat ordinal restore\n",
