@@ -58,4 +58,4 @@ def restore(
     for file in changed:
         print(f"{file} has changed since the backup; the earlier one is in {directory / CONFIG_DIR}")
     if config in changed:
-        print("If ordinal run rejects a changed setting, start with its earlier value, then change it and reload.")
+        print("If ordinal run rejects a changed setting, start with --defer-changes, then reload.")
