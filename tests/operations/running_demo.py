@@ -12,7 +12,7 @@ import sys
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -129,6 +129,14 @@ def http(port: int, path: str) -> tuple[int, str]:
         return error.code, error.read().decode()
     except OSError as error:
         return 0, str(error)
+
+
+def wait_for(read: Callable[[], object], expected: object) -> None:
+    """Poll until `read` returns the expected value."""
+    deadline = time.monotonic() + DEADLINE_S
+    while (found := read()) != expected:
+        assert time.monotonic() < deadline, found
+        time.sleep(0.1)
 
 
 def wait_until_healthy(port: int) -> None:

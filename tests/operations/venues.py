@@ -6,6 +6,7 @@ the same reason, its clocks tick every 100 ms unless a test sets `tick_interval_
 
 import os
 import shutil
+import time
 from functools import cache
 from pathlib import Path
 
@@ -20,6 +21,8 @@ CLUSTER = CONFIGS / "cluster.toml"
 CLUSTER_PORT_OFFSETS = (1, 2, 3, 11, 12, 13, 41, 42, 43, 51, 52, 53, 70, 71, 80, 81, 82)
 NO_FEED_HEARTBEATS = ("feed_heartbeat_s = 1", "feed_heartbeat_s = 0")
 """A replacement for tests that assert every message that ACME-DC receives."""
+DISTANT_DAY_END = ('day_end = "00:00"', f'day_end = "{(time.gmtime().tm_hour + 12) % 24:02}:00"')
+"""A replacement that keeps the trading day from ending during a test."""
 _CREDENTIALS = "demo.credentials.toml"
 _FAST_CLOCK = "[limits]\ntick_interval_ms = 100\n"
 _SECTION = "\n# --- "

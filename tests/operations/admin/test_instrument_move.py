@@ -15,7 +15,7 @@ from tests.gateway.fix_client import FixClient, values
 from tests.operations.console.public.api_client import open_api
 from tests.operations.members import logged_on
 from tests.operations.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
-from tests.operations.venues import write_demo
+from tests.operations.venues import DISTANT_DAY_END, write_demo
 
 ALFA = 'symbol = "ALFA"\npartition = "sym-1"\ntick = "0.01"\n'
 
@@ -100,6 +100,7 @@ def write_config(directory: Path, alfa: str) -> Path:
     return write_demo(
         directory,
         (ALFA, alfa),
+        DISTANT_DAY_END,
         ('name = "ACME"\n', 'name = "ACME"\ncredit_check = true\n'),
         append="\n[limits]\nstall_timeout_ms = 120_000\n",
         clearing=True,

@@ -17,17 +17,19 @@ from tests.operations.admin.test_admin import admin, summarize_reports
 from tests.operations.members import logged_on
 from tests.operations.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
 from tests.operations.supervisor.test_reload import SYM_3
-from tests.operations.venues import write_demo
+from tests.operations.venues import DISTANT_DAY_END, write_demo
 
 SYM_2 = ('[partition.sym-2]\nhome = "sequencer"', '[partition.sym-2]\nhome = "sequencer-2"')
-SEQUENCER_2 = '[process.sequencer-2]\nruns = ["sequencer"]\n[limits]\nstall_timeout_ms = 120_000\n'
+SEQUENCER_2 = (
+    '[process.sequencer-2]\nruns = ["sequencer"]\n[limits]\nstall_timeout_ms = 120_000\nhang_timeout_s = 600\n'
+)
 ACCEPTED, CANCELED, REJECTED = ("0", ""), ("4", "KILL_SWITCH"), ("8", "KILL_SWITCH")
 
 
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("kill")
-    with running_demo(directory / "data", write_demo(directory, SYM_2, append=SEQUENCER_2)) as venue:
+    with running_demo(directory / "data", write_demo(directory, SYM_2, DISTANT_DAY_END, append=SEQUENCER_2)) as venue:
         yield venue
 
 

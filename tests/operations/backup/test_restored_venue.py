@@ -14,7 +14,7 @@ from tests.operations.members import logged_on
 from tests.operations.running_demo import RunningVenue, ordinal, running_demo, wait_until_healthy
 from tests.operations.test_clearing_venue import read_totals, read_transactions, run_tool, wait_for
 from tests.operations.test_several_sequencers import SEQUENCER_2, SPREAD
-from tests.operations.venues import write_demo
+from tests.operations.venues import DISTANT_DAY_END, write_demo
 
 pytestmark = pytest.mark.long
 
@@ -51,7 +51,9 @@ async def continue_session(venue: RunningVenue, before: FixClient) -> tuple[FixC
 async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path: Path) -> None:
     committer = '[process.committer-2]\nruns = ["committer"]\ndirectory = "other-disk"\n'
     limits = "[limits]\nstall_timeout_ms = 120_000\nsegment_blocks = 200\n"
-    config = write_demo(tmp_path, *SPREAD, append=SEQUENCER_2 + committer + limits, clearing=True, market_data=True)
+    config = write_demo(
+        tmp_path, *SPREAD, DISTANT_DAY_END, append=SEQUENCER_2 + committer + limits, clearing=True, market_data=True
+    )
     data, backup = tmp_path / "venue", tmp_path / "backup"
     with running_demo(data, config) as venue:
         acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")

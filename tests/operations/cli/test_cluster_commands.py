@@ -8,7 +8,6 @@ import os
 import re
 import shlex
 import signal
-import time
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
@@ -22,7 +21,14 @@ from gateway.sessions.credentials import hashed_password
 from operations.cli.app import run_command
 from operations.ledger.client import connect
 from tests.operations.console.traded_venue import trade
-from tests.operations.running_demo import DEADLINE_S, RunningVenue, http, ordinal, running_demo, wait_until_healthy
+from tests.operations.running_demo import (
+    RunningVenue,
+    http,
+    ordinal,
+    running_demo,
+    wait_for,
+    wait_until_healthy,
+)
 from tests.operations.venues import CLUSTER, write_cluster
 
 AUDITOR = '[process.auditor]\nnode = "n3"\nruns = ["auditor:sym-1", "auditor:user-1", "auditor:clearing"]\n'
@@ -72,13 +78,6 @@ def get(venue: RunningVenue, path: str, monitor: int = 1) -> Any:
     status, body = http(venue.port_base + 79 + monitor, path)
     assert status == 200, body
     return json.loads(body)
-
-
-def wait_for(read: Callable[[], object], expected: object) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while (found := read()) != expected:
-        assert time.monotonic() < deadline, found
-        time.sleep(0.1)
 
 
 def test_status_shows_nodes_and_leaders(run: Run) -> None:
@@ -247,6 +246,16 @@ def test_reload_changes_only_reference_data(run: Run, venue: RunningVenue) -> No
     assert run("admin reload") == "nothing to change: the venue already matches the config\n"
 
 
+@pytest.mark.usefixtures("order_ids")
+def test_messages_are_read_on_the_node_of_their_gateway(
+    run: Run, venue: RunningVenue, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert "gateway-1 keeps its message log on node n1; run this command there" in run("messages ACME-1", 3)
+    assert run_command(["messages", str(venue.config), "ACME-1", "--data", str(venue.data), "--grep", "Logon"]) == 0
+    out, err = capsys.readouterr()
+    assert (out.split()[2:4], err) == (["in", "Logon(A)"], "")
+
+
 def test_commands_work_after_a_node_is_lost(run: Run, venue: RunningVenue) -> None:
     """Runs last. n1 has the server, the indexer, the ledger service and the monitor that commands try first."""
     pids = {event["child"]: event["pid"] for event in venue.events() if event["event"] == "process started"}
@@ -286,12 +295,3 @@ def test_unreachable_cluster_is_one_line(line: str) -> None:
         "",
         f"no NATS server is reachable: {servers}\n",
     )
-
-
-def test_messages_are_read_on_the_node_of_their_gateway(
-    run: Run, venue: RunningVenue, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert "gateway-1 keeps its message log on node n1; run this command there" in run("messages ACME-1", 3)
-    assert run_command(["messages", str(venue.config), "ACME-1", "--data", str(venue.data), "--grep", "Logon"]) == 0
-    out, err = capsys.readouterr()
-    assert (out.split()[2:4], err) == (["in", "Logon(A)"], "")

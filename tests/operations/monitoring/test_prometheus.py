@@ -8,7 +8,7 @@ import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -17,7 +17,7 @@ from urllib.parse import urlencode
 import pytest
 
 from tests.operations.members import logged_on
-from tests.operations.running_demo import DEADLINE_S, ROOT, RunningVenue, http, ordinal, running_demo
+from tests.operations.running_demo import ROOT, RunningVenue, http, ordinal, running_demo, wait_for
 from tests.operations.venues import CONFIGS, write_demo
 
 MONITORING = CONFIGS / "monitoring"
@@ -62,13 +62,6 @@ def running_prometheus(directory: Path, venue: RunningVenue) -> Iterator[int]:
             yield port
         finally:
             server.kill()
-
-
-def wait_for(read: Callable[[], object], expected: object) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while (found := read()) != expected:
-        assert time.monotonic() < deadline, found
-        time.sleep(0.1)
 
 
 def call(port: int, path: str, **parameters: str) -> Any:

@@ -15,7 +15,7 @@ from operations.reporting.trading_days import find_boundary
 from tests.operations.members import logged_on
 from tests.operations.running_demo import DEADLINE_S, ordinal, running_demo
 from tests.operations.test_several_sequencers import SEQUENCER_2, SPREAD
-from tests.operations.venues import write_demo
+from tests.operations.venues import DISTANT_DAY_END, write_demo
 
 
 def read_tag(frame: str, tag: int) -> str:
@@ -23,8 +23,7 @@ def read_tag(frame: str, tag: int) -> str:
 
 
 async def test_exports_of_a_running_and_a_stopped_venue_match_the_fix_reports(tmp_path: Path) -> None:
-    day_end = f'day_end = "{(time.gmtime().tm_hour + 12) % 24:02}:00"'  # the day must not end during the test
-    config, data = write_demo(tmp_path, *SPREAD, ('day_end = "00:00"', day_end), append=SEQUENCER_2), tmp_path / "data"
+    config, data = write_demo(tmp_path, *SPREAD, DISTANT_DAY_END, append=SEQUENCER_2), tmp_path / "data"
 
     def run(command: str, *options: str) -> Any:
         done = ordinal(command, str(config), *options, "--data", str(data), "--json")

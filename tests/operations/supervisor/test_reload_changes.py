@@ -13,7 +13,7 @@ from operations.supervisor.reload import reload
 from tests.gateway.fix_client import values
 from tests.operations.admin.test_admin import admin, records, summarize_reports
 from tests.operations.members import logged_on
-from tests.operations.running_demo import RunningVenue, ordinal, running_demo
+from tests.operations.running_demo import RunningVenue, ordinal, running_demo, wait_for
 from tests.operations.venues import write_demo
 
 UNCHANGED = "nothing to change: the venue already matches the config\n"
@@ -127,10 +127,14 @@ def test_lot_that_the_ledger_cannot_book_is_rejected(venue: RunningVenue) -> Non
     assert outcome == (2, f"{venue.config}: instrument[GAMA].lot: {problem}\n")
 
 
+def list_disabled(venue: RunningVenue) -> list[str]:
+    status = json.loads(ordinal("status", str(venue.config), "--data", str(venue.data), "--json").stdout)
+    return [session["name"] for session in status["sessions"] if session["disabled"]]
+
+
 async def test_session_is_disabled_then_removed_and_killed(venue: RunningVenue) -> None:
     assert admin(venue, "session", "disable", "CRUX-2") == (0, "CRUX-2 disabled: sym-2 position N\n")
-    status = json.loads(ordinal("status", str(venue.config), "--data", str(venue.data), "--json").stdout)
-    assert [session["name"] for session in status["sessions"] if session["disabled"]] == ["CRUX-2"]
+    wait_for(lambda: list_disabled(venue), ["CRUX-2"])  # a status poll omits a gateway that is slow to respond
     assert admin(venue, "session", "enable", "CRUX-2") == (0, "CRUX-2 enabled: sym-2 position N\n")
     crux = await logged_on(venue, "CRUX-2")
     await crux.order("R1", "buy 10 DLTA 9.90")
@@ -139,7 +143,10 @@ async def test_session_is_disabled_then_removed_and_killed(venue: RunningVenue) 
     edit(venue, table, "")
     credentials = venue.config.parent / "demo.credentials.toml"
     credentials.write_text("".join(line for line in credentials.read_text().splitlines(True) if "CRUX-2" not in line))
-    assert admin(venue, "reload") == (0, "session[CRUX-2] removed: logs out its client\npublished: sym-2 position N\n")
+    plan = "session[CRUX-2] removed: logs out its client\ndry run: nothing was changed\n"
+    wait_for(lambda: admin(venue, "reload", "--dry-run"), (0, plan))
+    code, output = admin(venue, "reload")
+    assert (code, output.splitlines()[1:]) == (0, ["published: sym-2 position N"])
     assert values(await crux.frames(1), 58) == ["SESSION_REMOVED: the operator revoked the session or its password"]
     crux.close()
     code, output = admin(venue, "kill", "session", "CRUX-2")
