@@ -5,6 +5,7 @@ from contextlib import suppress
 from exchange.streams.api import ClaimRejectedError
 from exchange.telemetry.log import logger
 from gateway.clock import instant
+from gateway.fix.codec.fields import escape_value
 from gateway.fix.dictionary.tags import Tag
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason
@@ -91,7 +92,7 @@ class LogonHandler:
         if session is None:
             self._reject_unknown(logon)
         elif logon.target_comp_id.decode("ascii", "replace") != self._comp_id:
-            target = _printable_comp_id(logon.target_comp_id)
+            target = escape_value(logon.target_comp_id)
             self._reject(session.name, GatewayRejectReason.WRONG_TARGET_COMP_ID.format(detail=target))
         elif not is_address_allowed(address, session.entry.options.addresses):
             self._reject(session.name, GatewayRejectReason.WRONG_ADDRESS.format(detail=address))
@@ -229,7 +230,7 @@ class LogonHandler:
         self._rejected.add(name, reason, self._connection.peer, self._logon, numbers)
 
     def _reject_unknown(self, logon: LogonReceived) -> None:
-        sender = _printable_comp_id(logon.sender_comp_id)
+        sender = escape_value(logon.sender_comp_id)
         self._reject(None, GatewayRejectReason.UNKNOWN_SENDER_COMP_ID.format(detail=sender))
 
     def _reject_duplicate(self, session: SessionContext) -> None:
@@ -271,8 +272,3 @@ class LogonHandler:
             owned.store.writer.stage([owned.journal.requeue_unacked()])
         await owned.store.writer.wait_settled()
         self._connection.write(owned.fix.data_to_send())
-
-
-def _printable_comp_id(comp_id: bytes) -> str:
-    """Truncate and escape an untrusted CompID for the log and status."""
-    return ascii(comp_id[:64].decode("latin-1"))[1:-1]

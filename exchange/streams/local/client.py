@@ -106,6 +106,7 @@ class LocalClient(asyncio.Protocol):
         self._reason = "not connected yet"
         self.connections = 0
         self._closing = False
+        self._is_half_closed = False
         self._transport: asyncio.Transport | None = None
         self._lost: asyncio.Future[None] | None = None
         self._splitter = FrameSplitter(limits.frame_bytes)
@@ -167,6 +168,7 @@ class LocalClient(asyncio.Protocol):
                 await self._task
         if self._transport is not None:
             self._flush()
+            self._is_half_closed = True
             # Half-close: a write to a fully closed socket would make the sequencer drop our last frames unread.
             with contextlib.suppress(RuntimeError):  # the peer may have closed before uvloop reports it
                 if self._transport.can_write_eof():
@@ -272,7 +274,7 @@ class LocalClient(asyncio.Protocol):
         request = self._next_request_id()
         reply: asyncio.Future[replies.Reply] = self._loop.create_future()
         self._waiting[request] = reply.set_result
-        self._transport.write(control_frame(kind, request, *fields))
+        self._send(control_frame(kind, request, *fields))
         lost = self._lost
         assert lost is not None
         await asyncio.wait((reply, lost), return_when=asyncio.FIRST_COMPLETED)
@@ -379,8 +381,7 @@ class LocalClient(asyncio.Protocol):
             raise ProtocolError(f"the sequencer uses protocol version {greeting.version}, not {PROTOCOL_VERSION}")
         secret = self._address.secret
         proof = None if secret is None else proof_of_secret(secret, greeting.nonce, self._process)
-        assert self._transport is not None
-        self._transport.write(control_frame(FrameType.HELLO, PROTOCOL_VERSION, self._process, proof))
+        self._send(control_frame(FrameType.HELLO, PROTOCOL_VERSION, self._process, proof))
 
     def _on_welcome(self, body: bytes) -> None:
         self._partitions = decode(body, type=replies.Partitions).by_name
@@ -413,11 +414,10 @@ class LocalClient(asyncio.Protocol):
     # --- reading
 
     def _subscribe(self, number: int, reader: _Reader) -> None:
-        assert self._transport is not None
         self._subscribing.add(number)
         self._waiting[number] = partial(self._on_subscribe_reply, number, reader)
         block_reader = reader.block_reader
-        self._transport.write(
+        self._send(
             control_frame(
                 FrameType.SUBSCRIBE,
                 number,
@@ -464,7 +464,7 @@ class LocalClient(asyncio.Protocol):
         ignored = list(reader.block_reader.ignored)[reader.ignored_sent :]
         reader.ignored_sent += len(ignored)
         if ignored and self._transport is not None:
-            self._transport.write(control_frame(FrameType.IGNORE, number, ignored))
+            self._send(control_frame(FrameType.IGNORE, number, ignored))
 
     def _on_levels(self, body: bytes) -> None:
         for update in decode(body, type=replies.Levels).updates:
@@ -483,18 +483,16 @@ class LocalClient(asyncio.Protocol):
             for writer in self._writers.values():
                 if writer.number is None:
                     self._open(writer)
-            assert self._transport is not None
-            self._transport.write(control_frame(FrameType.RECLAIMED))
+            self._send(control_frame(FrameType.RECLAIMED))
 
     def _claim(
         self, writer: OwnedWriter, fencing_token: int, outcome: _ClaimResult | None, is_wanted: bool = False
     ) -> None:
         """Send a claim. `outcome` is None when an owner reclaims its stream after reconnecting."""
-        assert self._transport is not None
         request = self._next_request_id()
         self._waiting[request] = partial(self._on_claim_reply, writer, outcome)
         fields = request, writer.partition, writer.name, fencing_token, writer.acknowledged, is_wanted
-        self._transport.write(control_frame(FrameType.OWN, *fields))
+        self._send(control_frame(FrameType.OWN, *fields))
 
     def _on_claim_reply(self, writer: OwnedWriter, outcome: _ClaimResult | None, reply: replies.Reply) -> None:
         if isinstance(reply, replies.Failed) and reply.code in _CLAIM_REJECTIONS:
@@ -546,9 +544,8 @@ class LocalClient(asyncio.Protocol):
     def send_yield(self, writer: OwnedWriter) -> None:
         """Send all unsent runs, then a YIELD for the writer's stream."""
         self._flush()
-        assert self._transport is not None
         partition = self._partitions[writer.partition].number
-        self._transport.write(control_frame(FrameType.YIELD, partition, writer.number, writer.fencing_token))
+        self._send(control_frame(FrameType.YIELD, partition, writer.number, writer.fencing_token))
 
     def _open(self, writer: StreamWriter) -> None:
         if self._transport is None or writer.partition not in self._partitions:
@@ -559,7 +556,7 @@ class LocalClient(asyncio.Protocol):
             return
         request = self._next_request_id()
         self._waiting[request] = partial(self._on_open_reply, writer)
-        self._transport.write(control_frame(FrameType.OPEN, request, writer.partition, writer.name, writer.tag))
+        self._send(control_frame(FrameType.OPEN, request, writer.partition, writer.name, writer.tag))
 
     def _on_open_reply(self, writer: StreamWriter, reply: replies.Reply) -> None:
         if isinstance(reply, replies.Failed) and reply.code == "writer_alive":
@@ -576,6 +573,12 @@ class LocalClient(asyncio.Protocol):
         self.schedule_flush(writer, 0)
         self._wake_waiters()
 
+    def _send(self, data: bytes) -> None:
+        """Write frames. Timers may still produce some while `close` waits for the sequencer; those are dropped."""
+        assert self._transport is not None
+        if not self._is_half_closed:
+            self._transport.write(data)
+
     def _flush(self) -> None:
         self._flush_due, self._unsent_bytes = False, 0
         if self._transport is None:
@@ -589,7 +592,7 @@ class LocalClient(asyncio.Protocol):
                 frames += publish_frames(hosted.number, hosted.epoch, runs, self.run_bytes)
         self._dirty.clear()
         if frames:
-            self._transport.write(b"".join(frames))
+            self._send(b"".join(frames))
 
     def _on_progress(self, body: bytes) -> None:
         progress = decode(body, type=replies.Progress)

@@ -48,14 +48,20 @@ def parse_seq_num(fields: Fields, tag: bytes) -> int:
 def printable_value(fields: Fields, tag: bytes) -> str | None:
     """Return a tag's value, escaped and truncated for a log line or Text(58); None if the tag is absent.
 
-    Credentials are redacted. A value is cut at `=`, because after a wrong delimiter it may include a password field.
+    Credentials are redacted.
     """
     if tag not in fields:
         return None
-    if tag in CREDENTIAL_TAGS:
-        return "<redacted>"
-    start = fields[tag][:MAX_ECHO_BYTES].partition(b"=")[0]
-    return ascii(start.decode("latin-1"))[1:-1] + ("" if start == fields[tag] else "...")
+    return "<redacted>" if tag in CREDENTIAL_TAGS else escape_value(fields[tag])
+
+
+def escape_value(value: bytes) -> str:
+    """Escape and truncate an untrusted value.
+
+    It is cut at `=`, because after a wrong delimiter it may include a password field.
+    """
+    start = value[:MAX_ECHO_BYTES].partition(b"=")[0]
+    return ascii(start.decode("latin-1"))[1:-1] + ("" if start == value else "...")
 
 
 def parse_unsigned(text: bytes, digits: int) -> int:

@@ -60,6 +60,19 @@ async def test_wrong_password_on_a_new_session_gets_a_logout() -> None:
 
 
 @on_uvloop
+async def test_password_that_a_wrong_delimiter_joins_to_a_comp_id_is_not_recorded() -> None:
+    async with venue() as running:
+        for comp_ids in ("49=ACME-1^554=demo|56=ORDINAL", "49=ACME-1|56=ORDINAL^554=demo"):
+            client = await running.connect()
+            await client.send(framed(f"35=A|{comp_ids}|34=1|52={utc_now()}|98=0|108=30|"))
+            assert await client.until_closed() == []
+        assert reasons(running) == [
+            (None, "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (ACME-1^554...)"),
+            ("ACME-1", "WRONG_TARGET_COMP_ID: TargetCompID(56) does not match the venue (ORDINAL^554...)"),
+        ]
+
+
+@on_uvloop
 async def test_unknown_sender_and_wrong_target_are_closed_without_a_reply() -> None:
     async with venue() as running:
         client = await running.connect("NOBODY-1")

@@ -5,6 +5,7 @@ import gc
 import select
 import threading
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -12,6 +13,7 @@ from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.streams.api import ForeignRecordsError, StreamClientError
 from exchange.streams.levels import COMMITTED_1, SEQUENCED
 from exchange.streams.limits import StreamLimits
+from exchange.streams.local.client import LocalClient
 from exchange.streams.local.protocol.block import make_run
 from exchange.streams.local.protocol.wire import (
     PROTOCOL_VERSION,
@@ -42,6 +44,25 @@ async def test_disconnected_client_always_has_a_reason(tmp_path: Path) -> None:
         assert reader.reason == "connection lost"
         reader.connection_lost(ConnectionResetError())
         assert reader.reason == "connection lost: ConnectionResetError"
+
+
+async def test_client_that_is_closing_sends_nothing_and_raises_no_error(tmp_path: Path) -> None:
+    errors: list[object] = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context["exception"]))
+    async with sequencer(tmp_path), client(tmp_path, "writer") as leaving:
+        assert isinstance(leaving, LocalClient)
+        orders = leaving.publication("sym-1", "orders/A", None)
+        await orders.wait_open()
+        assert leaving._transport is not None
+        write_eof = leaving._transport.write_eof
+
+        def stage_after_eof() -> None:
+            write_eof()
+            orders.stage([b"too late"])
+
+        with patch.object(leaving._transport, "write_eof", stage_after_eof):
+            await leaving.close()
+    assert errors == []
 
 
 async def test_records_sent_on_close_are_sequenced_if_the_sequencer_writes_first(tmp_path: Path) -> None:
