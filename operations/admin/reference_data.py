@@ -2,10 +2,14 @@
 
 import asyncio
 import time
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from exchange.records.codec import encode
-from exchange.records.trading.reference_data import STREAM
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading import operator_commands
+from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed, decode_operator_command
+from exchange.records.trading.reference_data import CONFIG, STREAM, InstrumentAdded, RefdataRecord
 from exchange.telemetry.log import logger
 from operations.admin.kill_switch import copy_kill_switches
 from operations.admin.ledger_reference_data import (
@@ -14,7 +18,7 @@ from operations.admin.ledger_reference_data import (
     publish_ledger_records,
     read_ledger_records,
 )
-from operations.admin.operator_peer import operator_peer
+from operations.admin.operator_peer import OperatorPeer, operator_peer
 from operations.admin.plan import Plan, plan_reference_data
 from operations.admin.published import PublishedData, lock_published
 from operations.config.venue import Venue
@@ -54,6 +58,8 @@ async def publish_reference_data(venue: Venue, data_dir: Path, defer_changes: bo
         await asyncio.gather(
             *(peer.publish(partition, STREAM, [*map(encode, entries)]) for partition, entries in missing.items())
         )
+        if any(published.records.values()):  # an empty log starts as a new venue
+            await _halt_additions_after_loss(peer, missing)
         for partition, entries in missing.items():
             end = peer.end(partition, STREAM)
             log.info("reference data published", partition=partition, records=len(entries), end=end)
@@ -62,3 +68,28 @@ async def publish_reference_data(venue: Venue, data_dir: Path, defer_changes: bo
     for table in venue.instruments:
         if published.is_moving(table.symbol):
             log.warning("instrument is not listed until a reload completes its move", symbol=table.symbol)
+
+
+async def _halt_additions_after_loss(peer: OperatorPeer, published: Mapping[str, Sequence[RefdataRecord]]) -> None:
+    """Halt the instruments that this start has listed, if trading has not been resumed since a loss.
+
+    The loss has halted only those in the surviving log. The others must also wait for the operator, who may have lost
+    kill switches to repeat.
+    """
+    added = {name: [it.symbol for it in each if isinstance(it, InstrumentAdded)] for name, each in published.items()}
+    if not any(added.values()) or not await _is_closed_by_loss(peer, published):
+        return
+    for partition, symbols in added.items():
+        if symbols:
+            halts = [encode(InstrumentHalted(symbol, CONFIG, "listed after a data loss")) for symbol in symbols]
+            await peer.open(partition, operator_commands.STREAM)
+            await peer.publish(partition, operator_commands.STREAM, halts)
+
+
+async def _is_closed_by_loss(peer: OperatorPeer, partitions: Iterable[str]) -> bool:
+    """Return whether the venue has recorded a loss, and no instrument has been resumed since."""
+    latest: set[type] = set()
+    for partition in partitions:
+        commands = map(decode_operator_command, await peer.read(partition, operator_commands.STREAM))
+        latest.update([type(it) for it in commands if isinstance(it, RecordsLost | InstrumentResumed)][-1:])
+    return latest == {RecordsLost}

@@ -41,7 +41,7 @@ from operations.audit.workers import Progress, map_partitions
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError
 from operations.history.record_text import RecordJson, describe_payload, payload_text, record_to_json
-from operations.history.venue_log import check_partition, observer_config, read_log
+from operations.history.venue_log import check_partition, check_symbol_partitions, observer_config, read_log
 
 _REPORT_EVERY = 10_000
 
@@ -150,6 +150,7 @@ def audit_venue(
     if only is not None:
         check_partition(venue, only)
     log = read_log(observer_config(venue, data_dir))
+    check_symbol_partitions(venue, log)
     ends = log_ends(log)
     log.refresh()  # the causes of the records below `ends` may be in another sequencer's log (decision 22)
 

@@ -9,6 +9,7 @@ from typing import Protocol
 from exchange.hosting.history import open_history
 from exchange.hosting.process_config import ProcessConfig
 from exchange.hosting.status_client import StatusClient, open_status_client
+from exchange.records.partitions import PartitionKind
 from exchange.records.positions import End, Position
 from exchange.records.trading import reference_data
 from exchange.records.trading.listings import Listings
@@ -122,6 +123,14 @@ def check_partition(venue: Venue, name: str) -> None:
     """Raise UsageError unless the config has this partition."""
     if name not in venue.partitions:
         raise UsageError(f"{venue.file}: no partition {name}; allowed: {', '.join(venue.partitions)}")
+
+
+def check_symbol_partitions(venue: VenueLayout, log: History) -> None:
+    """Raise UsageError if the config lacks a symbol partition of the log."""
+    for name in PartitionKind.SYMBOL.select(log.partitions):
+        if name not in venue.symbol_partitions:
+            problem = f"partition.{name}: missing, but the log has this partition"
+            raise UsageError(f"{venue.file}: {problem}; add [partition.{name}] to the config")
 
 
 def parse_order_id(venue: VenueLayout, order_id: str) -> tuple[str, Position]:

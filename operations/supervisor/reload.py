@@ -125,6 +125,11 @@ def _ports(current: Mapping[str, ProcessConfig]) -> set[int]:
 
 def _reject_changes(venue: Venue, current: Mapping[str, ProcessConfig], plan: Mapping[str, ProcessConfig]) -> None:
     errors = ConfigErrors(venue.file)
+    # The standard layout drops a partition with its last instrument. The roles that go with it are not the mistake.
+    for name in dict.fromkeys(home.name for config in current.values() for home in config.partitions):
+        if name not in venue.partitions:
+            errors.add(f"partition.{name}", f"missing, but the venue has it; add [partition.{name}] to the config")
+    errors.raise_if_any()
     for name, config in plan.items():
         if name not in current and config.family in _STARTUP_ONLY_FAMILIES:
             errors.add(f"process.{name}", "cannot be added by a reload; restart the venue to add it")

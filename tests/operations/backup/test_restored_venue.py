@@ -19,6 +19,7 @@ from tests.operations.venues import DISTANT_DAY_END, write_demo
 pytestmark = pytest.mark.long
 
 FIRST_RESTORED_ID = 10**15
+LATE_INSTRUMENT = '[[instrument]]\nsymbol = "LATE"\npartition = "sym-2"\ntick = "0.01"\nlot = "1"\nlargest_order = 9\n'
 
 
 async def trade(seller: FixClient, buyer: FixClient, name: str, quantity: int) -> list[str]:
@@ -70,6 +71,7 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path
             member.start()
             member.wait_for(lambda: member.health().get("status") == "ok" and len(member.fills()) == 2)
     shutil.rmtree(data)
+    config.write_text(config.read_text() + LATE_INSTRUMENT)
 
     restored = ordinal("restore", str(config), str(backup), "--data", str(data), "--by", "ada", "--why", "it burnt")
     assert restored.returncode == 0, restored.stderr
@@ -80,6 +82,8 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path
         assert values((await acme.until("|58=DATA_LOST: "))[-1:], 11) == ["resting"]
         await acme.order("halted", "sell 1 ALFA 10.00")
         assert "HALTED" in (await acme.until("|11=halted|"))[-1]
+        await acme.order("late", "sell 1 LATE 10.00")
+        assert "HALTED" in (await acme.until("|11=late|"))[-1]
         assert admin(venue, "instrument", "resume", "ALFA")[0] == 0
         await acme.send(acme.order_frame("S-lost", "sell 20 ALFA 10.00", f"43=Y|122={first_sent}|"))
         assert "STALE" in (await acme.until("|11=S-lost|"))[-1]

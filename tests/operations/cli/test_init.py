@@ -42,7 +42,13 @@ def test_standard_layout_runs_and_keeps_its_symbol_partitions(tmp_path: Path) ->
     config.write_text(written.replace('symbol = "BTC/USD"', 'symbol = "BTC/USD"\npartition = "sym-2"'))
     with running_demo(data, config) as venue:
         wait_until_healthy(venue.port_base + 80)
-    config.write_text(written)
+        config.write_text(written)
+        done = ordinal("admin", str(config), "reload", "--data", str(data))
+    remedy = "add [partition.sym-2] to the config\n"
+    assert (done.returncode, done.stderr) == (2, f"{config}: partition.sym-2: missing, but the venue has it; {remedy}")
+    done = ordinal("audit", str(config), "--data", str(data))
+    assert done.returncode == 2
+    assert done.stderr == f"{config}: partition.sym-2: missing, but the log has this partition; {remedy}"
     done = ordinal("run", str(config), "--data", str(data), "--port-base", str(free_port_base(PORT_OFFSETS)))
     assert (done.returncode, done.stderr.splitlines()[-1]) == (
         1,
