@@ -128,8 +128,8 @@ def _find_credentials(venue: Venue, configured: str | None, errors: ConfigErrors
     if os.path.lexists(default):
         return default
     if venue.jetstream or not (venue.echoes or venue.is_ledger_only):
-        allowed = VenueTable.model_fields["credentials"].description
-        errors.add("venue.credentials", f"missing, and there is no {default.name}; allowed: {allowed}")
+        remedy = 'create it with a [passwords] table of SESSION = "HASH" lines (ordinal hash-password makes a hash)'
+        errors.add("venue.credentials", f"missing, and there is no {default.name}; {remedy}")
     return None
 
 
@@ -412,7 +412,7 @@ def _check_owners(
     expected = list(owners)
     for name in entries:
         if name not in expected:
-            errors.add(f"{table}.{name}", f"unused; expected the name of {message}")
+            errors.add(f"{table}.{name}", f"unused; not the name of {message}, so remove or correct it")
     for name in expected:
         if name not in entries:
             errors.add(f"{table}.{name}", f"missing; allowed: {CredentialsTables.model_fields[table].description}")

@@ -124,7 +124,7 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
         ]),
         ([('credentials = "demo.credentials.toml"\n', "")], [
             "venue.toml: venue.credentials: missing, and there is no venue.credentials.toml; "
-            "allowed: the path of the credentials file, relative to this one",
+            'create it with a [passwords] table of SESSION = "HASH" lines (ordinal hash-password makes a hash)',
         ]),
         ([('comp_id = "ACME-2"\n', 'comp_id = "ACME-2"\nreset_on_logon = true\n')], [
             "venue.toml: session[ACME-2].reset_on_logon: true is not allowed; allowed: in a venue without instruments "
@@ -196,7 +196,7 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
             "venue.toml: session[ORDINAL].comp_id: same as the venue's CompID; choose a different one",
         ]),
         ([('comp_id = "ACME-2"', 'comp_id = "ACME-9"')], [
-            "demo.credentials.toml: passwords.ACME-2: unused; expected the name of a session",
+            "demo.credentials.toml: passwords.ACME-2: unused; not the name of a session, so remove or correct it",
             'demo.credentials.toml: passwords.ACME-9: missing; allowed: session = "argon2 hash" '
             "(ordinal hash-password makes one)",
         ]),
