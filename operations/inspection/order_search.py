@@ -18,12 +18,11 @@ from exchange.records.trading.trade_tape import (
     Trade,
     decode_tape,
 )
-from exchange.streams.api import History
+from exchange.streams.api import History, HistoryRemovedError
 from exchange.symbol_partition.user_partitioner import split_trade
 from operations.audit.workers import Progress
 from operations.errors import CheckFailedError
 from operations.history.record_text import time_text
-from operations.history.time_search import find_by_time
 from operations.history.venue_log import VenueLayout
 
 _VENUE_ID = re.compile(r"-(0|[1-9][0-9]{0,18})(?:-(0|[1-9][0-9]{0,18}))?")
@@ -65,14 +64,17 @@ def find_orders(
             if match is not None:
                 return [match]
     matches: dict[str, OrderMatch] = {}
+    removed = ""
     for done, (partition, end) in enumerate(ends.items()):
         progress("searching", done, len(ends))
-        for report in _search_tape(log, partition, find_by_time(log, partition, 0, end), end, identifier):
+        first, reports = _search_retained_tape(log, partition, end, identifier)
+        removed += f"; {partition} has removed records, and was searched from position {first}" if first else ""
+        for report in reports:
             if identifier in _list_cl_ord_ids(report) and (match := _match_order(partition, report)):
                 matches.setdefault(match.order_id, match)
     if not matches:
         hint = "`ordinal messages --grep` also finds messages that never became an order"
-        raise CheckFailedError(f"{identifier}: no order has this OrderID, ExecID or ClOrdID; {hint}")
+        raise CheckFailedError(f"{identifier}: no order has this OrderID, ExecID or ClOrdID{removed}; {hint}")
     return sorted(matches.values())
 
 
@@ -98,6 +100,24 @@ def _find_by_cause(log: History, partition: str, cause: Position, ordinal: int, 
         if (report.cause, report.ordinal) == (cause, ordinal):
             return _match_order(partition, report)
     return None
+
+
+def _search_retained_tape(log: History, partition: str, end: End, value: str) -> tuple[int, list[TapeRecord]]:
+    """Search the tape after the last removed record. Return the first position searched, and the result.
+
+    An archive keeps some chunks between the removed ones, so one readable record says nothing about the later ones.
+    This therefore bisects with the searches themselves.
+    """
+    found: list[TapeRecord] = []
+    low, first, searched_from = 0, 0, int(end)
+    while low < searched_from:
+        try:
+            found[:0] = list(_search_tape(log, partition, Position(first), End(searched_from), value))
+            searched_from = first
+        except HistoryRemovedError:
+            low = first + 1
+        first = (low + searched_from) // 2
+    return searched_from, found
 
 
 def _search_tape(log: History, partition: str, first: Position, end: End, value: int | str) -> Iterator[TapeRecord]:

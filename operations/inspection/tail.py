@@ -126,7 +126,14 @@ def _show_from_log(log: History, query: TailQuery, stop: End | None, show: Show)
     _check_stream(query, log.partitions[query.partition].stream_ends)
     ends = [end for end in (stop, query.end) if end is not None]
     end = End(min(ends)) if ends else None
-    for record in log.records(query.partition, Position(query.first), end):
+    if query.stream is not None and not query.first:
+        # Retention keeps some streams, such as `refdata`, while it removes the records around them.
+        records = log.stream_records(query.partition, query.stream)
+    else:
+        records = log.records(query.partition, Position(query.first), end)
+    for record in records:
+        if end is not None and record.position >= end:
+            break
         if query.stream in (None, record.stream):
             show(record)
 

@@ -23,13 +23,16 @@ from exchange.records.trading.order_stream import decode_order_stream
 from exchange.records.trading.reference_data import InstrumentAdded, LimitSet, ParticipantAdded
 from exchange.streams.api import HistoryRemovedError, LogError, RecordsLostError
 from exchange.streams.local.history import LocalHistory
+from exchange.streams.retention import REMOVE
 from operations.errors import CheckFailedError, UsageError
 from operations.history.venue_log import observer_config, read_log
 from operations.inspection.order_search import find_orders
 from operations.inspection.trace import TraceEntry, print_trace, trace_order
+from tests.exchange.streams.local.storage import test_retention
 from tests.operations.derived_log import write_derived_log
-from tests.operations.venues import demo_venue
-from tests.operations.written_log import Writes
+from tests.operations.running_demo import ordinal
+from tests.operations.venues import DEMO, demo_venue
+from tests.operations.written_log import Writes, write_log
 from tests.records import new_order
 
 ACME, BOLT = "orders/ACME/ACME-1", "orders/BOLT/BOLT-1"
@@ -300,3 +303,21 @@ async def test_orders_are_found_by_any_of_their_identifiers(tmp_path: Path) -> N
     for absent in ("A", "ALFA", "sym-1-10", "sym-1-6-9", "sym-1-99999", "\udcff"):
         with pytest.raises(CheckFailedError, match="no order has this OrderID, ExecID or ClOrdID"):
             find(absent)
+
+
+async def test_retained_records_are_found_although_earlier_ones_were_removed(tmp_path: Path) -> None:
+    complete, data = tmp_path / "complete", tmp_path / "data"
+    complete.mkdir()
+    data.mkdir()
+    await write_derived_log(complete, ORDERS)
+    tape = [record.payload for record in open_local_history(complete).stream_records("sym-1", "tape")]
+    await test_retention.write(data)
+    tape = [record.payload for record in open_local_history(data).stream_records("sym-1", "tape")] + tape
+    await write_log(data, [("sym-1", "tape", "a", tape)])  # a replica starts at the stream's beginning
+    await test_retention.retain(data, REMOVE, test_retention.SEALED)
+    matches = find_orders(demo_venue(), open_local_history(data), {}, "A1", lambda *_: None)
+    assert [match.order_id for match in matches] == ["sym-1-6", "sym-1-9"]
+    with pytest.raises(CheckFailedError, match=r"; sym-1 has removed records, and was searched from position \d+; "):
+        find_orders(demo_venue(), open_local_history(data), {}, "absent", lambda *_: None)
+    shown = ordinal("tail", str(DEMO), "sym-1", "--stream", "tape", "--data", str(data))
+    assert (shown.stderr, len(shown.stdout.splitlines())) == ("", 14)
