@@ -10,7 +10,6 @@ from exchange.records.codec import encode
 from exchange.records.trading.clock import TICK_PAYLOAD
 from exchange.records.trading.order_entry import MassCancel
 from exchange.records.trading.reference_data import SessionOptions
-from gateway.order_entry.throttle import Throttle
 from gateway.transport.fix_connection import FixConnection
 from tests.gateway.fix_client import FixClient, utc_now, values
 from tests.gateway.in_process_venue import SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
@@ -345,7 +344,7 @@ async def test_mass_cancel_completes_despite_a_mid_session_reset_and_failover() 
 @on_uvloop
 async def test_only_requested_resends_bypass_the_throttle() -> None:
     async with venue(throttle_orders=5, throttle_burst=5, throttle_window_ms=60_000) as running:
-        running.gateway.order_entry.throttles[running.session()] = Throttle(running.gateway._limits)
+        running.session().entry = replace(running.session().entry, options=SessionOptions(throttle=True))
         client = await running.logged_on()
         again = f"43=Y|122={utc_now()}|"
         orders = [client.order_frame(f"A{number}", "buy 1 ALFA 9.90", again) for number in range(10)]

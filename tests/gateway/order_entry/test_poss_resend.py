@@ -10,6 +10,7 @@ from gateway.drop_copy.dispatcher import DropCopyDispatcher
 from gateway.drop_copy.scope_history import Scope, ScopeHistory
 from gateway.fix.instant import Instant
 from gateway.fix.session.sent_messages import ReportsSent, StoredMessageSent
+from gateway.messages.trade_dates import UTC_DATES
 from gateway.reports.dispatcher import Batch, ControlRecord, Feed, send_reports
 from gateway.sessions.context import SessionContext
 from gateway.sessions.journal import JournalState
@@ -70,7 +71,7 @@ async def test_poss_resend_on_a_mass_cancel_report_depends_on_the_cause(running:
 async def test_poss_resend_on_a_mass_cancel_drop_copy_depends_on_the_cause(running: Venue) -> None:
     session = await make_session(running, JournalState(poss_resend_below_cause={"sym-1": 40}))
     scopes = ScopeHistory([(0, Scope(frozenset({"ACME"})))])
-    copies = DropCopyDispatcher(session, session.owned, scopes, lambda _: None)
+    copies = DropCopyDispatcher(session, session.owned, scopes, lambda _: None, UTC_DATES)
     for cause in (39, 40):
         copies.on_records(FEED, cause, [mass_canceled(cause)], [None], Instant(0, 5))
     assert stored_messages(session) == [[b"97=Y", b"115=ACME-1"], [b"115=ACME-1", b"627=1"]]

@@ -1,8 +1,9 @@
 """Responses and their resends carry the request's routing fields (SubIDs, OnBehalfOf, DeliverTo), reversed."""
 
 import re
+from dataclasses import replace
 
-from gateway.order_entry.throttle import Throttle
+from exchange.records.trading.reference_data import SessionOptions
 from gateway.reports.mass_requests import MassRequests
 from tests.gateway.drop_copy.test_sessions import HEADER, HOP
 from tests.gateway.fix_client import FixClient, utc_now, values
@@ -106,7 +107,7 @@ async def answer(client: FixClient, msg_type: str, body: str) -> str:
 @on_uvloop
 async def test_rejects_carry_routing_fields_and_their_length_is_limited() -> None:
     async with venue(throttle_orders=2, throttle_burst=2, throttle_window_ms=60_000) as running:
-        running.gateway.order_entry.throttles[running.session()] = Throttle(running.gateway._limits)
+        running.session().entry = replace(running.session().entry, options=SessionOptions(throttle=True))
         client = await running.logged_on()
         terms = f"55=ALFA|54=1|60={utc_now()}|38=1|40=2|44=9.90|"
         assert await answer(client, "D", f"50={'T' * 65}|11=A1|{terms}") == (
