@@ -79,7 +79,7 @@ class RotatingLog:
         self._path: Path | None = None
         self._size = self._room = 0
 
-    def append(self, chunks: bytearray) -> None:
+    def append(self, chunks: bytes) -> None:
         """Write whole chunks, without syncing. Raises OSError if the disk fails."""
         if self._path is None or self._size + len(chunks) > self._room:
             self._path = self._rotate(len(chunks))

@@ -37,7 +37,8 @@ class MessageLog:
         self._directory = logs_directory(data_dir) / gateway
         self._limits = limits
         self._logs: dict[Path, RotatingLog] = {}
-        self._queue: dict[RotatingLog, bytearray] = {}
+        self._queue: dict[RotatingLog, list[bytes]] = {}
+        """Headers and data. They are joined only once, because a growing buffer is copied many times."""
         self._connection_ids = count(wall_time())  # unique across restarts
         self._thread = ThreadPoolExecutor(1, "message-log")
         self._writing: asyncio.Task[None] | None = None
@@ -65,11 +66,10 @@ class MessageLog:
         self.queued_bytes += size
         chunks = self._queue.get(target)
         if chunks is None:
-            chunks = self._queue[target] = bytearray()
+            chunks = self._queue[target] = []
             if self._writing is None:
                 self._writing = asyncio.get_running_loop().create_task(self._write_queue())
-        chunks += header
-        chunks += data
+        chunks += header, data
 
     async def close(self) -> None:
         """Write what is queued, unless the disk does not respond."""
@@ -89,15 +89,16 @@ class MessageLog:
                 self._count_dropped(size, reason)
         self._writing = None
 
-    def _write(self, batch: dict[RotatingLog, bytearray]) -> list[tuple[int, str]]:
+    def _write(self, batch: dict[RotatingLog, list[bytes]]) -> list[tuple[int, str]]:
         """Write a batch, on the thread. Return the size of each part that was not written, and the reason."""
         try:
             if shutil.disk_usage(self._data_dir).free < self._limits.message_log_free_bytes:
                 raise OSError(errno.ENOSPC, "free disk space is below message_log_free_bytes")
         except OSError as error:
-            return [(sum(map(len, batch.values())), reason_of(error))]
+            return [(sum(len(part) for parts in batch.values() for part in parts), reason_of(error))]
         failures = []
-        for target, chunks in batch.items():
+        for target, parts in batch.items():
+            chunks = b"".join(parts)
             try:
                 target.append(chunks)
             except OSError as error:
