@@ -138,7 +138,7 @@ async def test_sequence_gap_loads_a_new_snapshot(page: Page, traded: TradedVenue
 async def test_text_from_members_is_inert(page: Page, traded: TradedVenue) -> None:
     await page.goto(f"{traded.url}/#/sessions")
     await expect_rows(page, ".session-list tr:has-text('BOLT-1')", "BOLT-1 *Not connected BOLT Order entry * 5 6 0")
-    await expect(page.locator(".logons td.text")).to_contain_text(f"({HOSTILE})")
+    await expect(page.locator(".logons td.text")).to_contain_text("(<img/src...)")
     await expect(page.locator("main img")).to_have_count(0)
     await page.get_by_role("link", name="Trace").click()
     await page.locator("tr", has_text=HOSTILE).get_by_role("link").click()

@@ -55,7 +55,7 @@ def test_sessions_have_sequence_numbers_and_rejected_logons_are_grouped(traded: 
         "name": "ACME-1", "participant": "ACME", "purpose": "order_entry", "gateway": None,
         "next_in": 6, "next_out": 7, "in_flight": 0, "disabled": False,
     }  # fmt: skip
-    assert body["rejected_logons"][0]["reason"].endswith(f"({HOSTILE})")
+    assert body["rejected_logons"][0]["reason"].endswith("(<img/src...)")
 
 
 def test_latest_orders_are_newest_first(traded: TradedVenue) -> None:
