@@ -22,6 +22,12 @@ class CancelReason(IntEnum):
     """The session that entered the order disconnected and did not log on again within its grace period."""
     MIN_QTY_NOT_MET = 8
     """Less than MinQty(110) could trade on entry. The order has no fills."""
+    SELF_TRADE = 9
+    """Self-trade prevention canceled the order, or decremented it to nothing."""
+    AUCTION_REMAINDER = 10
+    """The order was valid only for an auction, which has ended."""
+    STOP_OUTSIDE_BAND = 11
+    """The limit price of a stop-limit order was outside the price band when the order was triggered."""
     INSTRUMENT_CHANGED = 60
     """The operator changed the instrument's tick size, lot size or assets."""
     DELISTED = 61

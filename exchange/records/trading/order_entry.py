@@ -60,10 +60,14 @@ class OrdStatus(IntEnum):
 
 
 class OrderType(IntEnum):
-    """FIX OrdType(40)."""
+    """FIX OrdType(40). A letter is stored as its value in base 36."""
 
     MARKET = 1
     LIMIT = 2
+    STOP = 3
+    STOP_LIMIT = 4
+    MARKET_TO_LIMIT = 20
+    """40=K."""
 
 
 class TimeInForce(IntEnum):
@@ -71,8 +75,21 @@ class TimeInForce(IntEnum):
 
     DAY = 0
     GOOD_TILL_CANCEL = 1
+    AT_THE_OPENING = 2
     IMMEDIATE_OR_CANCEL = 3
     FILL_OR_KILL = 4
+    GOOD_TILL_DATE = 6
+    AT_THE_CLOSE = 7
+
+
+class SelfTradeMode(IntEnum):
+    """FIX SelfMatchPreventionInstruction(2964): what happens when an incoming order would trade with its owner."""
+
+    CANCEL_NEWEST = 1
+    CANCEL_OLDEST = 2
+    CANCEL_BOTH = 3
+    DECREMENT = 100
+    """Both orders lose the smaller unfilled quantity. FIX reserves the values from 100 for bilateral use."""
 
 
 class MassScope(IntEnum):
@@ -89,6 +106,19 @@ class OrderOptions(Options, frozen=True):
 
     min_qty: Unsigned = 0
     """MinQty(110) in lots: the order is canceled without fills unless this much can trade on entry."""
+    stop_price: Unsigned = 0
+    """StopPx(99) in ticks. It is kept for reports after the order is triggered."""
+    max_floor: Unsigned = 0
+    """MaxFloor(111) in lots: the most that an iceberg displays."""
+    post_only: bool = False
+    """ExecInst(18)=6: the order may not trade on entry."""
+    expire_time: Unsigned = 0
+    """ExpireTime(126) of a GTD order, in nanoseconds UTC."""
+    expire_date: Unsigned = 0
+    """ExpireDate(432) of a GTD order, as the number YYYYMMDD: its last trading day."""
+    self_trade_mode: SelfTradeMode | None = None
+    self_trade_id: str | None = None
+    """SelfMatchPreventionID(2362): limits self-trade prevention to the participant's orders with the same ID."""
 
 
 class OrderAttributes(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):

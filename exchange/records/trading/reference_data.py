@@ -46,11 +46,17 @@ class InstrumentOptions(Options, frozen=True):
 
     - `price_band_bps`: the maximum distance of a limit price from the last trade price, in basis points (1,000 is 10%).
     - `base`, `quote`: the assets of its trades. None selects the default; see Listing.
+    - `protection_ticks`: the maximum distance at which a market or stop order trades from the best or its stop price.
+    - `reference_price`: in ticks, the reference price of auctions until the first trade.
+    - `volatility_auction_s`: if set, a trade outside the price band starts an auction of this duration instead.
     """
 
     price_band_bps: _Positive | None = None
     base: _Text | None = None
     quote: _Text | None = None
+    protection_ticks: _Positive | None = None
+    reference_price: _Positive | None = None
+    volatility_auction_s: _Positive | None = None
 
 
 class Listing(Payload, frozen=True):
@@ -168,6 +174,7 @@ class SessionOptions(Options, frozen=True):
     - `password_change`: whether a Logon may carry NewPassword(925).
     - `stale_after_s`: resent orders and replaces that are older than this are rejected. 0 disables the check.
     - `orders_at_logon`: whether the status of the session's live orders is reported after each Logon.
+    - `self_trade_prevention`: the lowercase name of the SelfTradeMode for orders that have none.
     """
 
     committed: int | None = None
@@ -193,6 +200,7 @@ class SessionOptions(Options, frozen=True):
     password_change: bool = False
     stale_after_s: int = 30
     orders_at_logon: bool = False
+    self_trade_prevention: str | None = None
 
 
 NO_OPTIONS = SessionOptions()

@@ -43,6 +43,8 @@ class RejectReason(IntEnum):
     """TimeInForce(59) is not supported or, in a replace, is not valid for a resting order."""
     UNSUPPORTED_TERM = 16
     """The order has an unsupported attribute, such as a stop price or a display quantity."""
+    INVALID_EXPIRY = 80
+    """A GTD order has no ExpireTime(126) or ExpireDate(432), has both, or has expired; or another order has one."""
     PRICE_MISSING = 6
     """A limit order without Price(44)."""
     PRICE_MALFORMED = 7
@@ -57,6 +59,10 @@ class RejectReason(IntEnum):
     """OrderQty(38) is not a multiple of the instrument's lot."""
     QUANTITY_TOO_LARGE = 12
     """OrderQty(38) exceeds the instrument's maximum order size."""
+    INVALID_STOP_PRICE = 81
+    """StopPx(99) is missing from a stop or stop-limit order, or present in another order."""
+    INVALID_MAX_FLOOR = 82
+    """MaxFloor(111) exceeds OrderQty(38), or the order cannot rest with a limit price."""
     UNKNOWN_ACCOUNT = 14
     """Account(1) belongs to another participant, or is not one of this participant's registered accounts."""
     ORDER_MOVED = 62
@@ -71,8 +77,22 @@ class RejectReason(IntEnum):
     """OrigClOrdID(41) of a cancel or replace was superseded by an earlier replace."""
     INSTRUMENT_HALTED = 30
     """The operator has halted the instrument: nothing enters its book until it is resumed."""
+    MARKET_CLOSED = 83
+    """The instrument is closed."""
+    WRONG_PHASE = 84
+    """The current trading phase does not accept this order type, time in force or instruction."""
     PRICE_OUTSIDE_BAND = 31
     """Price(44) is further from the last trade's price than the instrument's band allows."""
+    STOP_PRICE_REACHED = 85
+    """The last trade price has already reached StopPx(99)."""
+    POST_ONLY_WOULD_TRADE = 86
+    """A post-only order would trade on entry."""
+    NO_OPPOSITE_ORDERS = 87
+    """A market-to-limit order has no opposite order to take its price from."""
+    NOTIONAL_TOO_LARGE = 88
+    """The order's value exceeds the participant's maximum notional."""
+    TOO_MANY_OPEN_ORDERS = 89
+    """The participant has its maximum number of open orders in this partition."""
     PRICE_BOUND_REQUIRED = 32
     """A credit-checked participant sent a market order, and no price band is in effect to bound its price."""
     INSUFFICIENT_CREDIT = 33

@@ -39,6 +39,13 @@ class TradingPhase(IntEnum):
     """No order may enter the book. Resting orders may be reduced or canceled."""
     DELISTED = 3
     """The instrument is no longer listed in this partition, and has no orders."""
+    CLOSED = 4
+    """As HALTED, but part of the schedule."""
+    OPENING_AUCTION = 5
+    REOPENING_AUCTION = 6
+    CLOSING_AUCTION = 7
+    VOLATILITY_AUCTION = 8
+    """In the four auction phases, orders are collected without matching, and the book may be crossed."""
 
 
 class TapeRecord(Payload, frozen=True):
@@ -149,6 +156,40 @@ class Trade(TapeRecord, frozen=True, tag=Kind.TRADE.value):
         return self.maker.attributes.symbol
 
 
+class AuctionTrade(Trade, frozen=True, tag=Kind.AUCTION_TRADE.value):
+    """A trade at the price of an auction. It has no aggressor: `maker` is the buy order and `taker` the sell order."""
+
+
+class TradeAmended(TapeRecord, frozen=True, tag=Kind.TRADE_AMENDED.value):
+    """The operator busted or corrected a trade. `ordinal` is the maker's report, `ordinal + 1` the taker's.
+
+    `trade_cause`, `trade_number` and `trade_time` are those of the Trade. `ref_cause` and `ref_ordinal` identify the
+    maker's latest report of it: the Trade or an earlier correction. `price` and `quantity` replace `old_price` and
+    `old_quantity`; a bust has quantity 0. Each half has its order's state after the amendment.
+    """
+
+    trade_cause: int
+    trade_number: int
+    trade_time: int
+    ref_cause: int
+    ref_ordinal: int
+    is_auction: bool
+    units: Units
+    old_price: int
+    old_quantity: int
+    price: int
+    quantity: int
+    maker: TradeHalf
+    taker: TradeHalf
+    maker_status: OrdStatus
+    taker_status: OrdStatus
+
+    @property
+    def symbol(self) -> str:
+        """The instrument that traded."""
+        return self.maker.attributes.symbol
+
+
 class OrderCanceled(OrderReport, frozen=True, tag=Kind.ORDER_CANCELED.value):
     """An order was canceled before it was completely filled.
 
@@ -204,6 +245,27 @@ class OrderRestated(OrderReport, frozen=True, tag=Kind.ORDER_RESTATED.value):
 
     Restatements follow all of that day's expiries.
     """
+
+
+class OrderTriggered(OrderReport, frozen=True, tag=Kind.ORDER_TRIGGERED.value):
+    """A stop order has become a market order, or a stop-limit order a limit order. Any fills follow."""
+
+
+class OrderReduced(OrderReport, frozen=True, tag=Kind.ORDER_REDUCED.value):
+    """Self-trade prevention has decremented an order's quantity. The order is still live, with its time priority."""
+
+
+class OrderDisplayed(TapeRecord, frozen=True, tag=Kind.ORDER_DISPLAYED.value):
+    """An order rests in the book and displays `quantity` lots. It is not a report, and takes no ordinal.
+
+    Written only where readers cannot infer this from the reports (decision 87).
+    """
+
+    order_position: int
+    symbol: str
+    side: Side
+    price: int
+    quantity: int
 
 
 class StatusReport(OrderReport, frozen=True):
@@ -278,6 +340,19 @@ class InstrumentStateChanged(TapeRecord, frozen=True, tag=Kind.INSTRUMENT_STATE_
     phase: TradingPhase
 
 
+class AuctionIndicated(TapeRecord, frozen=True, tag=Kind.AUCTION_INDICATED.value):
+    """The outcome that an instrument's auction would have now, in ticks and lots. It takes no ordinal.
+
+    `price` is None if nothing would trade. `surplus` is the quantity that would be left over on `surplus_side`.
+    """
+
+    symbol: str
+    price: int | None
+    volume: Notional
+    surplus: Notional
+    surplus_side: Side | None
+
+
 class ListingChanged(TapeRecord, frozen=True, tag=Kind.LISTING_CHANGED.value):
     """An instrument was changed or relisted. Later records about its live orders and trades are in `units`."""
 
@@ -322,6 +397,8 @@ ReportPayload = (
     | ReplaceRejected
     | OrderExpired
     | OrderRestated
+    | OrderTriggered
+    | OrderReduced
     | OrderStatus
     | StatusUnknown
     | OrderListed
@@ -334,6 +411,10 @@ ReportPayload = (
 TapePayload = (
     ReportPayload
     | Trade
+    | AuctionTrade
+    | TradeAmended
+    | OrderDisplayed
+    | AuctionIndicated
     | InstrumentStateChanged
     | ListingChanged
     | KillSwitchChanged

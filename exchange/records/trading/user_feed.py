@@ -24,6 +24,7 @@ class Liquidity(IntEnum):
 
     ADDED = 1
     REMOVED = 2
+    AUCTION = 4
 
 
 class Fill(OrderReport, frozen=True, tag=Kind.FILL.value):
