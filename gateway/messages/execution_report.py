@@ -54,6 +54,10 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     CancelReason.MARKET_REMAINDER: "378=99\x0158=MARKET_REMAINDER: unfilled quantity of a market order\x01",
     CancelReason.FILL_OR_KILL: "378=99\x0158=FILL_OR_KILL: the whole quantity could not trade at once\x01",
     CancelReason.MIN_QTY_NOT_MET: "378=99\x0158=MIN_QTY_NOT_MET: the minimum quantity could not trade at once\x01",
+    CancelReason.SELF_TRADE: "378=99\x0158=SELF_TRADE: the order would have traded with an order of its owner\x01",
+    CancelReason.AUCTION_REMAINDER: "378=99\x0158=AUCTION_REMAINDER: unfilled quantity at the end of the auction\x01",
+    CancelReason.STOP_OUTSIDE_BAND: "378=8\x0158=STOP_OUTSIDE_BAND: "
+    "the limit price was outside the price band when the order was triggered\x01",
     CancelReason.INSTRUMENT_CHANGED: "378=8\x0158=INSTRUMENT_CHANGED: the tick size or lot size was changed\x01",
     CancelReason.DELISTED: "378=8\x0158=DELISTED: the instrument was delisted\x01",
     CancelReason.INSTRUMENT_MOVED: "378=8\x0158=INSTRUMENT_MOVED: the instrument was moved to another partition\x01",

@@ -103,19 +103,25 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         11,
         OTHER,
         "OrdType(40) is not supported for this request",
-        "Send 40=1 or 40=2. A replace requires 40=2.",
+        "Send 40=1, 2, 3, 4 or K. A replace cannot change the order type.",
     ),
     RejectReason.UNSUPPORTED_TIME_IN_FORCE: RejectMapping(
         11,
         OTHER,
         "TimeInForce(59) is not supported for this request",
-        "Send 59=0, 1, 3 or 4, or omit the tag. A replace allows only 0 and 1.",
+        "Send 59=0, 1, 2, 3, 4, 6 or 7, as the order type allows, or omit the tag. A replace cannot have 3 or 4.",
     ),
     RejectReason.UNSUPPORTED_TERM: RejectMapping(
         11,
         OTHER,
         "the request has a field that the venue does not support",
         "Omit the named tag. The venue does not ignore it, because that would change the meaning of the order.",
+    ),
+    RejectReason.INVALID_EXPIRY: RejectMapping(
+        OTHER,
+        OTHER,
+        "ExpireTime(126) or ExpireDate(432) is not valid for this order",
+        "With 59=6, send exactly one of them, not in the past. Otherwise omit both.",
     ),
     RejectReason.PRICE_MISSING: RejectMapping(OTHER, None, "a limit order needs Price(44)", "Send Price(44)."),
     RejectReason.PRICE_MALFORMED: RejectMapping(
@@ -139,6 +145,18 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     ),
     RejectReason.QUANTITY_TOO_LARGE: RejectMapping(
         3, OTHER, "OrderQty(38) exceeds the maximum size", "Split the order."
+    ),
+    RejectReason.INVALID_STOP_PRICE: RejectMapping(
+        OTHER,
+        OTHER,
+        "StopPx(99) is not valid for this order",
+        "With 40=3 or 40=4, send a positive multiple of the tick size. Otherwise omit it.",
+    ),
+    RejectReason.INVALID_MAX_FLOOR: RejectMapping(
+        13,
+        OTHER,
+        "MaxFloor(111) is not valid for this order",
+        "Send a positive multiple of the lot size, at most OrderQty(38), on an order that can rest at a limit price.",
     ),
     RejectReason.UNKNOWN_ACCOUNT: RejectMapping(
         15,
@@ -180,14 +198,47 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.INSTRUMENT_HALTED: RejectMapping(
         2, OTHER, "the instrument is halted", "Wait until trading resumes. Cancels are accepted during a halt."
     ),
+    RejectReason.MARKET_CLOSED: RejectMapping(
+        2, OTHER, "the instrument is closed", "Wait until it opens. Cancels and quantity reductions are accepted."
+    ),
+    RejectReason.WRONG_PHASE: RejectMapping(
+        11,
+        OTHER,
+        "the current trading phase does not accept this kind of order",
+        "Change the order type, time in force or instruction, or wait for a phase that accepts it.",
+    ),
     RejectReason.PRICE_OUTSIDE_BAND: RejectMapping(
         OTHER, OTHER, "Price(44) is too far from the last trade's price", "Send a price within the allowed range."
+    ),
+    RejectReason.STOP_PRICE_REACHED: RejectMapping(
+        OTHER,
+        OTHER,
+        "the last trade price has already reached StopPx(99)",
+        "Send a buy stop above the last trade price, a sell stop below it, or a market or limit order.",
+    ),
+    RejectReason.POST_ONLY_WOULD_TRADE: RejectMapping(
+        OTHER, OTHER, "the post-only order would trade on entry", "Send a less aggressive price, or omit 18=6."
+    ),
+    RejectReason.NO_OPPOSITE_ORDERS: RejectMapping(
+        OTHER, None, "a market-to-limit order needs an opposite order to take its price from", "Send a limit order."
+    ),
+    RejectReason.NOTIONAL_TOO_LARGE: RejectMapping(
+        3,
+        OTHER,
+        "the order's value exceeds the participant's maximum",
+        "Reduce the quantity, or ask the operator to raise `max_notional`.",
+    ),
+    RejectReason.TOO_MANY_OPEN_ORDERS: RejectMapping(
+        3,
+        None,
+        "the participant has its maximum number of open orders in this partition",
+        "Cancel an order, or ask the operator to raise `max_open_orders`.",
     ),
     RejectReason.PRICE_BOUND_REQUIRED: RejectMapping(
         11,
         None,
         "a credit-checked market order needs a price band in effect; send an IOC limit order",
-        "Send 40=2 and 59=3, with the worst acceptable price in Price(44).",
+        "Send the worst acceptable price in Price(44): 40=2 and 59=3, 40=2 for an auction, or 40=4 for a stop order.",
     ),
     RejectReason.INSUFFICIENT_CREDIT: RejectMapping(
         3,
