@@ -247,6 +247,21 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "If the account has the funds, send the request again shortly with a new ClOrdID. Otherwise deposit funds or "
         "cancel orders.",
     ),
+    RejectReason.TRADE_TOO_OLD: RejectMapping(
+        None,
+        None,
+        "the trade is too old to bust or correct",
+        "Settle the difference with ledger transfers. This applies only to operator commands.",
+    ),
+    RejectReason.UNKNOWN_TRADE: RejectMapping(
+        None,
+        None,
+        "no trade has this ID",
+        "Use the trade's SecondaryExecID(527). This applies only to operator commands.",
+    ),
+    RejectReason.TRADE_BUSTED: RejectMapping(
+        None, None, "the trade is busted already", "A bust is final. This applies only to operator commands."
+    ),
     RejectReason.NOTHING_TO_DO: RejectMapping(
         None, None, "the command would change nothing", "No action is needed. This applies only to operator commands."
     ),

@@ -396,7 +396,7 @@ def test_every_reject_reason_is_tested() -> None:
     # An unknown participant cannot log on, NOTHING_TO_DO applies only to operator commands, and UNKNOWN_ACCOUNT has its
     # own test because it requires configured accounts.
     assert {code_of(it) for it in reject_texts} == {reason.name for reason in RejectReason} - {
-        "UNKNOWN_PARTICIPANT", "UNKNOWN_ACCOUNT", "NOTHING_TO_DO",
+        "UNKNOWN_PARTICIPANT", "UNKNOWN_ACCOUNT", "NOTHING_TO_DO", "TRADE_TOO_OLD", "UNKNOWN_TRADE", "TRADE_BUSTED",
         "KILL_SWITCH",  # tests/gateway/order_entry/test_kill_switch.py
         "INSTRUMENT_DELISTED", "UNITS_CHANGED", "ORDER_MOVED",  # tests/gateway/order_entry/test_instrument_changes.py
         "LATE_ORDER",  # tests/processes/test_stalls.py

@@ -6,6 +6,7 @@ outcome to the tape.
 
 from collections.abc import Callable
 from enum import IntEnum
+from typing import Annotated
 
 import msgspec
 
@@ -14,6 +15,9 @@ from exchange.records.kinds import Kind
 from exchange.records.platform.epochs import RecordsLost
 
 STREAM = "operator"
+
+DECIMAL_PATTERN = r"\A[0-9]{1,40}(\.[0-9]{1,40})?\Z"
+_DecimalText = Annotated[str, msgspec.Meta(pattern=DECIMAL_PATTERN)]
 
 
 class InstrumentHalted(Payload, frozen=True, tag=Kind.INSTRUMENT_HALTED.value):
@@ -36,6 +40,20 @@ class CancelOnBehalf(Payload, frozen=True, tag=Kind.CANCEL_ON_BEHALF.value):
     """Cancels the order at `order_position` on behalf of its member."""
 
     order_position: int
+    who: str
+    why: str
+
+
+class AmendTrade(Payload, frozen=True, tag=Kind.AMEND_TRADE.value):
+    """Busts or corrects the trade `<partition>-<trade_cause>-T<trade_number>`. A quantity of 0 is a bust.
+
+    `price` and `quantity` are decimal text, because only the matcher knows the trade's units. None keeps the value.
+    """
+
+    trade_cause: int
+    trade_number: int
+    price: _DecimalText | None
+    quantity: _DecimalText | None
     who: str
     why: str
 
@@ -80,7 +98,9 @@ class KillSwitchSet(Payload, frozen=True, tag=Kind.KILL_SWITCH_SET.value):
         return self.name == (session if self.scope is KillScope.SESSION else participant)
 
 
-OperatorCommand = RecordsLost | InstrumentHalted | InstrumentResumed | CancelOnBehalf | SessionReset | KillSwitchSet
+OperatorCommand = (
+    AmendTrade | RecordsLost | InstrumentHalted | InstrumentResumed | CancelOnBehalf | SessionReset | KillSwitchSet
+)
 _decode: Callable[[bytes], OperatorCommand] = msgspec.msgpack.Decoder(OperatorCommand).decode
 
 

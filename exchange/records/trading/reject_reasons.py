@@ -97,6 +97,12 @@ class RejectReason(IntEnum):
     """A credit-checked participant sent a market order, and no price band is in effect to bound its price."""
     INSUFFICIENT_CREDIT = 33
     """The order needs more than the unused part of the participant's budget in this partition."""
+    TRADE_TOO_OLD = 120
+    """The trade to bust or correct precedes the matcher's window of trades."""
+    UNKNOWN_TRADE = 121
+    """No trade has this ID."""
+    TRADE_BUSTED = 122
+    """The trade has already been busted."""
     NOTHING_TO_DO = 40
     """The operator command is already in effect."""
 

@@ -165,7 +165,7 @@ class TradeAmended(TapeRecord, frozen=True, tag=Kind.TRADE_AMENDED.value):
 
     `trade_cause`, `trade_number` and `trade_time` are those of the Trade. `ref_cause` and `ref_ordinal` identify the
     maker's latest report of it: the Trade or an earlier correction. `price` and `quantity` replace `old_price` and
-    `old_quantity`; a bust has quantity 0. Each half has its order's state after the amendment.
+    `old_quantity`; a bust keeps the price and has quantity 0. Each half has its order's state after the amendment.
     """
 
     trade_cause: int

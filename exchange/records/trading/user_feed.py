@@ -13,6 +13,7 @@ import msgspec
 from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
 from exchange.records.platform.projection import NotProjected
+from exchange.records.trading.order_entry import OrdStatus
 from exchange.records.trading.trade_tape import OrderReport, Report, ReportPayload
 
 ALL_PARTICIPANTS = "*"
@@ -34,6 +35,30 @@ class Fill(OrderReport, frozen=True, tag=Kind.FILL.value):
     last_qty: int
     liquidity: Liquidity
     trade_number: int
+
+
+class FillAmended(OrderReport, frozen=True, tag=Kind.FILL_AMENDED.value):
+    """One order's half of a TradeAmended, which describes the fields. A bust has `quantity` 0.
+
+    `ref_cause` and `ref_ordinal` identify this order's latest report of the trade, and form the ExecRefID(19).
+    """
+
+    trade_cause: int
+    trade_number: int
+    trade_time: int
+    ref_cause: int
+    ref_ordinal: int
+    old_price: int
+    old_quantity: int
+    price: int
+    quantity: int
+    liquidity: Liquidity
+    ord_status: OrdStatus
+
+    @property
+    def last_qty(self) -> int:
+        """LastQty(32) in lots: the corrected quantity, or the quantity that was busted."""
+        return self.quantity or self.old_quantity
 
 
 class FeedHeartbeat(Payload, frozen=True, tag=Kind.FEED_HEARTBEAT.value):
@@ -59,7 +84,7 @@ class NotDelivered(Payload, frozen=True, tag=Kind.NOT_DELIVERED.value):
     symbol_position: int
 
 
-UserFeedPayload = ReportPayload | Fill | FeedHeartbeat | NotDelivered | NotProjected
+UserFeedPayload = ReportPayload | Fill | FillAmended | FeedHeartbeat | NotDelivered | NotProjected
 """A record of a user stream or of its scope projection. Only a projection contains NotProjected."""
 
 decode_user_feed: Callable[[bytes], UserFeedPayload] = msgspec.msgpack.Decoder(UserFeedPayload).decode
