@@ -13,6 +13,7 @@ import msgspec
 from exchange.records.codec import Payload, try_decode
 from exchange.records.kinds import Kind
 from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading.phases import TradingPhase
 
 STREAM = "operator"
 
@@ -34,6 +35,36 @@ class InstrumentResumed(Payload, frozen=True, tag=Kind.INSTRUMENT_RESUMED.value)
     symbol: str
     who: str
     why: str
+
+
+OPERATOR_PHASES = (
+    TradingPhase.CLOSED,
+    TradingPhase.OPENING_AUCTION,
+    TradingPhase.CONTINUOUS,
+    TradingPhase.REOPENING_AUCTION,
+    TradingPhase.CLOSING_AUCTION,
+)
+"""The phases that a PhaseSet may name."""
+
+MAX_AUCTION_S = 86_400
+"""The longest duration in a PhaseSet."""
+
+
+class PhaseSet(Payload, frozen=True, tag=Kind.PHASE_SET.value):
+    """Sets the phase of one instrument, even a halted one, or with `symbol` None of all that are not halted.
+
+    An auction ends after `duration_s` seconds, unless that is 0.
+    """
+
+    symbol: str | None
+    phase: TradingPhase
+    duration_s: Annotated[int, msgspec.Meta(ge=0, le=MAX_AUCTION_S)]
+    who: str
+    why: str
+
+    def __post_init__(self) -> None:
+        if self.phase not in OPERATOR_PHASES or (self.duration_s and not self.phase.is_auction):
+            raise ValueError("the operator cannot set this phase, or it cannot have a duration")
 
 
 class CancelOnBehalf(Payload, frozen=True, tag=Kind.CANCEL_ON_BEHALF.value):
@@ -99,7 +130,14 @@ class KillSwitchSet(Payload, frozen=True, tag=Kind.KILL_SWITCH_SET.value):
 
 
 OperatorCommand = (
-    AmendTrade | RecordsLost | InstrumentHalted | InstrumentResumed | CancelOnBehalf | SessionReset | KillSwitchSet
+    AmendTrade
+    | RecordsLost
+    | InstrumentHalted
+    | InstrumentResumed
+    | PhaseSet
+    | CancelOnBehalf
+    | SessionReset
+    | KillSwitchSet
 )
 _decode: Callable[[bytes], OperatorCommand] = msgspec.msgpack.Decoder(OperatorCommand).decode
 

@@ -12,6 +12,7 @@ import msgspec
 
 from exchange.records.codec import MAX_INT, Options, Payload, try_decode
 from exchange.records.kinds import Kind
+from exchange.records.trading.phases import Schedule
 from exchange.records.trading.zone_offsets import ZoneOffsets
 
 STREAM = "refdata"
@@ -155,6 +156,14 @@ class CalendarSet(Payload, frozen=True, tag=Kind.CALENDAR_SET.value):
 
 
 CalendarRecord = DayEndSet | CalendarSet
+
+
+class ScheduleSet(Payload, frozen=True, tag=Kind.SCHEDULE_SET.value):
+    """Sets or changes the schedule of trading phases. None removes it."""
+
+    schedule: Schedule | None
+    who: str = CONFIG
+    why: str = ""
 
 
 class SessionOptions(Options, frozen=True):
@@ -318,7 +327,9 @@ ListingUpdate = InstrumentRelisted | InstrumentChanged | InstrumentDelisted
 
 _SessionUpdate = SessionConfigured | SessionRemoved | SessionDisabled | SessionEnabled
 
-RefdataRecord = ReferenceData | ListingUpdate | _SessionUpdate | DropCopyScopeSet | ResetScheduleSet | CalendarSet
+RefdataRecord = (
+    ReferenceData | ScheduleSet | ListingUpdate | _SessionUpdate | DropCopyScopeSet | ResetScheduleSet | CalendarSet
+)
 """Any record of the stream, including those that supersede an earlier one."""
 
 _decode: Callable[[bytes], RefdataRecord] = msgspec.msgpack.Decoder(RefdataRecord).decode

@@ -4,7 +4,6 @@ A Report is forwarded to its participant unchanged. A Trade becomes one Fill for
 """
 
 from collections.abc import Callable
-from enum import IntEnum
 
 import msgspec
 
@@ -13,6 +12,7 @@ from exchange.records.kinds import Kind
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.operator_commands import KillScope
 from exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Route, Side
+from exchange.records.trading.phases import TradingPhase as TradingPhase
 from exchange.records.trading.reference_data import Units, ValidUnits
 from exchange.records.trading.reject_reasons import RejectReason
 
@@ -28,24 +28,6 @@ MessagePack integers end at 2**64 - 1, so a larger notional is stored as decimal
 def pack_notional(notional: int) -> Notional:
     """Return the stored form of a notional."""
     return notional if notional < 2**64 else str(notional)
-
-
-class TradingPhase(IntEnum):
-    """The trading state of an instrument. Values are persisted and never change meaning."""
-
-    CONTINUOUS = 1
-    """Orders match on arrival."""
-    HALTED = 2
-    """No order may enter the book. Resting orders may be reduced or canceled."""
-    DELISTED = 3
-    """The instrument is no longer listed in this partition, and has no orders."""
-    CLOSED = 4
-    """As HALTED, but part of the schedule."""
-    OPENING_AUCTION = 5
-    REOPENING_AUCTION = 6
-    CLOSING_AUCTION = 7
-    VOLATILITY_AUCTION = 8
-    """In the four auction phases, orders are collected without matching, and the book may be crossed."""
 
 
 class TapeRecord(Payload, frozen=True):

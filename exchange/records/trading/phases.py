@@ -1,0 +1,65 @@
+"""Trading phases, and the schedule that selects them (docs/members/rules.md, trading phases)."""
+
+from enum import IntEnum
+from itertools import pairwise
+from typing import Annotated
+
+import msgspec
+
+from exchange.records.trading.zone_offsets import ZoneOffsets
+
+_TimeOfDay = Annotated[int, msgspec.Meta(ge=0, le=86_399)]
+_Weekday = Annotated[int, msgspec.Meta(ge=0, le=6)]
+
+
+class TradingPhase(IntEnum):
+    """The trading state of an instrument. Values are persisted and never change meaning."""
+
+    CONTINUOUS = 1
+    """Orders match on arrival."""
+    HALTED = 2
+    """No order may enter the book. Resting orders may be reduced or canceled."""
+    DELISTED = 3
+    """The instrument is no longer listed in this partition, and has no orders."""
+    CLOSED = 4
+    """As HALTED, but part of the schedule."""
+    OPENING_AUCTION = 5
+    REOPENING_AUCTION = 6
+    CLOSING_AUCTION = 7
+    VOLATILITY_AUCTION = 8
+    """In the four auction phases, orders are collected without matching, and the book may be crossed."""
+
+    @property
+    def is_auction(self) -> bool:
+        """Whether orders are collected for an uncross."""
+        return self >= TradingPhase.OPENING_AUCTION
+
+
+class Schedule(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
+    """The times at which the phases begin, in seconds after midnight in `zone`. None omits an auction.
+
+    They apply on `weekdays` (0 is Monday), except on `holidays` (numbers of the form YYYYMMDD).
+    """
+
+    opening_auction: _TimeOfDay | None
+    continuous: _TimeOfDay
+    closing_auction: _TimeOfDay | None
+    close: _TimeOfDay
+    zone: ZoneOffsets
+    weekdays: Annotated[tuple[_Weekday, ...], msgspec.Meta(min_length=1)] = (0, 1, 2, 3, 4)
+    holidays: tuple[int, ...] = ()
+
+    def __post_init__(self) -> None:
+        if any(earlier >= later for (earlier, _), (later, _) in pairwise(self.transitions)):
+            raise ValueError("the times must be in ascending order")
+
+    @property
+    def transitions(self) -> list[tuple[int, TradingPhase]]:
+        """The time of day and the new phase of each transition."""
+        transitions = (
+            (self.opening_auction, TradingPhase.OPENING_AUCTION),
+            (self.continuous, TradingPhase.CONTINUOUS),
+            (self.closing_auction, TradingPhase.CLOSING_AUCTION),
+            (self.close, TradingPhase.CLOSED),
+        )
+        return [(time, phase) for time, phase in transitions if time is not None]
