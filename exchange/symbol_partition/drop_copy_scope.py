@@ -13,10 +13,12 @@ from exchange.records.trading.trade_tape import (
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
+    OrderReduced,
     OrderRejected,
     OrderReplaced,
     OrderReport,
     OrderRestated,
+    OrderTriggered,
     ReplaceRejected,
 )
 from exchange.records.trading.user_feed import Fill, NotDelivered
@@ -28,6 +30,8 @@ OrderEvent = (
     | OrderReplaced
     | OrderExpired
     | OrderRestated
+    | OrderTriggered
+    | OrderReduced
     | OrderRejected
     | CancelRejected
     | ReplaceRejected

@@ -35,9 +35,11 @@ from exchange.records.trading.order_entry import (
     StatusRequest,
 )
 from exchange.records.trading.trade_tape import (
+    AuctionIndicated,
     InstrumentStateChanged,
     ListingChanged,
     MassResponse,
+    OrderDisplayed,
     OrderRejected,
     OrderReport,
     RequestRejected,
@@ -150,6 +152,8 @@ def _matches_instrument(symbol: str, record: Payload) -> bool:
         case OrderReport() | NewOrder():
             return record.attributes.symbol == symbol
         case Trade() | OrderRejected() | StatusUnknown() | MassResponse() | InstrumentStateChanged() | ListingChanged():
+            return record.symbol == symbol
+        case OrderDisplayed() | AuctionIndicated():
             return record.symbol == symbol
         case ChangeRequest() | StatusRequest() | InvalidOrder() | MassRequest():
             return record.symbol == symbol

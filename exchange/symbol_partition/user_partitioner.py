@@ -13,7 +13,7 @@ from exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from exchange.records.record import Destination, Outputs
 from exchange.records.trading import heartbeat, reference_data, trade_tape
 from exchange.records.trading.reference_data import ParticipantAdded, decode_reference_data
-from exchange.records.trading.trade_tape import Report, Trade, TradeHalf, decode_tape
+from exchange.records.trading.trade_tape import AuctionTrade, Report, Trade, TradeHalf, decode_tape
 from exchange.records.trading.user_feed import (
     ALL_PARTICIPANTS,
     FeedHeartbeat,
@@ -28,6 +28,7 @@ VERSION = 3
 
 _ADDED = Liquidity.ADDED
 _REMOVED = Liquidity.REMOVED
+_AUCTION = Liquidity.AUCTION
 _TAPE = trade_tape.STREAM
 _INPUT_STREAMS = (_TAPE, heartbeat.STREAM, reference_data.STREAM)
 _STATE = "state"
@@ -58,7 +59,7 @@ class UserPartitioner:
                 record = decode_tape(payload)
             except DECODE_ERRORS:
                 return ()
-            if type(record) is Trade:
+            if type(record) is Trade or type(record) is AuctionTrade:
                 return self._deliver_fills(record)
             destination = self._destinations.get(record.participant) if isinstance(record, Report) else None
             return () if destination is None else ((destination, payload),)
@@ -117,9 +118,10 @@ class UserPartitioner:
 
 def split_trade(trade: Trade) -> tuple[Fill, Fill]:
     """Return the maker's fill and the taker's fill. Neither identifies the counterparty."""
+    is_auction = type(trade) is AuctionTrade
     return (
-        _build_fill(trade, trade.maker, trade.ordinal, _ADDED),
-        _build_fill(trade, trade.taker, trade.ordinal + 1, _REMOVED),
+        _build_fill(trade, trade.maker, trade.ordinal, _AUCTION if is_auction else _ADDED),
+        _build_fill(trade, trade.taker, trade.ordinal + 1, _AUCTION if is_auction else _REMOVED),
     )
 
 

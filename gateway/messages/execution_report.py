@@ -21,18 +21,20 @@ from exchange.records.trading.trade_tape import (
     OrderCanceled,
     OrderExpired,
     OrderListed,
+    OrderReduced,
     OrderRejected,
     OrderReplaced,
     OrderReport,
     OrderRestated,
     OrderStatus,
+    OrderTriggered,
     ReplaceRejected,
     Report,
     RequestRejected,
     StatusReport,
     StatusUnknown,
 )
-from exchange.records.trading.user_feed import Fill
+from exchange.records.trading.user_feed import Fill, Liquidity
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
@@ -69,6 +71,20 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
 }
 """Tags 378 and 58 for each kind of unsolicited cancel."""
 
+# ExecRestatementReason(378): 1 is GT Renewal, without a corporate action, and 5 is Partial Decline of OrderQty.
+_RESTATEMENT_FIELDS: Final[dict[type[Report], str]] = {
+    OrderRestated: "378=1\x01",
+    OrderTriggered: "636=Y\x01378=99\x0158=TRIGGERED: a trade reached the stop price\x01",
+    OrderReduced: "378=5\x0158=SELF_TRADE: decremented instead of trading with an order of its owner\x01",
+}
+"""The fields that distinguish the reports with ExecType(150)=D."""
+
+_LIQUIDITY_FIELDS: Final = {
+    Liquidity.ADDED: "851=1\x01",
+    Liquidity.REMOVED: "851=2\x01",
+    Liquidity.AUCTION: "58=LIQUIDITY_AUCTION\x01",  # FIX 4.4 lacks 851=4, which the translation derives from this
+}
+
 _RequestReject = CancelRejected | OrderRejected | ReplaceRejected
 _REQUEST_TYPES: Final[dict[type[Report], bytes]] = {
     OrderRejected: NEW_ORDER_SINGLE,
@@ -77,7 +93,7 @@ _REQUEST_TYPES: Final[dict[type[Report], bytes]] = {
 }
 _MASS_CANCEL: Final = CancelReason.MASS_CANCEL
 _DIGITS: Final = "0123456789ABCDEF"
-"""The FIX character of an OrdStatus or Liquidity, by value. Indexing is faster than formatting an enum."""
+"""The FIX character of an OrdStatus, by value. Indexing is faster than formatting an enum."""
 
 
 def render(report: Report, partition: str, session: str, routed: bool = True, dates: TradeDates = UTC_DATES) -> Message:
@@ -114,7 +130,7 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
         )
         text = (
             f"{text}\x01{texts.price_fields[order.price]}32={quantities[report.last_qty]}\x01"
-            f"31={texts.prices[report.last_px]}\x01851={_DIGITS[report.liquidity]}\x01"
+            f"31={texts.prices[report.last_px]}\x01{_LIQUIDITY_FIELDS[report.liquidity]}"
             f"151={quantities[report.leaves_qty]}\x0114={quantities[cum_qty]}\x016={avg_px}\x01"
             f"75={dates.format(report.transact_time)}\x0160={TIME_TEXTS[report.transact_time]}\x01"
         )
@@ -124,10 +140,9 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
         text = _format_replaced(report, partition, session)
     elif type(report) is OrderExpired:
         text = _format_order(report, partition, _format_event(report, partition, "C", "C", report.cl_ord_id))
-    elif type(report) is OrderRestated:
+    elif type(report) is OrderRestated or type(report) is OrderTriggered or type(report) is OrderReduced:
         event = _format_event(report, partition, "D", derive_ord_status(report), report.cl_ord_id)
-        # ExecRestatementReason(378)=1: a good-till order is renewed, without a corporate action (FIX 4.4 vol. 6).
-        text = _format_order(report, partition, event) + "378=1\x01"
+        text = _format_order(report, partition, event) + _RESTATEMENT_FIELDS[type(report)]
     elif type(report) is OrderStatus or type(report) is OrderListed:
         text = _format_status(report, partition)
     else:

@@ -13,7 +13,7 @@ from gateway.fix.dictionary.tags import HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE
 from gateway.fix.reject_reasons import OTHER
 from gateway.messages.execution_report import derive_ord_status
 from gateway.messages.trade_dates import UTC_DATES, TradeDates
-from gateway.messages.value_texts import TIME_TEXTS, UNIT_TEXTS, average_price, format_optional
+from gateway.messages.value_texts import ORDER_TYPE_CODES, TIME_TEXTS, UNIT_TEXTS, average_price, format_optional
 
 FOREVER: Final = 2**63
 """A time later than that of any record, in nanoseconds UTC."""
@@ -169,6 +169,6 @@ def trade_capture_report(
         f"32={texts.quantities[fill.last_qty]}\x0131={texts.prices[fill.last_px]}\x0175={trade_date}\x01"
         f"6={average_price(fill.notional, fill.cum_qty, fill.units)}\x0160={time}\x01"
         f"552=1\x0154={attributes.side}\x0137={partition}-{fill.order_position}\x0111={fill.cl_ord_id}\x01"
-        f"{format_optional('1', attributes.account)}40={attributes.order_type}\x01"
+        f"{format_optional('1', attributes.account)}40={ORDER_TYPE_CODES[attributes.order_type]}\x01"
         f"58=LIQUIDITY_{fill.liquidity.name}\x01"
     ).encode("latin-1")

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from exchange.records.decimal_text import decimal_text
-from exchange.records.trading.order_entry import OrderOptions
+from exchange.records.trading.order_entry import OrderOptions, OrderType
 from exchange.records.trading.reference_data import Units
 from exchange.records.trading.trade_tape import Notional
 from gateway.fix.codec.fields import timestamp_text
@@ -12,6 +12,10 @@ from gateway.fix.codec.fields import timestamp_text
 AVG_PX_DECIMALS: Final = 8
 """AvgPx(6) is rounded once, half up, to this many decimals, or to those of the tick size if it has more."""
 
+ORDER_TYPE_CODES: Final = {int(it): "K" if it is OrderType.MARKET_TO_LIMIT else str(int(it)) for it in OrderType}
+"""OrdType(40) for each OrderType."""
+
+_STOP_TYPES: Final = (OrderType.STOP, OrderType.STOP_LIMIT)
 _CACHE_SIZE: Final = 16_384
 _SharedAttributes = tuple[str | None, str, int, int, int, OrderOptions | None]
 """The account, symbol, side, order type, time in force and options of an order."""
@@ -55,10 +59,24 @@ class UnitTexts:
     def _format_attributes(self, shared: _SharedAttributes) -> str:
         """Format the attributes that precede OrderQty(38) in every type of ExecutionReport, including any options."""
         account, symbol, side, order_type, time_in_force, options = shared
-        text = f"{format_optional('1', account)}55={symbol}\x0154={side}\x0140={order_type}\x0159={time_in_force}\x01"
-        if options is not None and options.min_qty:
-            text += f"110={self.quantities[options.min_qty]}\x01"
-        return text
+        code = ORDER_TYPE_CODES.get(order_type, order_type)
+        text = f"{format_optional('1', account)}55={symbol}\x0154={side}\x0140={code}\x0159={time_in_force}\x01"
+        if options is not None:
+            text += self._format_options(options)
+        # WorkingIndicator(636): a triggered stop order has another order type.
+        return f"{text}636=N\x01" if order_type in _STOP_TYPES else text
+
+    def _format_options(self, options: OrderOptions) -> str:
+        """Format the options, except those of self-trade prevention, for which FIX 4.4 has no tags (decision 91)."""
+        fields = (
+            ("110", options.min_qty and self.quantities[options.min_qty]),
+            ("99", options.stop_price and self.prices[options.stop_price]),
+            ("111", options.max_floor and self.quantities[options.max_floor]),
+            ("18", options.post_only and "6"),
+            ("126", options.expire_time and timestamp_text(options.expire_time).decode()),
+            ("432", options.expire_date),
+        )
+        return "".join(f"{tag}={value}\x01" for tag, value in fields if value)
 
 
 UNIT_TEXTS: Final = _Cache(UnitTexts)

@@ -22,6 +22,7 @@ from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.order_entry.admission import RoutedRequest, admit
 from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
 from gateway.order_entry.converter import MASS_REQUEST_TYPES, SINGLE_REQUEST_TYPES, RequestConverter, SessionReject
+from gateway.order_entry.order_options import list_default_fields
 from gateway.order_entry.order_reports import OrderReports
 from gateway.order_entry.order_streams import OrderStreams
 from gateway.order_entry.stall_gate import StallGate
@@ -159,15 +160,15 @@ class OrderEntryHandler(SessionHandler):
     def on_messages(self, messages: Sequence[ApplicationMessage], now: Instant) -> None:
         entry, sequenced = self._session.entry, self.orders.sequenced
         convert, home = self._application.converter.convert, entry.home_partition
-        account = entry.options.default_account
-        default_account = None if account is None else account.encode("latin-1")
+        defaults = list_default_fields(entry.options)
         is_unrestricted = self._throttle is None and not self._gate.closed_partitions(now.monotonic)
         staged: dict[str, tuple[ApplicationMessage, list[bytes]]] = {}
         for message in messages:
             if sequenced and message.msg_seq_num in sequenced:
                 continue  # deduplicate before admission, which might now give a different result
-            if default_account is not None and message.msg_type == NEW_ORDER_SINGLE:
-                message.fields.setdefault(b"1", default_account)
+            if defaults and message.msg_type == NEW_ORDER_SINGLE:
+                for tag, value in defaults:
+                    message.fields.setdefault(tag, value)
             outcome: tuple[str | tuple[str, ...], OrderStreamPayload] | SessionReject
             # The exact type excludes SlowPathRequest, whose extra fields only `admit` handles.
             if is_unrestricted and type(message) is ApplicationMessage and message.msg_type in SINGLE_REQUEST_TYPES:

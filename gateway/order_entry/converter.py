@@ -6,12 +6,10 @@ decoded as Latin-1, which preserves every byte.
 """
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol, TypeVar
+from typing import Protocol
 
-from exchange.records.decimal_text import decimal_text
 from exchange.records.trading.listings import Listings
 from exchange.records.trading.order_entry import (
     NO_ORDER,
@@ -26,7 +24,6 @@ from exchange.records.trading.order_entry import (
     NewOrder,
     NewOrderInUnits,
     OrderAttributes,
-    OrderOptions,
     OrderType,
     PossDupRequest,
     ReplaceOrder,
@@ -42,10 +39,7 @@ from gateway.fix.codec.fields import (
     DECIMAL_DIGITS,
     MAX_ECHO_BYTES,
     Fields,
-    NotANumberError,
-    OffUnitError,
     parse_timestamp,
-    parse_units,
     parse_unsigned,
 )
 from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
@@ -62,6 +56,15 @@ from gateway.fix.instant import NANOSECONDS_PER_SECOND
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.limits import DEFAULT_GATEWAY_LIMITS
 from gateway.messages.dictionary.order_tags import ZERO, describe_unsupported_field
+from gateway.messages.value_texts import ORDER_TYPE_CODES
+from gateway.order_entry.field_parsers import (
+    PRICE_REJECTIONS,
+    QUANTITY_REJECTIONS,
+    InvalidRequestError,
+    SupportedValues,
+    UnitParser,
+)
+from gateway.order_entry.order_options import AmountParser, lacks_options, parse_instructions
 
 SINGLE_REQUEST_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)
@@ -77,10 +80,9 @@ SingleRequest = NewOrder | InvalidOrder | CancelOrder | InvalidCancel | ReplaceO
 # Reports are rendered as FIX 4.4, which lacks H (sell undisclosed). A reject of 54=H has 54=7 (undisclosed).
 _FIX_SIDES = {code: side for side, code in SIDE_CODES.items()} | {b"H": 7}
 _LIMIT = int(OrderType.LIMIT)
+_PRICED_TYPES = frozenset((_LIMIT, int(OrderType.STOP_LIMIT)))
+_PRICED_TYPES_IN_REPLACE = _PRICED_TYPES | {int(OrderType.MARKET_TO_LIMIT)}
 _CURRENCY_PAIR = re.compile(rb"(\w{3,})/\w{3,}")
-_ALLOWED_NUMBERS_TEXT = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
-_MAX_CACHED_VALUES = 16_384
-_Value = TypeVar("_Value", bound=int)
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,89 +102,24 @@ class ReferenceView(Protocol):
         """The listed and the delisted instruments."""
 
 
-class _NumberRejections(NamedTuple):
-    """The reject reasons for an invalid price or quantity."""
-
-    missing: RejectReason
-    malformed: RejectReason
-    off_unit: RejectReason
-    unit: bytes
-
-
-_PRICE_REJECTIONS = _NumberRejections(
-    RejectReason.PRICE_MISSING, RejectReason.PRICE_MALFORMED, RejectReason.PRICE_OFF_TICK, b"tick"
-)
-_QUANTITY_REJECTIONS = _NumberRejections(
-    RejectReason.QUANTITY_MISSING, RejectReason.QUANTITY_MALFORMED, RejectReason.QUANTITY_OFF_LOT, b"lot"
-)
 _WRONG_SIDE = SessionReject(SessionRejectReason.VALUE_INCORRECT, b"54", "Side must be 1, 2, 5 or 6")
 _SCOPES = {
     ORDER_MASS_CANCEL_REQUEST: (b"530", {b"%X" % scope: scope for scope in range(1, 13)}),
     ORDER_MASS_STATUS_REQUEST: (b"585", {b"%d" % scope: scope for scope in range(1, 11)}),
 }
 """The tag with the scope of a mass request, and a map from its FIX values to the integers stored in records."""
-_REQUEST_IDENTIFIERS = (b"11", b"41", b"55", b"37", b"1", b"790")
+_REQUEST_IDENTIFIERS = (b"11", b"41", b"55", b"37", b"1", b"790", b"2362")
 
 
-class _InvalidRequestError(Exception):
-    """An invalid request. This module catches it and produces a record for the matcher to reject."""
-
-    def __init__(self, reject_reason: RejectReason, value: bytes = b"", explanation: bytes = b"") -> None:
-        super().__init__(reject_reason.name)
-        self.reject_reason = reject_reason
-        self.detail = b"; ".join(filter(None, (value[:MAX_ECHO_BYTES], explanation))).decode("latin-1")
-
-
-class _SupportedValues(dict[bytes, _Value]):
-    """Maps the supported FIX values of a field to those stored in records. Any other raises _InvalidRequestError."""
-
-    def __init__(self, reject_reason: RejectReason, values: Iterable[_Value]) -> None:
-        super().__init__((b"%d" % value, value) for value in values)
-        self._reject_reason = reject_reason
-
-    def __missing__(self, text: bytes) -> _Value:
-        raise _InvalidRequestError(self._reject_reason, text, b"allowed: " + b", ".join(self))
-
-
-_SIDES = _SupportedValues(RejectReason.UNSUPPORTED_SIDE, Side)
-_ORDER_TYPES = _SupportedValues(RejectReason.UNSUPPORTED_ORDER_TYPE, map(int, OrderType))
-_TIMES_IN_FORCE = _SupportedValues(RejectReason.UNSUPPORTED_TIME_IN_FORCE, map(int, TimeInForce))
-# Only resting orders can be replaced. Checking this here gives it precedence over price errors (docs/members/rules.md).
-_RESTING_ORDER_TYPES = _SupportedValues(RejectReason.UNSUPPORTED_ORDER_TYPE, (_LIMIT,))
-_RESTING_TIMES_IN_FORCE = _SupportedValues(
-    RejectReason.UNSUPPORTED_TIME_IN_FORCE, (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)
+_SIDES = SupportedValues(RejectReason.UNSUPPORTED_SIDE, {b"%d" % side: side for side in Side})
+_ORDER_TYPES = SupportedValues(
+    RejectReason.UNSUPPORTED_ORDER_TYPE, {code.encode(): value for value, code in ORDER_TYPE_CODES.items()}
 )
-
-
-class _UnitParser(dict[bytes | None, int]):
-    """Maps a positive decimal to ticks or lots. An invalid value, or None, raises _InvalidRequestError.
-
-    Values are parsed on first use and cached. The cache is cleared when it is full.
-    """
-
-    def __init__(self, mantissa: int, decimals: int, rejections: _NumberRejections) -> None:
-        super().__init__()
-        self._mantissa = mantissa
-        self._decimals = decimals
-        self._rejections = rejections
-
-    def __missing__(self, text: bytes | None) -> int:
-        rejections = self._rejections
-        if text is None:
-            raise _InvalidRequestError(rejections.missing)
-        try:
-            number = parse_units(text, self._mantissa, self._decimals)
-        except NotANumberError:
-            raise _InvalidRequestError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT) from None
-        except OffUnitError:
-            unit_size = b"%b size %b" % (rejections.unit, decimal_text(self._mantissa, self._decimals))
-            raise _InvalidRequestError(rejections.off_unit, text, unit_size) from None
-        if not number:
-            raise _InvalidRequestError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT)
-        if len(self) >= _MAX_CACHED_VALUES:
-            self.clear()
-        self[text] = number
-        return number
+_TIMES_IN_FORCE = SupportedValues(RejectReason.UNSUPPORTED_TIME_IN_FORCE, {b"%d" % it: int(it) for it in TimeInForce})
+# A live limit order is never IOC or FOK. Checking this here gives it precedence over price errors (rules.md).
+_RESTING_TIMES_IN_FORCE = SupportedValues(
+    RejectReason.UNSUPPORTED_TIME_IN_FORCE, {code: it for code, it in _TIMES_IN_FORCE.items() if code not in b"34"}
+)
 
 
 class _Listing:
@@ -195,8 +132,9 @@ class _Listing:
         tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = self.units = latest.units
         self.has_original_units = latest.units == listings.original_units[self.symbol]
         self.is_revised = self.symbol in listings.delisted or not isinstance(latest, InstrumentAdded)
-        self.ticks = _UnitParser(tick_mantissa, tick_decimals, _PRICE_REJECTIONS)
-        self.lots = _UnitParser(lot_mantissa, lot_decimals, _QUANTITY_REJECTIONS)
+        self.ticks = UnitParser(tick_mantissa, tick_decimals, PRICE_REJECTIONS)
+        self.lots = UnitParser(lot_mantissa, lot_decimals, QUANTITY_REJECTIONS)
+        self.amounts = AmountParser(latest.units, self.lots)
         pair = _CURRENCY_PAIR.fullmatch(symbol)
         self.base_currency = pair[1] if pair else b""
         """EUR for the symbol EUR/USD; empty if the symbol is not a currency pair."""
@@ -243,7 +181,7 @@ class RequestConverter:
         try:
             listing = listing or self._require_listing(fields[b"55"])
             return partition, _build_change_request(partition, message, route, listing, unsupported)
-        except _InvalidRequestError as error:
+        except InvalidRequestError as error:
             return partition, _build_invalid_request(partition, message, route, error.reject_reason, error.detail)
 
     def convert_slow_path(
@@ -307,14 +245,14 @@ class RequestConverter:
         targets, detail = tuple(self._references), ""
         try:
             if scope not in tuple(MassScope):
-                raise _InvalidRequestError(RejectReason.UNSUPPORTED_SCOPE, fields[scope_tag])
+                raise InvalidRequestError(RejectReason.UNSUPPORTED_SCOPE, fields[scope_tag])
             if symbol is not None:
                 targets = (self._require_listing(fields[b"55"]).partition,)
             if b"54" in fields:
                 side = _SIDES[fields[b"54"]]
             if unsupported := describe_unsupported_field(msg_type, fields):
-                raise _InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=unsupported)
-        except _InvalidRequestError as error:
+                raise InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=unsupported)
+        except InvalidRequestError as error:
             targets = (home_partition,)
             if reject_reason is None:
                 reject_reason, detail = error.reject_reason, error.detail
@@ -355,6 +293,13 @@ class RequestConverter:
         is_too_long = len(cl_ord_id) > limit or len(symbol) > limit or (account is not None and len(account) > limit)
         if is_too_long and (reject := self._validate_lengths(fields, (b"11", b"55", b"1"))):
             return reject
+        is_plain = lacks_options(fields)
+        if (
+            not is_plain
+            and len(fields.get(b"2362", b"")) > limit
+            and (reject := self._validate_lengths(fields, (b"2362",)))
+        ):
+            return reject
         try:
             listing = self._listings.get(symbol) or self._require_listing(symbol)
             side = _SIDES[fields[b"54"]]
@@ -362,11 +307,12 @@ class RequestConverter:
             # TimeInForce absent means day (FIX 4.4 vol. 3, TimeInForce).
             time_in_force = _TIMES_IN_FORCE[fields.get(b"59", b"0")]
             if unsupported or order_type != _LIMIT or (listing.base_currency and b"15" in fields):
-                _check_supported(fields, listing, order_type, unsupported)
-            price = listing.ticks[fields.get(b"44")] if order_type == _LIMIT else None
+                _check_supported(fields, listing, order_type in _PRICED_TYPES, unsupported)
+            instructions = None if is_plain else parse_instructions(fields)
+            price = listing.ticks[fields.get(b"44")] if order_type in _PRICED_TYPES else None
             quantity = listing.lots[fields.get(b"38")]
-            options = _parse_options(fields, listing) if b"110" in fields else None
-        except _InvalidRequestError as error:
+            options = None if is_plain else listing.amounts.add_to(instructions, fields)
+        except InvalidRequestError as error:
             partition = home_partition
             if error.reject_reason in UNIT_REJECTS and self._listings[symbol].is_revised:
                 # This may be a resend of an order that was valid before. The symbol's partition knows its ClOrdID.
@@ -433,7 +379,7 @@ class RequestConverter:
             return listing
         if self._find_listing(symbol.upper()):
             symbol = b"%b; %b is one" % (symbol, symbol.upper())
-        raise _InvalidRequestError(RejectReason.UNKNOWN_SYMBOL, symbol)
+        raise InvalidRequestError(RejectReason.UNKNOWN_SYMBOL, symbol)
 
 
 def _rank_listing(listings: Listings, symbol: str) -> tuple[bool, bool]:
@@ -445,43 +391,25 @@ def _rank_listing(listings: Listings, symbol: str) -> tuple[bool, bool]:
 def _build_change_request(
     partition: str, message: ApplicationMessage, route: Route, listing: _Listing, unsupported: bytes | None
 ) -> CancelOrder | ReplaceOrder:
-    """Build the record of a cancel or replace. Raises _InvalidRequestError."""
+    """Build the record of a cancel or replace. Raises InvalidRequestError."""
     fields = message.fields
     shared = _parse_change_fields(partition, message, route)
     side = _SIDES[fields[b"54"]]
     if message.msg_type == ORDER_CANCEL_REQUEST:
         return CancelOrder(*shared, side)
-    order_type = _RESTING_ORDER_TYPES[fields[b"40"]]
-    time_in_force = _RESTING_TIMES_IN_FORCE[fields[b"59"]] if b"59" in fields else None
-    _check_supported(fields, listing, order_type, unsupported)
-    price = listing.ticks[fields[b"44"]] if b"44" in fields else None
+    order_type = _ORDER_TYPES[fields[b"40"]]
+    times_in_force = _RESTING_TIMES_IN_FORCE if order_type == _LIMIT else _TIMES_IN_FORCE
+    time_in_force = times_in_force[fields[b"59"]] if b"59" in fields else None
+    is_priced, is_plain = order_type in _PRICED_TYPES_IN_REPLACE, lacks_options(fields)
+    _check_supported(fields, listing, is_priced, unsupported)
+    instructions = None if is_plain else parse_instructions(fields)
+    price = listing.ticks[fields[b"44"]] if is_priced and b"44" in fields else None
     quantity = listing.lots[fields[b"38"]] if b"38" in fields else None
-    options = _parse_options(fields, listing)
+    options = None if is_plain else listing.amounts.add_to(instructions, fields)
     values = *shared, _get_text(fields, b"1"), side, order_type, time_in_force, quantity, price, options
     if listing.has_original_units and partition == listing.partition:  # OrderID(37) can name another partition
         return ReplaceOrder(*values)
     return ReplaceOrderInUnits(*values, units=listing.units)
-
-
-def _parse_options(fields: Fields, listing: _Listing) -> OrderOptions | None:
-    """Parse the optional attributes of an order or replace that is otherwise valid. Raises _InvalidRequestError."""
-    min_qty = _parse_min_qty(fields, listing)
-    return OrderOptions(min_qty=min_qty) if min_qty else None
-
-
-def _parse_min_qty(fields: Fields, listing: _Listing) -> int:
-    text = fields.get(b"110", b"0")
-    if ZERO.fullmatch(text):
-        return 0
-    if _ORDER_TYPES[fields[b"40"]] == _LIMIT and fields.get(b"59", b"0") in _RESTING_TIMES_IN_FORCE:
-        # Smaller orders could not trade with a resting minimum, so the book could become crossed.
-        template = b"MinQty(110)=%b on a Day or GTC limit order; omit it or send an IOC order"
-    else:
-        with suppress(_InvalidRequestError):
-            if listing.lots[text] <= listing.lots[fields[b"38"]]:
-                return listing.lots[text]
-        template = b"MinQty(110)=%b; send a multiple of the lot size, at most OrderQty(38)"
-    raise _InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=template % text[:MAX_ECHO_BYTES])
 
 
 def _parse_change_fields(
@@ -530,19 +458,19 @@ def _get_text(fields: Fields, tag: bytes) -> str | None:
     return fields[tag].decode("latin-1") if tag in fields else None
 
 
-def _check_supported(fields: Fields, listing: _Listing, order_type: int, unsupported: bytes | None) -> None:
-    """Raise _InvalidRequestError for `unsupported`, or a field that conflicts with the order type or instrument."""
+def _check_supported(fields: Fields, listing: _Listing, is_priced: bool, unsupported: bytes | None) -> None:
+    """Raise InvalidRequestError for `unsupported`, or a field that conflicts with the order type or instrument."""
     base = listing.base_currency
     if unsupported:
         explanation = unsupported
-    elif order_type != _LIMIT and b"44" in fields and not ZERO.fullmatch(fields[b"44"]):
+    elif not is_priced and b"44" in fields and not ZERO.fullmatch(fields[b"44"]):
         explanation = b"Price(44)=%b on a market order; omit it or send a limit order" % fields[b"44"][:MAX_ECHO_BYTES]
     elif base and fields.get(b"15", base) != base:
         # For a currency pair, Currency(15) is the currency of OrderQty(38) (FIX 4.4 vol. 7, Foreign Exchange).
         explanation = b"Currency(15)=%b; omit it or send %b" % (fields[b"15"][:MAX_ECHO_BYTES], base)
     else:
         return
-    raise _InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=explanation)
+    raise InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=explanation)
 
 
 def order_position(order_id: bytes | None, symbol_partition: str) -> int | None:

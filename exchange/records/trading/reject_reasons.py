@@ -110,5 +110,12 @@ class RejectReason(IntEnum):
 ADMISSION_REJECTS = frozenset((RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED))
 """Rejects by the gateway's admission checks, whose result depends on timing. They do not consume the ClOrdID."""
 
-UNIT_REJECTS = frozenset((RejectReason.PRICE_OFF_TICK, RejectReason.QUANTITY_OFF_LOT))
+UNIT_REJECTS = frozenset(
+    (
+        RejectReason.PRICE_OFF_TICK,
+        RejectReason.QUANTITY_OFF_LOT,
+        RejectReason.INVALID_STOP_PRICE,
+        RejectReason.INVALID_MAX_FLOOR,
+    )
+)
 """Rejects by the gateway that depend on an instrument's tick size or lot size, which can change."""

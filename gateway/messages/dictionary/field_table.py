@@ -231,6 +231,7 @@ _TABLE: Final = """
 628 HopCompID STRING
 630 HopRefID SEQNUM
 635 ClearingFeeIndicator STRING 1 2 3 4 5 9 B C E F H I L M
+636 WorkingIndicator BOOLEAN
 638 PriorityIndicator INT
 640 Price2 PRICE
 660 AcctIDSource INT 1 2 3 4 5 6 99

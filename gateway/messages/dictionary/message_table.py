@@ -4,7 +4,7 @@ The table is based on the stock dictionary of each version. The extended dialect
 FIX 4.4 (docs/members/drop-copy.md).
 
 A suffix restricts an entry to certain versions: `~2` is FIX 4.2, `~4` FIX 4.4, and `~5` FIX 5.0 SP2 over FIXT.1.1.
-In an outbound message, a `+` after the suffix also includes the tag in the extended dialect of FIX 4.4 and FIX 5.0 SP2.
+A `+` after the suffix also includes the tag or value in the extended dialect of FIX 4.4 and FIX 5.0 SP2.
 """
 
 import re
@@ -72,17 +72,19 @@ class Derived(NamedTuple):
 
 
 _VALUES: Final = """
+18 1=NOT_HELD 5=HELD 6=POST_ONLY
 20 0=NEW 3=STATUS
 39 0=NEW 1=PARTIALLY_FILLED 2=FILLED 4=CANCELED 8=REJECTED C=EXPIRED
-40 1=MARKET 2=LIMIT
+40 1=MARKET 2?=LIMIT 3=STOP 4=STOP_LIMIT 5~2!=MARKET_ON_CLOSE B~2!=LIMIT_ON_CLOSE K~45=MARKET_TO_LIMIT
 54 1=BUY 2=SELL 3!=BUY_MINUS 4!=SELL_PLUS 5=SELL_SHORT 6=SELL_SHORT_EXEMPT 7?!=UNDISCLOSED 8!=CROSS 9!=CROSS_SHORT
   A~45!=CROSS_SHORT_EXEMPT B~45!=AS_DEFINED C~45!=OPPOSITE D~45!=SUBSCRIBE E~45!=REDEEM F~45!=LEND G~45!=BORROW
-59 0=DAY 1=GOOD_TILL_CANCEL 3=IMMEDIATE_OR_CANCEL 4=FILL_OR_KILL
+59 0=DAY 1=GOOD_TILL_CANCEL 2=AT_THE_OPENING 3=IMMEDIATE_OR_CANCEL 4=FILL_OR_KILL 6=GOOD_TILL_DATE 7~45=AT_THE_CLOSE
 98 0=NONE
 102 0=TOO_LATE_TO_CANCEL 1=UNKNOWN_ORDER 2~2?=BROKER_OPTION 6~45=DUPLICATE_CLORDID 99~45=OTHER
 103 0~2?=BROKER_OPTION 1=UNKNOWN_SYMBOL 2=EXCHANGE_CLOSED 3=ORDER_EXCEEDS_LIMIT 5=UNKNOWN_ORDER 6=DUPLICATE_ORDER
   8=STALE_ORDER 11~45=UNSUPPORTED_ORDER 13~45=INCORRECT_QUANTITY 15~45=UNKNOWN_ACCOUNT 99~45=OTHER
 150 0=NEW 1~2=PARTIAL_FILL 2~2=FILL 4=CANCELED 5=REPLACED 8=REJECTED C=EXPIRED D=RESTATED F~45=TRADE I~45=ORDER_STATUS
+  L~5+=TRIGGERED
 263 0=SNAPSHOT 1=SUBSCRIBE 2=UNSUBSCRIBE
 265 0=FULL_REFRESH 1=INCREMENTAL_REFRESH
 269 0=BID 1=OFFER 2=TRADE 4=OPENING_PRICE 7=HIGH_PRICE 8=LOW_PRICE B~45=TRADE_VOLUME
@@ -94,7 +96,7 @@ _VALUES: Final = """
   5=VALUE_IS_INCORRECT 6=INCORRECT_DATA_FORMAT 9=COMPID_PROBLEM 10=SENDINGTIME_ACCURACY_PROBLEM 11=INVALID_MSGTYPE
   13~45=TAG_APPEARS_MORE_THAN_ONCE 14~45=TAG_SPECIFIED_OUT_OF_REQUIRED_ORDER 15~45=REPEATING_GROUP_FIELDS_OUT_OF_ORDER
   16~45=INCORRECT_NUMINGROUP_COUNT 18~5=INVALID_UNSUPPORTED_APPLICATION_VERSION 99~45=OTHER
-378 1=GT_RENEWAL 8~45=MARKET_OPTION 99~45=OTHER
+378 1=GT_RENEWAL 4~2=BROKER_OPTION 5=PARTIAL_DECLINE 8~45=MARKET_OPTION 99~45=OTHER
 380 0?=OTHER 1=UNKNOWN_ID 2=UNKNOWN_SECURITY 3=UNSUPPORTED_MESSAGE_TYPE 6~45=NOT_AUTHORIZED
 434 1=ORDER_CANCEL_REQUEST 2=ORDER_CANCEL_REPLACE_REQUEST
 487 0=NEW
@@ -107,13 +109,14 @@ _VALUES: Final = """
 585 1=SECURITY 7=ALL_ORDERS
 638 0=PRIORITY_UNCHANGED 1=LOST_PRIORITY
 750 0=ACCEPTED 1=COMPLETED 2=REJECTED
-851 1=ADDED_LIQUIDITY 2=REMOVED_LIQUIDITY
+851 1=ADDED_LIQUIDITY 2=REMOVED_LIQUIDITY 4~5+=AUCTION
 1128 9=FIX50SP2
 1137 9=FIX50SP2
 1348 0=PROCESSED 1=NO_SUCH_APPLICATION 2=NOT_AVAILABLE
 1354 0=NO_SUCH_APPLICATION 1=NOT_AVAILABLE
 1426 2=STILL_ALIVE 3=RESEND_COMPLETED
 2446 1=BUY 2=SELL
+2964 1=CANCEL_NEWEST 2=CANCEL_OLDEST 3=CANCEL_BOTH 100~+=DECREMENT
 """
 """The values of each enumerated tag that the venue supports.
 
@@ -135,9 +138,9 @@ A Logon 98* 108* 141 383 464 553 554 925 789~45 8013 1137~5*
 """
 """Administrative messages, which both sides send."""
 _INBOUND: Final = """
-D NewOrderSingle 11* 1 54* 55* 60* 38 40* 44 59 110
+D NewOrderSingle 11* 1 54* 55* 60* 38 40* 44 59 110 99 111 1138~5 18 126 432 2362~5+ 2964~5+
 F OrderCancelRequest 41 37 11* 1 55* 54* 60* 38
-G OrderCancelReplaceRequest 41 37 11* 1 55* 54* 60* 38 40* 44 59 110
+G OrderCancelReplaceRequest 41 37 11* 1 55* 54* 60* 38 40* 44 59 110 99 111 1138~5 18 126 432 2362~5+ 2964~5+
 H OrderStatusRequest 37 11* 790 1 55* 54*
 q~45 OrderMassCancelRequest 11* 530* 55 54 60*
 AD~45 TradeCaptureReportRequest 568* 569* 263 17 880 55 580(75 60)
@@ -148,8 +151,8 @@ x~45 SecurityListRequest 320* 559* 55 263
 """
 """Requests, with the tags that the venue acts on. To accept another order tag, add it to rows D and G."""
 _OUTBOUND: Final = """
-8 ExecutionReport 37* 17* 20~2* 527~45 150* 39* 103 11 41 790~45 584~45 911~45 912~45 1 55* 54* 40 59 110 38 44
-  32 31 851~45 151* 14* 6* 638~45 75 60 378 58 797~45
+8 ExecutionReport 37* 17* 20~2* 527~45 150* 39* 103 11 41 790~45 584~45 911~45 912~45 1 55* 54* 40 59 110 99 111
+  1138~5 18 126 432 636~45 38 44 32 31 851~45 151* 14* 6* 638~45 75 60 378 58 797~45
 9 OrderCancelReject 37* 11* 41* 39* 1 434* 102 60 58
 B News 148* 33*(58*)
 j BusinessMessageReject 45 372* 379 380* 58
@@ -191,7 +194,15 @@ APPLICATION_MESSAGES: Final = {
 _DERIVED: Final = """
 2 8 20 150 I=3 *=0
 2 8 150:F,I 39
+2 8 40:1 59 7=5
+2 8 40:2 59 7=B
+2 8 378:99 150 D=4
+5 8 1138 111
+5 8 150:D 636 Y=L
+5 8 851 58 LIQUIDITY_AUCTION=4
 5 r 1369 37
+extended4 8 150:D 636 Y=L
+extended4 8 851 58 LIQUIDITY_AUCTION=4
 extended45 8 880 527
 extended45 8 1003 527
 extended45 8 1057 851 1=N 2=Y
@@ -200,14 +211,14 @@ extended45 8 1057 851 1=N 2=Y
 
 _DIGITS: Final = {Version.FIX_4_2: "2", Version.FIX_4_4: "4", Version.FIX_5_0_SP2: "5"}
 _PART = re.compile(r"(\d+)(?:~([\d+]+))?(\*?)(?:\(([^)]*)\))?")
-_VALUE = re.compile(r"([^~?!=]+)(?:~(\d+))?([?!]*)=(\w+)")
+_VALUE = re.compile(r"([^~?!=]+)(?:~([\d+]+))?([?!]*)=(\w+)")
 
 
 def fields(version: Version, dialect: Dialect) -> Iterator[Field]:
     """Yield the fields of a version and dialect, in tag order."""
     used = {tag for message in messages(version, dialect) for tag in walk_tags(message.parts)}
     used |= set(walk_tags((*parts(HEADER, version), *parts(TRAILER, version))))
-    values = {int(tag): texts for tag, *texts in split_rows(_VALUES)}
+    values = {int(tag): texts for tag, *texts in split_rows(_apply_dialect(_VALUES, dialect))}
     for number in sorted(used):
         field = FIELDS[b"%d" % number]
         yield Field(number, field.name, field.type, *_values(values.get(number, ()), version))
@@ -234,8 +245,7 @@ def messages(version: Version, dialect: Dialect) -> Iterator[Message]:
     """Yield all messages of a version and dialect."""
     yield from inbound_messages(version, dialect)
     extra = _EXTENDED_PARTS if dialect is Dialect.EXTENDED else {}
-    outbound = re.sub(r"~\d*\+", "~45", _OUTBOUND) if dialect is Dialect.EXTENDED else _OUTBOUND
-    for line in _lines(outbound):
+    for line in _lines(_apply_dialect(_OUTBOUND, dialect)):
         yield from _messages((line + extra.get(re.split("[ ~]", line, maxsplit=1)[0], ""),), version)
     if dialect is Dialect.EXTENDED:
         yield from _messages(_lines(_OUTBOUND_EXTENDED), version)
@@ -244,7 +254,7 @@ def messages(version: Version, dialect: Dialect) -> Iterator[Message]:
 def inbound_messages(version: Version, dialect: Dialect) -> Iterator[Message]:
     """Yield the messages that the venue accepts."""
     yield from _messages(_lines(_SESSION), version, is_admin=True)
-    yield from _messages(_lines(_INBOUND), version)
+    yield from _messages(_lines(_apply_dialect(_INBOUND, dialect)), version)
     if dialect is Dialect.EXTENDED:
         yield from _messages(_lines(_INBOUND_EXTENDED), version)
 
@@ -257,6 +267,10 @@ def derived(version: Version, dialect: Dialect) -> Iterator[tuple[str, Derived]]
             tag, _, only = target.partition(":")
             mapping = dict(value.split("=") for value in values)
             yield msg_type, Derived(tag, source, mapping, frozenset(only.split(",")) if only else frozenset())
+
+
+def _apply_dialect(table: str, dialect: Dialect) -> str:
+    return re.sub(r"~\d*\+", "~45", table) if dialect is Dialect.EXTENDED else table
 
 
 def _lines(table: str) -> list[str]:

@@ -73,11 +73,8 @@ _INSTRUCTIONS: Final = frozenset(
 """Standard execution instructions. The venue either acts on one or rejects it: `ignored_tags` cannot exempt them."""
 
 _DEFAULT_VALUES: Mapping[bytes, tuple[bytes, ...]] = {
-    b"18": (b"1", b"5"),  # not held and held, which are instructions to a broker
     b"55": (b"[N/A]",),  # no symbol, in a request for all orders
     b"63": (b"0",),  # regular settlement
-    b"99": (b"0",),
-    b"110": (b"0",),
     b"114": (b"N",),
     b"121": (b"N",),
     b"423": (b"2",),  # price per unit
@@ -136,7 +133,7 @@ def application_message(
 
 
 def describe_unsupported_field(msg_type: bytes, fields: Fields) -> bytes | None:
-    """Describe the first unsupported field and the remedy, as in `MaxFloor(111)=5; omit it`. None if there is none."""
+    """Describe the first unsupported field and the remedy, as in `MaxShow(210)=5; omit it`. None if there is none."""
     allowed = _allowed_tags(msg_type, fields)
     if allowed.issuperset(fields):
         return None
@@ -147,7 +144,7 @@ def describe_unsupported_field(msg_type: bytes, fields: Fields) -> bytes | None:
         defaults = _DEFAULT_VALUES.get(tag, ())
         if ZERO.fullmatch(value) and (tag in GROUPS or b"0" in defaults):
             continue
-        if not all(item in defaults for item in value.split(b" ")):
+        if value not in defaults:
             name = b"%b(%b)" % (FIELDS[tag].name.encode(), tag) if tag in FIELDS else b"tag " + tag
             alternative = b" or send " + b" or ".join(defaults) if defaults else b""
             return b"%b=%b; omit it%b" % (name, value[:MAX_ECHO_BYTES], alternative)

@@ -1,0 +1,121 @@
+"""Parses the optional attributes of orders and replaces. Sans-I/O.
+
+The matcher decides whether they suit the order type, the time in force and the trading phase. Parsing has two steps,
+because an invalid instruction takes precedence over an invalid price or quantity, and an invalid amount does not.
+"""
+
+from contextlib import suppress
+from functools import lru_cache
+from typing import Final
+
+from msgspec.structs import replace
+
+from exchange.records.codec import MAX_INT
+from exchange.records.trading.order_entry import OrderOptions, SelfTradeMode
+from exchange.records.trading.reference_data import SessionOptions, Units
+from exchange.records.trading.reject_reasons import RejectReason
+from gateway.fix.codec.fields import MAX_ECHO_BYTES, Fields, parse_timestamp
+from gateway.messages.dictionary.order_tags import ZERO
+from gateway.order_entry.field_parsers import (
+    MAX_FLOOR_REJECTIONS,
+    STOP_PRICE_REJECTIONS,
+    InvalidRequestError,
+    UnitParser,
+)
+
+lacks_options: Final = frozenset(b"18 99 110 111 126 432 1138 2362 2964".split()).isdisjoint
+"""Return whether a message's fields include no optional attribute. There is no wrapper: this runs for every order."""
+
+_SELF_TRADE_MODES: Final = {b"%d" % mode: mode for mode in SelfTradeMode}
+_SELF_TRADE_CODES: Final = {mode.name.lower(): code for code, mode in _SELF_TRADE_MODES.items()}
+_POST_ONLY: Final = b"6"
+_EXEC_INSTS: Final = frozenset((b"1", b"5", _POST_ONLY))
+"""Not held (1) and held (5) are instructions to a broker, and have no effect."""
+_NO_OPTIONS: Final = OrderOptions()
+
+
+def list_default_fields(options: SessionOptions) -> list[tuple[bytes, bytes]]:
+    """Return the (tag, value) pairs that a session adds to its new orders unless they have the tag."""
+    defaults = []
+    if options.default_account is not None:
+        defaults.append((b"1", options.default_account.encode("latin-1")))
+    if options.self_trade_prevention is not None:
+        defaults.append((b"2964", _SELF_TRADE_CODES[options.self_trade_prevention]))
+    return defaults
+
+
+def parse_instructions(fields: Fields) -> OrderOptions | None:
+    """Parse the options that do not depend on the instrument; None if there are none. Raises InvalidRequestError."""
+    get = fields.get
+    return _parse_instructions(get(b"18"), get(b"2964"), get(b"2362"), get(b"126"), get(b"432"))
+
+
+@lru_cache(maxsize=1_024)
+def _parse_instructions(
+    exec_inst: bytes | None, mode: bytes | None, owner: bytes | None, time: bytes | None, date: bytes | None
+) -> OrderOptions | None:
+    exec_insts = [] if exec_inst is None else exec_inst.split(b" ")
+    if exec_inst is not None and not _EXEC_INSTS.issuperset(exec_insts):
+        raise _build_unsupported(b"ExecInst(18)=%b; omit it or send 1, 5 or 6", exec_inst)
+    if mode is not None and mode not in _SELF_TRADE_MODES:
+        raise _build_unsupported(b"SelfMatchPreventionInstruction(2964)=%b; send 1, 2, 3 or 100", mode)
+    if time is not None and not 0 < parse_timestamp(time) <= MAX_INT:
+        raise InvalidRequestError(RejectReason.INVALID_EXPIRY, time, b"send a future time before the year 2262")
+    if date is not None and parse_timestamp(date + b"-00:00:00") < 0:
+        raise InvalidRequestError(RejectReason.INVALID_EXPIRY, date, b"send a current or future date as YYYYMMDD")
+    options = OrderOptions(
+        post_only=_POST_ONLY in exec_insts,
+        expire_time=0 if time is None else parse_timestamp(time),
+        expire_date=0 if date is None else int(date),
+        self_trade_mode=None if mode is None else _SELF_TRADE_MODES[mode],
+        self_trade_id=None if owner is None else owner.decode("latin-1"),
+    )
+    return None if options == _NO_OPTIONS else options
+
+
+class AmountParser:
+    """Parses the options that are prices or quantities of one instrument. `lots` parses its OrderQty(38)."""
+
+    def __init__(self, units: Units, lots: UnitParser) -> None:
+        tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = units
+        self._lots = lots
+        self._stop_prices = UnitParser(tick_mantissa, tick_decimals, STOP_PRICE_REJECTIONS)
+        self._max_floors = UnitParser(lot_mantissa, lot_decimals, MAX_FLOOR_REJECTIONS)
+
+    def add_to(self, options: OrderOptions | None, fields: Fields) -> OrderOptions | None:
+        """Add MinQty, StopPx and MaxFloor to the options of a valid order or replace. Raises InvalidRequestError."""
+        min_qty = self._parse_min_qty(fields) if b"110" in fields else 0
+        stop_price = self._parse_stop_price(fields) if b"99" in fields else 0
+        max_floor = self._parse_max_floor(fields) if b"111" in fields or b"1138" in fields else 0
+        if not (min_qty or stop_price or max_floor):
+            return options
+        return replace(options or _NO_OPTIONS, min_qty=min_qty, stop_price=stop_price, max_floor=max_floor)
+
+    def _parse_min_qty(self, fields: Fields) -> int:
+        text = fields[b"110"]
+        if ZERO.fullmatch(text):
+            return 0
+        if fields[b"40"] == b"2" and fields.get(b"59", b"0") in (b"0", b"1"):
+            # Smaller orders could not trade with a resting minimum, so the book could become crossed.
+            raise _build_unsupported(b"MinQty(110)=%b on a Day or GTC limit order; omit it or send an IOC order", text)
+        with suppress(InvalidRequestError):
+            if self._lots[text] <= self._lots[fields.get(b"38", text)]:
+                return self._lots[text]
+        raise _build_unsupported(b"MinQty(110)=%b; send a multiple of the lot size, at most OrderQty(38)", text)
+
+    def _parse_stop_price(self, fields: Fields) -> int:
+        if fields[b"40"] not in (b"3", b"4") and ZERO.fullmatch(fields[b"99"]):
+            return 0
+        return self._stop_prices[fields[b"99"]]
+
+    def _parse_max_floor(self, fields: Fields) -> int:
+        # Unlike StopPx, zero is not taken for an absent field: it asks for a hidden order.
+        max_floor, *others = {self._max_floors[fields[tag]] for tag in (b"111", b"1138") if tag in fields}
+        if others:
+            explanation = b"DisplayQty(1138) differs; send one of them"
+            raise InvalidRequestError(RejectReason.INVALID_MAX_FLOOR, fields[b"111"], explanation)
+        return max_floor
+
+
+def _build_unsupported(template: bytes, value: bytes) -> InvalidRequestError:
+    return InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=template % value[:MAX_ECHO_BYTES])
