@@ -117,7 +117,7 @@ _JOURNAL_BYTES_PER_STREAM = 64
 _KEYS_BY_PURPOSE = {
     "order_entry": (
         "cancel_on_disconnect", "disconnect_grace_s", "cancel_good_till_cancel", "cancel_on_logout", "mass_cancel",
-        "throttle", "default_account", "stale_after_s", "orders_at_logon",
+        "throttle", "default_account", "stale_after_s", "orders_at_logon", "self_trade_prevention",
     ),
     "drop_copy": ("scope_participants", "scope_accounts", "scope_sessions", "scope_projections", "feed_heartbeat_s"),
 }  # fmt: skip

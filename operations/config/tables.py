@@ -258,6 +258,9 @@ class SessionTable(Table):
     default_account: str | None = Field(default=None, description="an account of this file, of the same participant")
     stale_after_s: int = Field(default=30, ge=0, le=86_400, description="seconds, 0 to 86400; 0: never")
     orders_at_logon: bool = Field(default=False, description="true or false")
+    self_trade_prevention: Literal["cancel_newest", "cancel_oldest", "cancel_both", "decrement"] | None = Field(
+        default=None, description='"cancel_newest", "cancel_oldest", "cancel_both" or "decrement"'
+    )
     scope_participants: list[str] = Field(default=[], description="names of participants of this file, in brackets")
     scope_accounts: list[str] = Field(default=[], description='accounts in brackets and quotes, such as ["A1"]')
     scope_sessions: list[str] = Field(default=[], description="order-entry sessions of this file, in brackets")

@@ -201,12 +201,15 @@ STRICT = {
         "X requires 268",
         "f requires 55",
         "y requires 320 322 560",
+        "18 is ExecInst MULTIPLEVALUESTRING, not ExecInst MULTIPLECHARVALUE",
     ],
 }
 """The known differences for each version. Outbound messages have only tags that the version defines for them."""
 EXTENDED = {
     Version.FIX_4_2: [],
     Version.FIX_4_4: [
+        "D has 2362 2964",
+        "G has 2362 2964",
         "BW is not in this version",
         "8 has 880 1003 1057 1180 1181 1352",
         "9 has 1180 1181 1352",

@@ -90,10 +90,14 @@ def test_an_order_goes_to_its_symbols_partition_in_ticks_and_lots(
     [
         (ORDER | {"55": "OMEGA", "40": "3"}, RejectReason.UNKNOWN_SYMBOL, "OMEGA"),
         (ORDER | {"55": "alfa"}, RejectReason.UNKNOWN_SYMBOL, "alfa; ALFA is one"),
-        (ORDER | {"40": "3", "59": "6"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "3; allowed: 1, 2"),
-        (ORDER | {"40": "K"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "K; allowed: 1, 2"),
-        (without("44") | {"59": "2"}, RejectReason.UNSUPPORTED_TIME_IN_FORCE, "2; allowed: 0, 1, 3, 4"),
-        (ORDER | {"40": "1", "59": "6", "38": "x"}, RejectReason.UNSUPPORTED_TIME_IN_FORCE, "6; allowed: 0, 1, 3, 4"),
+        (ORDER | {"40": "6", "59": "5"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "6; allowed: 1, 2, 3, 4, K"),
+        (ORDER | {"40": "P"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "P; allowed: 1, 2, 3, 4, K"),
+        (without("44") | {"59": "5"}, RejectReason.UNSUPPORTED_TIME_IN_FORCE, "5; allowed: 0, 1, 2, 3, 4, 6, 7"),
+        (
+            ORDER | {"40": "1", "59": "8", "38": "x"},
+            RejectReason.UNSUPPORTED_TIME_IN_FORCE,
+            "8; allowed: 0, 1, 2, 3, 4, 6, 7",
+        ),
         (without("44") | {"38": "x"}, RejectReason.PRICE_MISSING, ""),
         (ORDER | {"44": "1_000", "38": "x"}, RejectReason.PRICE_MALFORMED, "1_000" + NUMBERS),
         (ORDER | {"44": "-9.90"}, RejectReason.PRICE_MALFORMED, "-9.90" + NUMBERS),
@@ -179,9 +183,9 @@ def test_replace_names_its_units_if_its_order_id_is_from_another_partition() -> 
     ("changes", "partition", "reject_reason", "detail"),
     [
         ({"55": "OMEGA", "40": "1"}, "sym-9", RejectReason.UNKNOWN_SYMBOL, "OMEGA"),
-        ({"40": "1", "38": "x"}, "sym-1", RejectReason.UNSUPPORTED_ORDER_TYPE, "1; allowed: 2"),
-        ({"59": "3", "44": "x"}, "sym-1", RejectReason.UNSUPPORTED_TIME_IN_FORCE, "3; allowed: 0, 1"),
-        ({"59": "4"}, "sym-1", RejectReason.UNSUPPORTED_TIME_IN_FORCE, "4; allowed: 0, 1"),
+        ({"40": "P", "38": "x"}, "sym-1", RejectReason.UNSUPPORTED_ORDER_TYPE, "P; allowed: 1, 2, 3, 4, K"),
+        ({"59": "3", "44": "x"}, "sym-1", RejectReason.UNSUPPORTED_TIME_IN_FORCE, "3; allowed: 0, 1, 2, 6, 7"),
+        ({"59": "4"}, "sym-1", RejectReason.UNSUPPORTED_TIME_IN_FORCE, "4; allowed: 0, 1, 2, 6, 7"),
         ({"44": "9.901", "38": "x"}, "sym-1", RejectReason.PRICE_OFF_TICK, "9.901; tick size 0.01"),
         ({"55": "GAMA", "44": "7", "38": "15"}, "sym-2", RejectReason.QUANTITY_OFF_LOT, "15; lot size 10"),
     ],
@@ -303,19 +307,19 @@ def test_resent_request_is_routed_normally_and_carries_its_sending_times(
 @pytest.mark.parametrize(
     ("changes", "reject_reason", "detail"),
     [
-        ({}, RejectReason.UNSUPPORTED_TERM, "StopPx(99)=9.50; omit it or send 0"),
-        ({"44": "x", "38": "x"}, RejectReason.UNSUPPORTED_TERM, "StopPx(99)=9.50; omit it or send 0"),
-        ({"40": "3"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "3; allowed: 1, 2"),
-        ({"59": "6", "432": "20260106"}, RejectReason.UNSUPPORTED_TIME_IN_FORCE, "6; allowed: 0, 1, 3, 4"),
+        ({}, RejectReason.UNSUPPORTED_TERM, "MaxShow(210)=9.50; omit it"),
+        ({"44": "x", "38": "x"}, RejectReason.UNSUPPORTED_TERM, "MaxShow(210)=9.50; omit it"),
+        ({"40": "P"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "P; allowed: 1, 2, 3, 4, K"),
+        ({"59": "5"}, RejectReason.UNSUPPORTED_TIME_IN_FORCE, "5; allowed: 0, 1, 2, 3, 4, 6, 7"),
         ({"55": "OMEGA"}, RejectReason.UNKNOWN_SYMBOL, "OMEGA"),
-        ({"99": "9" * 100}, RejectReason.UNSUPPORTED_TERM, "StopPx(99)=" + "9" * 64 + "; omit it or send 0"),
+        ({"210": "9" * 100}, RejectReason.UNSUPPORTED_TERM, "MaxShow(210)=" + "9" * 64 + "; omit it"),
     ],
 )
 def test_unsupported_field_is_checked_after_order_type_and_time_in_force(
     changes: dict[str, str], reject_reason: RejectReason, detail: str
 ) -> None:
     assert convert("D", ORDER) == convert_slow_path("D", ORDER), "this also populates the caches"
-    fields = ORDER | {"99": "9.50"} | changes
+    fields = ORDER | {"210": "9.50"} | changes
     record = InvalidOrder(7, 5, b"", "A1", None, fields["55"], 1, reject_reason, detail)
     assert convert_slow_path("D", fields) == ("sym-9", record)
 

@@ -20,13 +20,12 @@ def fields_of(body: str) -> dict[bytes, bytes]:
     ("body", "term"),
     [
         ("", None),
-        ("99=9.50|111=5|", b"StopPx(99)=9.50; omit it or send 0"),
-        ("111=5|99=9.50|", b"MaxFloor(111)=5; omit it"),
-        ("111=5|", b"MaxFloor(111)=5; omit it"),
-        ("18=1 G|", b"ExecInst(18)=1 G; omit it or send 1 or 5"),
+        ("99=9.50|111=5|1138=5|18=6|126=now|432=20260106|2362=K|2964=1|", None),
+        ("63=2|210=5|", b"SettlType(63)=2; omit it or send 0"),
+        ("210=5|63=2|", b"MaxShow(210)=5; omit it"),
         ("423=1|", b"PriceType(423)=1; omit it or send 2"),
-        ("432=20260106|", b"ExpireDate(432)=20260106; omit it"),
-        ("1138=5|", b"DisplayQty(1138)=5; omit it"),
+        ("168=now|", b"EffectiveTime(168)=now; omit it"),
+        ("1088=5|", b"RefreshQty(1088)=5; omit it"),
         ("957=1\x01958=A\x01|", b"NoStrategyParameters(957)=1; omit it"),
     ],
 )
@@ -46,11 +45,11 @@ def test_resent_order_uses_slow_path(flag: str) -> None:
 
 
 def test_ignored_tags_exempt_neither_instructions_nor_tags_that_the_venue_reads() -> None:
-    ignored = frozenset((b"44", b"200", b"2362", b"8000"))
+    ignored = frozenset((b"44", b"200", b"1084", b"8000"))
     fields = fields_of(HARMLESS + "200=202612|8000=x|")
     assert type(application_message(7, b"D", fields, 2, ignored)) is ApplicationMessage
-    order = application_message(7, b"D", fields | {b"2362": b"K"}, 2, ignored)
-    assert (type(order), order.fields) == (SlowPathRequest, fields_of(HARMLESS + "2362=K|"))
+    order = application_message(7, b"D", fields | {b"1084": b"K"}, 2, ignored)
+    assert (type(order), order.fields) == (SlowPathRequest, fields_of(HARMLESS + "1084=K|"))
 
 
 def test_tag_names_match_the_standard() -> None:
