@@ -1,8 +1,9 @@
 """The market data decoder: derives anonymous price levels, trades and phases from the settled trade tape.
 
-The tape reports that an order was accepted before it reports the order's trades, and has no record for "the order now
-rests". The decoder therefore keeps an incoming order out of the book until it can neither trade nor be canceled, so
-the published book is never crossed (decision 57).
+The tape reports that an order was accepted before it reports the order's trades, and has no record for "a plain order
+now rests". The decoder therefore keeps an incoming order out of the book until it can neither trade nor be canceled, so
+the continuous book is never published crossed (decision 57). Any other order enters the book with its OrderDisplayed
+(decision 92).
 """
 
 from collections.abc import Iterator, Mapping
@@ -18,6 +19,7 @@ from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
 from exchange.records.trading.market_data import (
     BookChanged,
+    IndicationChanged,
     InputSkipped,
     InstrumentDefined,
     InstrumentRedefined,
@@ -26,9 +28,10 @@ from exchange.records.trading.market_data import (
     MarketHeartbeat,
     PhaseChanged,
     PublicTrade,
+    PublicTradeAmended,
     TradingDayStarted,
 )
-from exchange.records.trading.order_entry import OrderAttributes, OrderType, Side, TimeInForce
+from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, Side, TimeInForce
 from exchange.records.trading.reference_data import (
     TICK_INTERVAL_MS,
     CalendarRecord,
@@ -37,14 +40,22 @@ from exchange.records.trading.reference_data import (
     decode_reference_data,
 )
 from exchange.records.trading.trade_tape import (
+    AuctionIndicated,
+    AuctionTrade,
     InstrumentStateChanged,
     ListingChanged,
     OrderAccepted,
     OrderCanceled,
+    OrderDisplayed,
     OrderExpired,
+    OrderReduced,
     OrderReplaced,
+    OrderTriggered,
     TapePayload,
     Trade,
+    TradeAmended,
+    TradeHalf,
+    TradingPhase,
     decode_tape,
     pack_notional,
 )
@@ -56,6 +67,15 @@ VERSION = 3
 _INPUT_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, reference_data.STREAM)
 _HEARTBEAT_INTERVAL_MS = 1_000
 _RESTING_TIMES_IN_FORCE = (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)
+_PLAIN_TIMES_IN_FORCE = (*_RESTING_TIMES_IN_FORCE, TimeInForce.IMMEDIATE_OR_CANCEL, TimeInForce.FILL_OR_KILL)
+_PLAIN_TYPES = (OrderType.LIMIT, OrderType.MARKET)
+_STOP_TYPES = (OrderType.STOP, OrderType.STOP_LIMIT)
+_AUCTIONS = (
+    TradingPhase.OPENING_AUCTION,
+    TradingPhase.REOPENING_AUCTION,
+    TradingPhase.CLOSING_AUCTION,
+    TradingPhase.VOLATILITY_AUCTION,
+)
 _BULK_CANCELS = (
     CancelReason.MASS_CANCEL,
     CancelReason.CANCEL_ON_DISCONNECT,
@@ -66,9 +86,12 @@ _BULK_CANCELS = (
 )
 _PRIVATE_PART = "orders"
 _CLOCK_PART = "clock"
+_AWAITED_PART = "awaited"
 
 _RestingOrder = tuple[str, Side, int, int]
-"""Symbol, BUY or SELL, price and leaves quantity."""
+"""Symbol, BUY or SELL, price and displayed quantity."""
+_OrderChange = OrderAccepted | OrderReplaced | OrderCanceled | OrderExpired | OrderTriggered | OrderReduced
+_BookRecord = _OrderChange | Trade | OrderDisplayed
 
 
 class _PrivateState(msgspec.Struct, array_like=True):
@@ -78,6 +101,21 @@ class _PrivateState(msgspec.Struct, array_like=True):
     resting: dict[int, _RestingOrder] = {}
     expects_more: bool = False
     """Whether the current event must have another tape record, such as a trade of the incoming order."""
+
+
+class _Awaited(msgspec.Struct, array_like=True):
+    """What the tape must still report of input `cause` before the current event can end.
+
+    `orders` has the positions of the orders that will be displayed, filled or canceled. `phase` is set if the phase will
+    change.
+    """
+
+    cause: int = 0
+    orders: set[int] = set()
+    phase: bool = False
+
+    def __bool__(self) -> bool:
+        return self.phase or bool(self.orders)
 
 
 _decode_private_state = msgspec.msgpack.Decoder(_PrivateState).decode
@@ -93,6 +131,7 @@ class MarketDataDecoder:
         self._destination = (partition, market_data.STREAM)
         self.state = MarketState(partition)
         self._private = _PrivateState()
+        self._awaited = _Awaited()
         self._tick_interval_ms = BASE_TICK_MS
         self._outputs: list[tuple[Destination, bytes]] = []
         self._changed_levels: dict[tuple[Side, int], LevelUpdate] = {}
@@ -132,6 +171,8 @@ class MarketDataDecoder:
         yield Part(_PRIVATE_PART, False, lambda: msgspec.msgpack.encode(self._private))
         if self._tick_interval_ms != BASE_TICK_MS:  # the snapshots of older logs keep their bytes
             yield Part(_CLOCK_PART, False, lambda: msgspec.msgpack.encode(self._tick_interval_ms))
+        if self._awaited:
+            yield Part(_AWAITED_PART, False, lambda: msgspec.msgpack.encode(self._awaited, order="deterministic"))
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore the state from a snapshot. Raises ValueError if it is malformed."""
@@ -139,6 +180,8 @@ class MarketDataDecoder:
         self._private = _decode_private_state(parts[_PRIVATE_PART])
         if _CLOCK_PART in parts:
             self._tick_interval_ms = msgspec.msgpack.decode(parts[_CLOCK_PART], type=int)
+        if _AWAITED_PART in parts:
+            self._awaited = msgspec.msgpack.decode(parts[_AWAITED_PART], type=_Awaited)
 
     def _on_reference_data(self, payload: bytes, now: int) -> None:
         record = decode_reference_data(payload)
@@ -157,7 +200,7 @@ class MarketDataDecoder:
     def _on_tick(self, tick: heartbeat.MatcherHeartbeat) -> None:
         self._roll_over(tick.tick_time)
         # The tape and the heartbeats are separate streams, so a heartbeat can arrive between the trades of one order.
-        if self._private.expects_more:
+        if self._private.expects_more or self._awaited:
             return
         if self.state.is_mid_event or tick.tick * self._tick_interval_ms % _HEARTBEAT_INTERVAL_MS == 0:
             self._emit(MarketHeartbeat(tick.tick_time))
@@ -167,57 +210,116 @@ class MarketDataDecoder:
             self._emit(TradingDayStarted(now))
 
     def _on_tape(self, record: TapePayload) -> None:
-        self._private.expects_more = False
-        if isinstance(record, OrderAccepted | OrderReplaced | OrderCanceled | OrderExpired | Trade):
-            symbol = record.symbol if isinstance(record, Trade) else record.attributes.symbol
+        was_expected, self._private.expects_more = self._private.expects_more, False
+        if record.cause != self._awaited.cause:  # nothing is still awaited, unless a tape record was skipped
+            self._awaited = _Awaited(record.cause)
+        if isinstance(record, _BookRecord):
+            symbol = record.symbol if isinstance(record, Trade | OrderDisplayed) else record.attributes.symbol
             if (instrument := self.state.instruments.get(symbol)) is not None:
-                self._on_order_record(instrument, record)
+                self._on_book_record(instrument, record)
                 return
-        if self.state.is_mid_event:  # such as the response that follows the cancels of a mass cancel
-            self._emit(MarketHeartbeat(record.transact_time))
         if isinstance(record, InstrumentStateChanged) and record.symbol in self.state.instruments:
+            # The remainder of the order that starts a volatility auction belongs to the same event.
+            self._private.expects_more = was_expected and record.phase is TradingPhase.VOLATILITY_AUCTION
+            if not self._awaited.phase:
+                self._end_event(record.transact_time)
             self._emit(PhaseChanged(record.symbol, record.cause, record.transact_time, record.phase))
-        elif isinstance(record, ListingChanged):  # its `refdata` record precedes the cancels in the old units
+            self._awaited.phase = False
+        self._end_event(record.transact_time)  # such as at the response that follows the cancels of a mass cancel
+        if isinstance(record, ListingChanged):  # its `refdata` record precedes the cancels in the old units
             definition = InstrumentDefined(
                 record.symbol, record.units, record.max_order_qty, record.price_band_bps, record.base_asset,
                 record.quote_asset,
             )  # fmt: skip
             self._emit(InstrumentRedefined(definition, record.cause, record.transact_time, record.phase))
+        elif isinstance(record, AuctionIndicated) and record.symbol in self.state.instruments:
+            outcome = record.price, record.volume, record.surplus, record.surplus_side
+            self._emit(IndicationChanged(record.symbol, record.cause, record.transact_time, *outcome))
+        elif isinstance(record, TradeAmended) and record.symbol in self.state.instruments:
+            self._emit(_publish_amendment(record))
 
-    def _on_order_record(
-        self, instrument: InstrumentState, record: OrderAccepted | OrderReplaced | OrderCanceled | OrderExpired | Trade
-    ) -> None:
+    def _end_event(self, now: int) -> None:
+        if self.state.is_mid_event and not (self._private.expects_more or self._awaited):
+            self._emit(MarketHeartbeat(now))
+
+    def _on_book_record(self, instrument: InstrumentState, record: _BookRecord) -> None:
         trade = None
         if isinstance(record, Trade):
             trade = self._on_trade(instrument, record)
+        elif isinstance(record, OrderDisplayed):
+            self._awaited.orders.discard(record.order_position)
+            self._display(instrument, record.order_position, record.side, record.price, record.quantity)
+            if instrument.phase is TradingPhase.CONTINUOUS and instrument.is_crossed:
+                self._awaited.phase = True
         else:
-            self._remove(instrument, record.order_position)
-            attributes = record.attributes
-            if isinstance(record, OrderCanceled):
-                self._private.expects_more = record.reason in _BULK_CANCELS  # a response follows the last one
-            elif isinstance(record, OrderReplaced) and record.keeps_priority:
-                self._add(instrument, record.order_position, attributes, record.leaves_qty)
-            elif record.leaves_qty and attributes.options is not None and attributes.options.min_qty:
-                self._private.expects_more = True  # it either trades or is canceled
-            else:
-                self._rest_remainder(instrument, record.order_position, attributes, record.leaves_qty)
-        # The tape does not mark the last expiry of a day, so the next record or heartbeat ends that event.
-        ends_event = not (self._private.expects_more or isinstance(record, OrderExpired))
+            self._on_order_change(instrument, record)
+        # The tape does not mark the last expiry of a tick, so the next record or heartbeat ends that event.
+        is_expiry = isinstance(record, OrderExpired)
         if self._changed_levels or trade is not None:
             levels, self._changed_levels = tuple(self._changed_levels.values()), {}
+            ends_event = not (self._private.expects_more or self._awaited or is_expiry)
             symbol = instrument.definition.symbol
             self._emit(BookChanged(symbol, record.cause, record.transact_time, levels, trade, ends_event))
-        elif ends_event and self.state.is_mid_event:
-            self._emit(MarketHeartbeat(record.transact_time))
+        elif not is_expiry:
+            self._end_event(record.transact_time)
+
+    def _on_order_change(self, instrument: InstrumentState, record: _OrderChange) -> None:
+        position, attributes, leaves = record.order_position, record.attributes, record.leaves_qty
+        keeps_priority = isinstance(record, OrderReplaced) and record.keeps_priority
+        if not leaves:
+            self._remove(instrument, position)
+            self._awaited.orders.discard(position)
+            if isinstance(record, OrderCanceled):
+                self._private.expects_more = record.reason in _BULK_CANCELS  # a response follows the last one
+                self._awaited.phase |= record.reason is CancelReason.AUCTION_REMAINDER
+        elif _is_plain(attributes, instrument.phase) and not isinstance(record, OrderReduced):
+            self._remove(instrument, position)
+            if keeps_priority:
+                self._add(instrument, position, attributes.side, attributes.price, leaves)
+            elif attributes.options is not None and attributes.options.min_qty:
+                self._private.expects_more = True  # it either trades or is canceled
+            else:
+                self._rest_remainder(instrument, position, attributes, leaves)
+        elif keeps_priority or isinstance(record, OrderReduced):
+            if (order := self._private.resting.get(position)) is not None:
+                _, side, price, displayed = order
+                self._display(instrument, position, side, price, min(displayed, leaves, _peak(attributes) or leaves))
+        elif _waits_outside_book(attributes, instrument.phase):
+            self._remove(instrument, position)
+        else:
+            # An order that keeps its price stays meanwhile, so that a change of hidden quantity publishes nothing.
+            if (order := self._private.resting.get(position)) is not None and order[2] != attributes.price:
+                self._remove(instrument, position)
+            self._awaited.orders.add(position)
 
     def _on_trade(self, instrument: InstrumentState, trade: Trade) -> PublicTrade:
         self._roll_over(trade.transact_time)
-        maker, taker = trade.maker, trade.taker
-        if self._remove(instrument, maker.order_position):
-            self._add(instrument, maker.order_position, maker.attributes, maker.leaves_qty)
-        self._rest_remainder(instrument, taker.order_position, taker.attributes, taker.leaves_qty)
-        aggressor = instrument.ladder(taker.attributes.side).side  # a short sale is published as SELL
+        maker, taker, aggressor = trade.maker, trade.taker, None
+        self._fill_resting(instrument, maker, trade.quantity)
+        if isinstance(trade, AuctionTrade):
+            self._fill_resting(instrument, taker, trade.quantity)
+            self._awaited.phase = True
+        else:
+            aggressor = _public_side(taker.attributes.side)
+            self._awaited.orders.discard(taker.order_position)
+            # If both have leaves, the maker is an iceberg, and the taker is still marketable whatever the book shows.
+            if taker.leaves_qty and (maker.leaves_qty or not _is_plain(taker.attributes, instrument.phase)):
+                self._awaited.orders.add(taker.order_position)
+            else:
+                self._rest_remainder(instrument, taker.order_position, taker.attributes, taker.leaves_qty)
         return PublicTrade(trade.cause, trade.number, trade.transact_time, trade.price, trade.quantity, aggressor)
+
+    def _fill_resting(self, instrument: InstrumentState, half: TradeHalf, quantity: int) -> None:
+        """Lower a resting order's displayed quantity by a trade. An iceberg with nothing displayed awaits its refill."""
+        position = half.order_position
+        if not half.leaves_qty:
+            self._awaited.orders.discard(position)
+        if (order := self._private.resting.get(position)) is not None and self._remove(instrument, position):
+            _, side, price, displayed = order
+            displayed = displayed - quantity if _peak(half.attributes) else half.leaves_qty
+            self._add(instrument, position, side, price, displayed)
+            if half.leaves_qty and displayed <= 0:
+                self._awaited.orders.add(position)
 
     def _rest_remainder(
         self, instrument: InstrumentState, position: int, attributes: OrderAttributes, leaves: int
@@ -233,21 +335,27 @@ class MarketDataDecoder:
         ):
             self._private.expects_more = True
         else:
-            self._add(instrument, position, attributes, leaves)
+            self._add(instrument, position, attributes.side, attributes.price, leaves)
 
-    def _add(self, instrument: InstrumentState, position: int, attributes: OrderAttributes, leaves: int) -> None:
-        if leaves > 0 and attributes.price is not None and position not in self._private.resting:
-            side = instrument.ladder(attributes.side).side
-            self._private.resting[position] = (instrument.definition.symbol, side, attributes.price, leaves)
-            self._change_level(instrument, side, attributes.price, leaves, 1)
+    def _display(self, instrument: InstrumentState, position: int, side: Side, price: int, quantity: int) -> None:
+        """Set an order's price and displayed quantity. If neither changes, nothing is published."""
+        if self._private.resting.get(position) != (instrument.definition.symbol, _public_side(side), price, quantity):
+            self._remove(instrument, position)
+            self._add(instrument, position, side, price, quantity)
+
+    def _add(self, instrument: InstrumentState, position: int, side: Side, price: int | None, quantity: int) -> None:
+        if quantity > 0 and price is not None and position not in self._private.resting:
+            side = _public_side(side)
+            self._private.resting[position] = (instrument.definition.symbol, side, price, quantity)
+            self._change_level(instrument, side, price, quantity, 1)
 
     def _remove(self, instrument: InstrumentState, position: int) -> bool:
         """Remove an order from the instrument's book. Return False if it does not rest there."""
         order = self._private.resting.get(position)
         if order is None or order[0] != instrument.definition.symbol:
             return False
-        _, side, price, leaves = self._private.resting.pop(position)
-        self._change_level(instrument, side, price, -leaves, -1)
+        _, side, price, displayed = self._private.resting.pop(position)
+        self._change_level(instrument, side, price, -displayed, -1)
         return True
 
     def _change_level(self, instrument: InstrumentState, side: Side, price: int, quantity: int, orders: int) -> None:
@@ -260,3 +368,43 @@ class MarketDataDecoder:
     def _emit(self, record: MarketDataRecord) -> None:
         self.state.apply(record)
         self._outputs.append((self._destination, encode(record)))
+
+
+def _is_plain(attributes: OrderAttributes, phase: TradingPhase) -> bool:
+    """Return whether the reports alone determine if an order rests, so that the matcher writes no OrderDisplayed."""
+    options = attributes.options
+    return (
+        phase not in _AUCTIONS
+        and attributes.order_type in _PLAIN_TYPES
+        and attributes.time_in_force in _PLAIN_TIMES_IN_FORCE
+        and (options is None or options == OrderOptions(options.min_qty))
+    )
+
+
+def _waits_outside_book(attributes: OrderAttributes, phase: TradingPhase) -> bool:
+    """Return whether a new or replaced order stays live without trading or being displayed."""
+    return (
+        attributes.order_type in _STOP_TYPES
+        or (attributes.time_in_force == TimeInForce.AT_THE_CLOSE and phase is not TradingPhase.CLOSING_AUCTION)
+        or (attributes.price is None and phase in _AUCTIONS)
+    )
+
+
+def _peak(attributes: OrderAttributes) -> int:
+    """Return an iceberg's MaxFloor, or 0 for any other order."""
+    return 0 if attributes.options is None else attributes.options.max_floor
+
+
+def _public_side(side: Side) -> Side:
+    """Return BUY, or SELL for any kind of sell."""
+    return Side.BUY if side is Side.BUY else Side.SELL
+
+
+def _publish_amendment(record: TradeAmended) -> PublicTradeAmended:
+    aggressor = None if record.is_auction else _public_side(record.taker.attributes.side)
+    trade = PublicTrade(
+        record.trade_cause, record.trade_number, record.trade_time, record.price, record.quantity, aggressor
+    )
+    return PublicTradeAmended(
+        record.symbol, record.cause, record.transact_time, record.units, trade, record.old_quantity
+    )

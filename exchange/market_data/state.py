@@ -5,6 +5,7 @@ ticks, quantities in lots, and times in nanoseconds UTC.
 """
 
 from bisect import bisect_left, insort
+from collections.abc import Iterable
 from itertools import chain
 from math import gcd
 from typing import NamedTuple
@@ -13,12 +14,14 @@ import msgspec
 
 from exchange.records.trading.market_data import (
     BookChanged,
+    IndicationChanged,
     InstrumentDefined,
     InstrumentRedefined,
     MarketDataRecord,
     MarketHeartbeat,
     PhaseChanged,
     PublicTrade,
+    PublicTradeAmended,
     TradingDayStarted,
 )
 from exchange.records.trading.order_entry import Side
@@ -100,6 +103,28 @@ class Candle(msgspec.Struct, array_like=True, gc=False):
         self.volume += trade.quantity
         self.trades += 1
 
+    def amend(self, trade: PublicTrade, old_quantity: int, sources: Iterable[list["Candle"]]) -> None:
+        """Apply a correction or a bust (quantity 0) of one of the period's trades.
+
+        Each source has the period's latest trades as shorter candles, already amended. The prices are rebuilt from the
+        first source that has every trade. Without one, the open, high and low may still be those of the old trade.
+        """
+        self.volume += trade.quantity - old_quantity
+        if not trade.quantity:
+            self.trades -= 1
+        elif self.trades == 1:
+            self.open = self.high = self.low = self.close = trade.price
+        else:
+            self.high, self.low = max(self.high, trade.price), min(self.low, trade.price)
+        available = [parts for parts in sources if parts]
+        for parts in available:
+            if sum(part.trades for part in parts) == self.trades:
+                self.open = parts[0].open
+                self.high, self.low = max(part.high for part in parts), min(part.low for part in parts)
+                break
+        if available:
+            self.close = available[0][-1].close
+
     def scale(self, price_factor: int, quantity_factor: int) -> None:
         """Convert the candle to smaller units."""
         self.open, self.high, self.low, self.close = (
@@ -117,6 +142,7 @@ class InstrumentState(msgspec.Struct):
     - `statistics`: the current trading day as one candle that starts at its first trade, or None before that trade.
     - `trades`, `candles`: the latest ones, oldest first. `candles` has the keys of CANDLES_KEPT.
     - `common_units`: set once the units have changed; see `trade_units`.
+    - `indication`: set while an auction would trade.
     """
 
     partition: str
@@ -130,17 +156,24 @@ class InstrumentState(msgspec.Struct):
     trades: list[PublicTrade] = []
     candles: dict[int, list[Candle]] = msgspec.field(default_factory=lambda: {each: [] for each in CANDLES_KEPT})
     common_units: Units | msgspec.UnsetType = msgspec.UNSET
+    indication: IndicationChanged | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def trade_units(self) -> Units:
         """The units of `statistics`, `trades` and `candles`: the largest that divide all units the instrument had."""
         return self.definition.units if self.common_units is msgspec.UNSET else self.common_units
 
+    @property
+    def is_crossed(self) -> bool:
+        """Whether the best bid is at or above the best ask."""
+        return bool(self.bids.prices) and self.asks.is_crossed_by(self.bids.prices[-1])
+
     def redefine(self, definition: InstrumentDefined) -> None:
         """Replace the definition. Past trades keep their exact prices and quantities."""
         if definition.units != self.definition.units:
             old, new = self.trade_units, definition.units
             self.common_units = (*_find_common_unit(old[:2], new[:2]), *_find_common_unit(old[2:], new[2:]))
+            self.indication = msgspec.UNSET
             self.trades = [_scale_trade(trade, old, self.common_units) for trade in self.trades]
             for candle in filter(None, chain([self.statistics], *self.candles.values())):
                 candle.scale(*_find_factors(old, self.common_units))
@@ -170,6 +203,29 @@ class InstrumentState(msgspec.Struct):
                 del candles[: -CANDLES_KEPT[seconds]]
             candles[-1].add(trade)
 
+    def amend_trade(self, record: PublicTradeAmended) -> None:
+        """Correct or remove a trade in the recent trades, the candles and the statistics, where they still have it."""
+        trade = _scale_trade(record.trade, record.units, self.trade_units)
+        old_quantity = record.old_quantity * _find_factors(record.units, self.trade_units)[1]
+        amended = (trade if (it.cause, it.number) == (trade.cause, trade.number) else it for it in self.trades)
+        self.trades = [it for it in amended if it.quantity]
+        # By interval in nanoseconds, shortest first. Each recent trade is a candle of its own.
+        sources = {1: [Candle(it.time, it.price, it.price, it.price, it.price, it.quantity, 1) for it in self.trades]}
+        for seconds, candles in self.candles.items():
+            interval = seconds * _SECOND_NS
+            start = trade.time - trade.time % interval
+            if candle := next((it for it in candles if it.start == start), None):
+                parts = ([it for it in each if start <= it.start < start + interval] for each in sources.values())
+                candle.amend(trade, old_quantity, parts)
+                if not candle.trades:
+                    candles.remove(candle)
+            sources[interval] = candles
+        if (day := self.statistics) is not None and day.start <= trade.time:
+            parts = ([it for it in each if it.start + length > day.start] for length, each in sources.items())
+            day.amend(trade, old_quantity, parts)
+            if not day.trades:
+                self.statistics = None
+
 
 def _find_common_unit(first: tuple[int, int], second: tuple[int, int]) -> tuple[int, int]:
     """Return the greatest common divisor of two sizes, each a mantissa and its decimals."""
@@ -191,7 +247,8 @@ def _scale_trade(trade: PublicTrade, units: Units, common: Units) -> PublicTrade
 class MarketState(msgspec.Struct):
     """The instruments of one partition, in creation order, including the delisted ones.
 
-    Between events, every book equals the matcher's book after all of its input below `position`.
+    Between events, every book equals the matcher's book after all of its input below `position`. The last of that input
+    may have further events, such as the stops that it triggered.
     `time` is the sequencing time up to which the state is known to be complete.
     """
 
@@ -214,7 +271,12 @@ class MarketState(msgspec.Struct):
             self.time = max(self.time, record.time)
             self.is_mid_event = False
         elif isinstance(record, PhaseChanged):
-            self._advance(record).phase = record.phase
+            instrument = self._advance(record)
+            instrument.phase, instrument.indication = record.phase, msgspec.UNSET
+        elif isinstance(record, IndicationChanged):
+            self._advance(record).indication = msgspec.UNSET if record.price is None else record
+        elif isinstance(record, PublicTradeAmended):
+            self._advance(record).amend_trade(record)
         elif isinstance(record, InstrumentDefined):
             self.instruments[record.symbol] = InstrumentState(self.partition, record)
         elif isinstance(record, InstrumentRedefined):
@@ -229,7 +291,9 @@ class MarketState(msgspec.Struct):
                     instrument.sequence += 1
                     instrument.time = record.time
 
-    def _advance(self, record: BookChanged | PhaseChanged | InstrumentRedefined) -> InstrumentState:
+    def _advance(
+        self, record: BookChanged | PhaseChanged | InstrumentRedefined | IndicationChanged | PublicTradeAmended
+    ) -> InstrumentState:
         instrument = self.instruments[record.symbol]
         instrument.sequence += 1
         instrument.time = record.time

@@ -7,11 +7,13 @@ from typing import NamedTuple
 from exchange.market_data.state import FULL_DEPTH, InstrumentState, Level, MarketState, PriceLadder
 from exchange.records.trading.market_data import (
     BookChanged,
+    IndicationChanged,
     InstrumentDefined,
     InstrumentRedefined,
     MarketDataRecord,
     PhaseChanged,
     PublicTrade,
+    PublicTradeAmended,
     TradingDayStarted,
 )
 from exchange.records.trading.order_entry import Side
@@ -38,7 +40,7 @@ class InstrumentUpdate:
     """The net change of one instrument since book sequence number `previous_sequence`.
 
     `instrument` is the live state, so an update is valid only until the next records are applied. `trades` has every
-    trade, in order. The statistics have changed if there are trades or `is_new_day` is set.
+    trade, in order, and `amendments` every bust and correction. An amendment can refer to one of `trades`.
 
     `is_new_instrument` means that the update continues no earlier one, so a subscriber needs a snapshot.
     `is_new_definition` is set if the instrument was listed, changed or delisted.
@@ -48,14 +50,26 @@ class InstrumentUpdate:
         self.instrument = instrument
         self.previous_sequence = instrument.sequence
         self.trades: list[PublicTrade] = []
+        self.amendments: list[PublicTradeAmended] = []
         self.is_new_instrument = False
         self.is_new_definition = False
         self.is_new_day = False
         self.is_new_phase = False
+        self._previous_indication = instrument.indication
         self._previous_levels: dict[Side, dict[int, Level | None]] = {Side.BUY: {}, Side.SELL: {}}
         self._changes: dict[int, list[LevelChange]] = {}
         self._sides: dict[int, set[Side]] = {}
         self._previous_tops: dict[tuple[Side, int], list[Level]] = {}
+
+    @property
+    def is_new_statistics(self) -> bool:
+        """Whether the statistics may have changed."""
+        return bool(self.trades or self.amendments) or self.is_new_day
+
+    @property
+    def is_new_indication(self) -> bool:
+        """Whether the indication of an auction was set, changed or cleared."""
+        return self.instrument.indication is not self._previous_indication
 
     def add(self, record: BookChanged) -> None:
         """Include a record that is about to be applied to the instrument."""
@@ -68,7 +82,7 @@ class InstrumentUpdate:
         """Return the changes that turn the previous best `depth` levels into the current ones. The result is cached.
 
         A level that leaves the view is deleted, and one that enters it is new. Deletes come first, so a subscriber that
-        applies the changes one by one never holds more than `depth` levels or a crossed book.
+        applies the changes one by one never holds more than `depth` levels or, in continuous trading, a crossed book.
         """
         if depth not in self._changes:
             changes = (*self._compare(self.instrument.bids, depth), *self._compare(self.instrument.asks, depth))
@@ -125,6 +139,10 @@ def apply_records(state: MarketState, records: Iterable[MarketDataRecord]) -> di
     for record in records:
         if isinstance(record, BookChanged):
             get_update(record.symbol).add(record)
+        elif isinstance(record, IndicationChanged):
+            get_update(record.symbol)
+        elif isinstance(record, PublicTradeAmended):
+            get_update(record.symbol).amendments.append(record)
         elif isinstance(record, PhaseChanged):
             update = get_update(record.symbol)
             update.is_new_phase = True

@@ -8,6 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from typing import Final
 
+from msgspec import UNSET
+
 from exchange.market_data.state import InstrumentState, Level
 from exchange.market_data.updates import InstrumentUpdate, UpdateAction
 from exchange.records.trading.market_data import PublicTrade
@@ -16,10 +18,11 @@ from exchange.records.trading.reference_data import Units
 from exchange.records.trading.trade_tape import TradingPhase
 from gateway.fix.codec.fields import timestamp_text
 from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.tags import INCREMENTAL_REFRESH, SECURITY_LIST, SECURITY_STATUS, SNAPSHOT_FULL_REFRESH
+from gateway.fix.dictionary.tags import INCREMENTAL_REFRESH, SECURITY_LIST, SNAPSHOT_FULL_REFRESH
 from gateway.fix.dictionary.version import BY_BEGIN_STRING
 from gateway.fix.instant import MICROSECONDS
 from gateway.market_data.requests import EntryType, View
+from gateway.market_data.status import render_security_status
 from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.dictionary.message_table import fields, messages, walk_tags
 from gateway.messages.dictionary.wire_format import WireFormat
@@ -27,8 +30,7 @@ from gateway.messages.value_texts import UNIT_TEXTS, UnitTexts
 
 _ENTRY_TYPE_OF_SIDE: Final = {Side.BUY: EntryType.BID, Side.SELL: EntryType.OFFER}
 _STATISTICS: Final = (EntryType.OPEN, EntryType.HIGH, EntryType.LOW, EntryType.VOLUME)
-_TRADING_STATUS: Final = {TradingPhase.CONTINUOUS: 17, TradingPhase.HALTED: 2, TradingPhase.DELISTED: 18}
-"""SecurityTradingStatus(326): ready to trade, trading halt, and not available for trading."""
+_INDICATION: Final = (EntryType.AUCTION_PRICE, EntryType.IMBALANCE)
 _CONTINUED: Final = "\x0158=CONTINUED"
 
 
@@ -51,6 +53,7 @@ class MarketDataEncoder:
         edition = BY_BEGIN_STRING[wire_format.begin_string], Dialect(wire_format.dialect)
         tags = {message.msg_type: frozenset(walk_tags(message.parts)) for message in messages(*edition)}
         self._snapshot_tags, self._increment_tags, self._list_tags = tags["W"], tags["X"], tags.get("y", frozenset())
+        self._status_tags = tags["f"]
         defined = next(field.values for field in fields(*edition) if field.number == 269)
         self.entry_types: Mapping[bytes, EntryType] = {value.encode(): EntryType(value) for value in defined}
         """The entry types of this FIX version, by value."""
@@ -93,6 +96,9 @@ class MarketDataEncoder:
         if instrument.statistics is not None:
             wanted = filter(view.entry_types.__contains__, _STATISTICS)
             summary += [f"269={entry_type}\x01{_format_statistic(entry_type, instrument)}" for entry_type in wanted]
+        for entry_type in filter(view.entry_types.__contains__, _INDICATION):
+            if values := _format_indication(entry_type, instrument):
+                summary.append(f"269={entry_type}\x01{values}")
         levels = [
             (f"269={entry_type}\x01", instrument.ladder(side).top(view.depth))
             for side, entry_type in _ENTRY_TYPE_OF_SIDE.items()
@@ -120,16 +126,20 @@ class MarketDataEncoder:
         instrument, wanted = update.instrument, view.entry_types
         texts, symbol = UNIT_TEXTS[instrument.definition.units], f"55={instrument.definition.symbol}\x01"
         entries = []
-        if EntryType.TRADE in wanted and update.trades:
+        if EntryType.TRADE in wanted and (update.trades or update.amendments):
             tags, units = self._increment_tags, instrument.definition.units
             entries += ["279=0\x01" + self._format_trade(instrument, it, units, symbol, tags) for it in update.trades]
+            for amended in update.amendments:
+                action = UpdateAction.CHANGE if amended.trade.quantity else UpdateAction.DELETE
+                trade = self._format_trade(instrument, amended.trade, amended.units, symbol, tags)
+                entries.append(f"279={action}\x01{trade}")
             entries[-1] += _format_total_volume(instrument, tags)
         for action, side, level in update.level_changes(view.depth):
             if (entry_type := _ENTRY_TYPE_OF_SIDE[side]) in wanted:
                 is_delete = action is UpdateAction.DELETE
                 values = f"270={texts.prices[level.price]}\x01" if is_delete else _format_level(level, texts)
                 entries.append(f"279={action}\x01269={entry_type}\x01{symbol}{values}")
-        if update.trades or update.is_new_day:
+        if update.is_new_statistics:
             entries += [
                 f"279=2\x01269={entry_type}\x01{symbol}"
                 if instrument.statistics is None
@@ -137,6 +147,10 @@ class MarketDataEncoder:
                 for entry_type in _STATISTICS
                 if entry_type in wanted
             ]
+        if update.is_new_indication:
+            for entry_type in filter(wanted.__contains__, _INDICATION):
+                values = _format_indication(entry_type, instrument)
+                entries.append(f"279={0 if values else 2}\x01269={entry_type}\x01{symbol}{values}")
         return entries
 
     def _encode_increments(self, entries: Iterable[str]) -> list[Message]:
@@ -149,7 +163,7 @@ class MarketDataEncoder:
         texts = UNIT_TEXTS[units]
         date, _, time = self._format_time(trade.time).partition("-")
         trade_id = f"278={instrument.format_trade_id(trade)}\x01" if 278 in tags else ""
-        aggressor = f"2446={trade.aggressor}\x01" if 2446 in tags else ""
+        aggressor = f"2446={trade.aggressor}\x01" if 2446 in tags and trade.aggressor else ""
         return (
             f"269=2\x01{trade_id}{symbol}270={texts.prices[trade.price]}\x01271={texts.quantities[trade.quantity]}\x01"
             f"272={date}\x01273={time}\x01{aggressor}"
@@ -162,10 +176,8 @@ class MarketDataEncoder:
     # --- reference data
 
     def render_status(self, request_id: bytes, instrument: InstrumentState, is_unsolicited: bool) -> Message:
-        """Return a SecurityStatus(f) with the instrument's trading phase."""
-        symbol, status = instrument.definition.symbol.encode("latin-1"), _TRADING_STATUS[instrument.phase]
-        unsolicited = b"Y" if is_unsolicited else b"N"
-        return SECURITY_STATUS, b"324=%b\x0155=%b\x01325=%b\x01326=%d\x01" % (request_id, symbol, unsolicited, status)
+        """Return a SecurityStatus(f) with the instrument's trading phase, and the indication of an auction."""
+        return render_security_status(request_id, instrument, is_unsolicited, self._status_tags)
 
     def render_list(
         self, request_id: bytes, instruments: Sequence[InstrumentState], result: ListResult, now_ns: int
@@ -194,9 +206,11 @@ class MarketDataEncoder:
 def affects_view(update: InstrumentUpdate, view: View) -> bool:
     """Return whether an update has any entry for a view, without rendering it."""
     wanted = view.entry_types
-    if update.trades and EntryType.TRADE in wanted:
+    if (update.trades or update.amendments) and EntryType.TRADE in wanted:
         return True
-    if (update.trades or update.is_new_day) and not wanted.isdisjoint(_STATISTICS):
+    if update.is_new_indication and not wanted.isdisjoint(_INDICATION):
+        return True
+    if update.is_new_statistics and not wanted.isdisjoint(_STATISTICS):
         return True
     return any(_ENTRY_TYPE_OF_SIDE[side] in wanted for side in update.changed_sides(view.depth))
 
@@ -235,6 +249,17 @@ def _format_statistic(entry_type: EntryType, instrument: InstrumentState) -> str
         return f"271={texts.quantities[day.volume]}\x01"
     price = day.open if entry_type is EntryType.OPEN else day.high if entry_type is EntryType.HIGH else day.low
     return f"270={texts.prices[price]}\x01"
+
+
+def _format_indication(entry_type: EntryType, instrument: InstrumentState) -> str:
+    """Format the values of an auction price or imbalance entry, or nothing if no auction would trade."""
+    indication, texts = instrument.indication, UNIT_TEXTS[instrument.definition.units]
+    if indication is UNSET or indication.price is None:
+        return ""
+    if entry_type is EntryType.AUCTION_PRICE:
+        return f"270={texts.prices[indication.price]}\x01271={texts.quantities[int(indication.volume)]}\x01"
+    side = {Side.BUY: "277=P\x01", Side.SELL: "277=Q\x01", None: ""}[indication.imbalance_side]
+    return f"271={texts.quantities[int(indication.imbalance)]}\x01{side}"
 
 
 def _format_total_volume(instrument: InstrumentState, tags: frozenset[int]) -> str:

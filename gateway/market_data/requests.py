@@ -1,4 +1,4 @@
-"""Parses and validates MarketDataRequest(V), SecurityStatusRequest(e) and SecurityListRequest(x). Sans-I/O."""
+"""Parses and validates the requests of the market data port. Sans-I/O."""
 
 from collections.abc import Collection, Mapping
 from enum import StrEnum
@@ -6,13 +6,26 @@ from typing import Final, NamedTuple
 
 from gateway.fix.codec.fields import Fields, parse_unsigned, printable_value
 from gateway.fix.codec.groups import group_entries
-from gateway.fix.dictionary.tags import MARKET_DATA_REQUEST, SECURITY_LIST_REQUEST, SECURITY_STATUS_REQUEST, Tag
+from gateway.fix.dictionary.tags import (
+    MARKET_DATA_REQUEST,
+    SECURITY_LIST_REQUEST,
+    SECURITY_STATUS_REQUEST,
+    TRADING_SESSION_STATUS_REQUEST,
+    Tag,
+)
 from gateway.fix.reject_reasons import Reason
 from gateway.messages.dictionary.order_tags import ZERO
 from gateway.messages.gateway_rejects import GatewayRejectReason
 
-REQUEST_ID_TAGS: Final = {MARKET_DATA_REQUEST: b"262", SECURITY_STATUS_REQUEST: b"324", SECURITY_LIST_REQUEST: b"320"}
+REQUEST_ID_TAGS: Final = {
+    MARKET_DATA_REQUEST: b"262",
+    SECURITY_STATUS_REQUEST: b"324",
+    SECURITY_LIST_REQUEST: b"320",
+    TRADING_SESSION_STATUS_REQUEST: b"335",
+}
 """The tag that identifies a request, by MsgType."""
+TRADING_SESSION_ID: Final = b"1"
+"""TradingSessionID(336) of the only trading session: the day."""
 
 _UNSUPPORTED_TAGS: Final = (b"286", b"386", b"546", b"812", b"815", b"1070", b"1310", b"2447")
 """Filters and instructions of a MarketDataRequest that the venue does not apply."""
@@ -37,7 +50,9 @@ class EntryType(StrEnum):
     OPEN = "4"
     HIGH = "7"
     LOW = "8"
+    IMBALANCE = "A"
     VOLUME = "B"
+    AUCTION_PRICE = "Q"
 
 
 class View(NamedTuple):
@@ -107,6 +122,15 @@ def validate_instrument(fields: Fields) -> None:
     """Raise RequestRejectedError if a message or group entry qualifies its symbol. Zero counts as absent."""
     for tag in _QUALIFIER_TAGS:
         if tag in fields and not ZERO.fullmatch(fields[tag]):
+            raise _unsupported(tag)
+
+
+def validate_session_request(fields: Fields) -> None:
+    """Raise RequestRejectedError if a TradingSessionStatusRequest selects anything but the venue's trading session."""
+    if fields.get(b"336", TRADING_SESSION_ID) != TRADING_SESSION_ID:
+        raise _unsupported(b"336")
+    for tag in (b"625", b"1300", b"1301"):
+        if tag in fields:
             raise _unsupported(tag)
 
 

@@ -19,6 +19,7 @@ from gateway.fix.dictionary.tags import (
     MARKET_DATA_REQUEST,
     MARKET_DATA_REQUEST_REJECT,
     SECURITY_LIST_REQUEST,
+    TRADING_SESSION_STATUS_REQUEST,
     Tag,
 )
 from gateway.fix.reject_reasons import NO_REASON, Reason
@@ -34,12 +35,14 @@ from gateway.market_data.requests import (
     parse_request_type,
     parse_symbol,
     validate_instrument,
+    validate_session_request,
 )
+from gateway.market_data.status import SessionStatus, find_session_status, render_session_status
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.messages.news import news
 
 _ALL_SYMBOLS: Final = ""
-"""Stands for the symbol in a request for the whole security list."""
+"""Stands for the symbol in a request for the whole security list or the trading session's status."""
 _CONFLATED_NEWS: Final = news(
     "MARKET_DATA_CONFLATED", ("the session fell behind, so updates and trades were skipped", "snapshots follow")
 )
@@ -62,6 +65,11 @@ class Market:
     listed: dict[str, str] = field(default_factory=dict)
     stale: list[str] = field(default_factory=list)
 
+    @property
+    def is_loaded(self) -> bool:
+        """Whether the feed has every listed instrument."""
+        return self.listed.keys() <= self.instruments.keys()
+
 
 @dataclass(slots=True, eq=False)
 class _Subscription:
@@ -69,6 +77,7 @@ class _Subscription:
 
     `sequences` has the last book sequence number sent for each symbol, or None if that symbol needs a snapshot. Status
     and list subscriptions have no sequence numbers, and store 0. `route` has the encoded reply routing fields.
+    `session_status` is the last status sent for a TradingSessionStatusRequest.
     """
 
     msg_type: bytes
@@ -77,6 +86,7 @@ class _Subscription:
     has_updates: bool
     book: BookRequest | None
     sequences: dict[str, int | None]
+    session_status: SessionStatus | None = None
 
 
 class FixSubscriber:
@@ -126,11 +136,14 @@ class FixSubscriber:
             return []
         if key in self._active:
             raise RequestRejectedError(GatewayRejectReason.MD_DUPLICATE_REQUEST_ID.format(detail=detail))
-        validate_instrument(fields)
+        is_session_request = msg_type == TRADING_SESSION_STATUS_REQUEST
+        (validate_session_request if is_session_request else validate_instrument)(fields)
         listed, book, route = self._market.listed, None, encode_reply_routing(fields)
         if msg_type == MARKET_DATA_REQUEST:
             book = parse_book_request(fields, listed, self._encoder.entry_types, self._limits.market_data_depth)
             symbols = book.symbols
+        elif is_session_request:
+            symbols = (_ALL_SYMBOLS,)
         elif msg_type != SECURITY_LIST_REQUEST:
             symbols = (parse_symbol(fields, listed),)
         elif (result := self._validate_list_request(fields)) is not ListResult.VALID:
@@ -151,7 +164,7 @@ class FixSubscriber:
             return ListResult.VALID if is_listed else ListResult.NO_INSTRUMENTS
         if fields.get(b"559") != b"4":
             return ListResult.UNSUPPORTED
-        return ListResult.VALID if listed.keys() <= self._market.instruments.keys() else ListResult.UNAVAILABLE
+        return ListResult.VALID if self._market.is_loaded else ListResult.UNAVAILABLE
 
     def _remove(self, subscription: _Subscription, symbols: Iterable[str]) -> None:
         for symbol in symbols:
@@ -171,9 +184,9 @@ class FixSubscriber:
         for subscription in self._active.values():
             for symbol, sequence in subscription.sequences.items():
                 if sequence is None:
-                    if symbol in updates:  # the feed may not have had the instrument before
+                    if symbol in updates or symbol == _ALL_SYMBOLS:  # the feed may not have had the instrument before
                         self._pending[subscription, symbol] = None
-                elif not _is_affected(subscription, symbol, updates):
+                elif not self._is_affected(subscription, symbol, updates):
                     continue
                 elif room_bytes <= 0:
                     self._invalidate(subscription, symbol, _CONFLATED_NEWS)
@@ -187,6 +200,27 @@ class FixSubscriber:
                     room_bytes -= sum(len(body) for _, body in rendered)
         return messages
 
+    def _is_affected(self, subscription: _Subscription, symbol: str, updates: Mapping[str, InstrumentUpdate]) -> bool:
+        if subscription.msg_type == SECURITY_LIST_REQUEST:
+            return bool(_select_definitions(symbol, updates))
+        if subscription.msg_type == TRADING_SESSION_STATUS_REQUEST:
+            return (
+                any(update.is_new_phase or update.is_new_instrument for update in updates.values())
+                and find_session_status(self._market.instruments.values()) is not subscription.session_status
+            )
+        update = updates.get(symbol)
+        if update is None:
+            return False
+        if update.is_new_instrument:
+            return True
+        if subscription.book is None:
+            return update.is_new_phase or update.is_new_indication
+        return affects_view(update, subscription.book.view)
+
+    def _render_session_status(self, subscription: _Subscription, is_unsolicited: bool) -> list[Message]:
+        subscription.session_status = status = find_session_status(self._market.instruments.values())
+        return [render_session_status(subscription.request_id, status, is_unsolicited)]
+
     def _render_update(
         self, subscription: _Subscription, symbol: str, updates: Mapping[str, InstrumentUpdate], now_ns: int
     ) -> list[Message]:
@@ -194,6 +228,8 @@ class FixSubscriber:
         if subscription.msg_type == SECURITY_LIST_REQUEST:
             changed = _select_definitions(symbol, updates)
             return encoder.render_list(subscription.request_id, changed, ListResult.VALID, now_ns)
+        if subscription.msg_type == TRADING_SESSION_STATUS_REQUEST:
+            return self._render_session_status(subscription, is_unsolicited=True)
         if book is None:  # a status subscription
             return [encoder.render_status(subscription.request_id, updates[symbol].instrument, is_unsolicited=True)]
         return encoder.render_increments(updates[symbol], book.view)
@@ -242,6 +278,8 @@ class FixSubscriber:
         del self._pending[key]
         if symbol != _ALL_SYMBOLS and symbol not in self._market.instruments:
             return []  # pending again when the feed announces the instrument
+        if subscription.msg_type == TRADING_SESSION_STATUS_REQUEST and not self._market.is_loaded:
+            return []  # pending again with the feed's next update
         messages = self._prepare_send(subscription, symbol, self._render_snapshot(subscription, symbol, now_ns))
         if not subscription.has_updates:
             self._remove(subscription, (symbol,))
@@ -251,6 +289,8 @@ class FixSubscriber:
         instruments, encoder = self._market.instruments, self._encoder
         if subscription.book is not None:
             return encoder.render_snapshot(instruments[symbol], subscription.book.view, now_ns)
+        if subscription.msg_type == TRADING_SESSION_STATUS_REQUEST:
+            return self._render_session_status(subscription, is_unsolicited=False)
         if subscription.msg_type != SECURITY_LIST_REQUEST:
             return [encoder.render_status(subscription.request_id, instruments[symbol], is_unsolicited=False)]
         symbols = [symbol]
@@ -272,17 +312,6 @@ class FixSubscriber:
         symbols = (f"{symbol} " for symbol, name in self._market.listed.items() if name == partition)
         headline = "MARKET_DATA_STALE" if is_stale else "MARKET_DATA_CURRENT"
         return [news(headline, ("".join(it).rstrip(),)) for it in split_by_size(symbols, self._encoder.entries_bytes)]
-
-
-def _is_affected(subscription: _Subscription, symbol: str, updates: Mapping[str, InstrumentUpdate]) -> bool:
-    if subscription.msg_type == SECURITY_LIST_REQUEST:
-        return bool(_select_definitions(symbol, updates))
-    update = updates.get(symbol)
-    if update is None:
-        return False
-    if update.is_new_instrument:
-        return True
-    return update.is_new_phase if subscription.book is None else affects_view(update, subscription.book.view)
 
 
 def _select_definitions(symbol: str, updates: Mapping[str, InstrumentUpdate]) -> list[InstrumentState]:

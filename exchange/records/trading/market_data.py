@@ -1,7 +1,7 @@
 """Records of a symbol partition's `market-data` stream. They identify no participant, session, account or ClOrdID.
 
-An event is everything that one input of the matcher changed. Readers publish the book only between events
-(decision 57). Prices are in ticks, quantities in lots, and times in nanoseconds UTC.
+An event is everything that one order, command or uncross changed. Readers publish the book only between events
+(decisions 57 and 92). Prices are in ticks, quantities in lots, and times in nanoseconds UTC.
 """
 
 from collections.abc import Callable
@@ -12,7 +12,7 @@ from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
 from exchange.records.trading.order_entry import Side
 from exchange.records.trading.reference_data import Units
-from exchange.records.trading.trade_tape import TradingPhase
+from exchange.records.trading.trade_tape import Notional, TradingPhase
 
 STREAM = "market-data"
 DECODER = "marketdata"
@@ -51,14 +51,14 @@ class InstrumentRedefined(Payload, frozen=True, tag=Kind.INSTRUMENT_REDEFINED.va
 
 
 class PublicTrade(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """A trade without its parties. `cause` and `number` form the trade id. `aggressor` is BUY or SELL."""
+    """A trade without its parties. `cause` and `number` form the trade id. `aggressor` is None in an auction."""
 
     cause: int
     number: int
     time: int
     price: int
     quantity: int
-    aggressor: Side
+    aggressor: Side | None
 
 
 class BookChanged(Payload, frozen=True, tag=Kind.BOOK_CHANGED.value):
@@ -84,6 +84,32 @@ class PhaseChanged(Payload, frozen=True, tag=Kind.PHASE_CHANGED.value):
     phase: TradingPhase
 
 
+class IndicationChanged(Payload, frozen=True, tag=Kind.INDICATION_CHANGED.value):
+    """The outcome that an instrument's auction would have now. It is valid until the next one or a phase change.
+
+    `price` is None if nothing would trade. `imbalance` is the quantity that would be left over on `imbalance_side`.
+    """
+
+    symbol: str
+    cause: int
+    time: int
+    price: int | None
+    volume: Notional
+    imbalance: Notional
+    imbalance_side: Side | None
+
+
+class PublicTradeAmended(Payload, frozen=True, tag=Kind.PUBLIC_TRADE_AMENDED.value):
+    """A trade was corrected to `trade`, or busted if that has quantity 0. `units` are those at the time of the trade."""
+
+    symbol: str
+    cause: int
+    time: int
+    units: Units
+    trade: PublicTrade
+    old_quantity: int
+
+
 class TradingDayStarted(Payload, frozen=True, tag=Kind.TRADING_DAY_STARTED.value):
     """The previous trading day has ended. The statistics of every instrument start again."""
 
@@ -107,6 +133,8 @@ MarketDataRecord = (
     | InstrumentRedefined
     | BookChanged
     | PhaseChanged
+    | IndicationChanged
+    | PublicTradeAmended
     | TradingDayStarted
     | MarketHeartbeat
     | InputSkipped

@@ -143,6 +143,7 @@ _TABLE: Final = """
 271 MDEntrySize QTY
 272 MDEntryDate UTCDATEONLY
 273 MDEntryTime UTCTIMEONLY
+277 TradeCondition MULTIPLEVALUESTRING
 278 MDEntryID STRING
 279 MDUpdateAction CHAR
 281 MDReqRejReason CHAR
@@ -155,7 +156,11 @@ _TABLE: Final = """
 324 SecurityStatusReqID STRING
 325 UnsolicitedIndicator BOOLEAN
 326 SecurityTradingStatus INT
+330 BuyVolume QTY
+331 SellVolume QTY
+335 TradSesReqID STRING
 336 TradingSessionID STRING
+340 TradSesStatus INT
 346 NumberOfOrders INT
 348 EncodedIssuerLen LENGTH
 350 EncodedSecurityDescLen LENGTH
@@ -227,6 +232,7 @@ _TABLE: Final = """
 589 DayBookingInst CHAR 0 1 2
 590 BookingUnit CHAR 0 1 2
 591 PreallocMethod CHAR 0 1
+625 TradingSessionSubID STRING
 627 NoHops NUMINGROUP
 628 HopCompID STRING
 630 HopRefID SEQNUM

@@ -11,7 +11,16 @@ Decimal = Annotated[str, Meta(pattern=r"^-?[0-9]+(\.[0-9]+)?$", description="An 
 Time = Annotated[str, Meta(description="UTC, with microseconds.", extra_json_schema={"format": "date-time"})]
 Depth = Annotated[int, Meta(ge=0, le=1_000, description="The number of price levels per side, or 0 for all.")]
 Symbol = Annotated[str, Meta(max_length=64, description="An instrument's symbol.")]
-Status = Literal["continuous", "halted", "delisted"]
+Status = Literal[
+    "continuous",
+    "halted",
+    "delisted",
+    "closed",
+    "opening_auction",
+    "reopening_auction",
+    "closing_auction",
+    "volatility_auction",
+]
 Side = Literal["buy", "sell"]
 Action = Literal["new", "change", "delete"]
 Interval = Literal["1s", "5s", "1m", "5m", "1h"]
@@ -33,7 +42,7 @@ class Error(Response, frozen=True):
 
 
 class Level(Response, frozen=True):
-    """The resting orders at one price: their total quantity and their number."""
+    """The resting orders at one price: their total displayed quantity and their number."""
 
     price: Decimal
     quantity: Decimal
@@ -51,6 +60,18 @@ class Statistics(Response, frozen=True):
     trades: int
 
 
+class Indication(Response, frozen=True):
+    """The outcome that an auction would have now.
+
+    `volume` would trade at `price`, and `imbalance` would be left over on `imbalance_side`, which is null for none.
+    """
+
+    price: Decimal
+    volume: Decimal
+    imbalance: Decimal
+    imbalance_side: Side | None
+
+
 class Instrument(Response, frozen=True):
     """An instrument with its best prices. `statistics` is null before the first trade of the day."""
 
@@ -65,6 +86,7 @@ class Instrument(Response, frozen=True):
     bid: Level | None
     ask: Level | None
     statistics: Statistics | None
+    indication: Indication | None
 
 
 class Instruments(Response, frozen=True):
@@ -78,7 +100,7 @@ class Book(Response, frozen=True):
 
     `book_sequence` counts the instrument's changes in its current partition. `position` is the log position of that
     partition at which the matcher had this book. `time` is that of the latest change. A `stale` book may be out of
-    date.
+    date. The book can be crossed unless `status` is continuous. `indication` is null unless an auction would trade.
     """
 
     symbol: str
@@ -89,16 +111,17 @@ class Book(Response, frozen=True):
     stale: bool
     bids: list[Level]
     asks: list[Level]
+    indication: Indication | None
 
 
 class Trade(Response, frozen=True):
-    """A trade. Its `id` is also in the parties' execution reports."""
+    """A trade. Its `id` is also in the parties' execution reports. `aggressor` is null in an auction."""
 
     id: str
     time: Time
     price: Decimal
     quantity: Decimal
-    aggressor: Side
+    aggressor: Side | None
 
 
 class Trades(Response, frozen=True):
@@ -165,7 +188,10 @@ class Change(Response, frozen=True):
 
 
 class Update(Response, frozen=True, tag="update"):
-    """The net changes within the subscribed depth, and every trade, since the subscription's previous message."""
+    """The net changes within the subscribed depth, and every trade, since the subscription's previous message.
+
+    `amended_trades` replace the trades with the same `id`, which may be in `trades`. A busted trade has quantity zero.
+    """
 
     symbol: str
     book_sequence: int
@@ -174,7 +200,9 @@ class Update(Response, frozen=True, tag="update"):
     status: Status
     changes: list[Change]
     trades: list[Trade]
+    amended_trades: list[Trade]
     statistics: Statistics | None
+    indication: Indication | None
 
 
 class Heartbeat(Response, frozen=True, tag="heartbeat"):

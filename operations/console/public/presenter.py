@@ -2,8 +2,9 @@
 
 from collections.abc import Collection, Iterable, Mapping
 from itertools import groupby
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
+from msgspec import UNSET
 from msgspec.structs import asdict
 
 from exchange.market_data.state import CANDLES_KEPT, Candle, InstrumentState, Level, MarketState
@@ -19,11 +20,6 @@ from operations.ledger.api.errors import ApiError
 _SNAPSHOT_TRADES = 50
 _INTERVALS = {"1s": (1, 1), "5s": (5, 1), "1m": (60, 60), "5m": (300, 60), "1h": (3_600, 3_600)}
 """The seconds of each candle interval, and of the stored candles from which it is built."""
-_STATUSES: Mapping[TradingPhase, messages.Status] = {
-    TradingPhase.CONTINUOUS: "continuous",
-    TradingPhase.HALTED: "halted",
-    TradingPhase.DELISTED: "delisted",
-}
 _SIDES: Mapping[Side, messages.Side] = {Side.BUY: "buy", Side.SELL: "sell"}
 _ACTIONS: Mapping[UpdateAction, messages.Action] = {
     UpdateAction.NEW: "new",
@@ -61,7 +57,7 @@ class InstrumentPresenter:
         self._is_stale = is_stale
         self._symbol = instrument.definition.symbol
         self._units = instrument.definition.units
-        self._status = _STATUSES[instrument.phase]
+        self._status = present_phase(instrument.phase)
 
     def present_instrument(self) -> messages.Instrument:
         """Return the definition, the best prices and the statistics."""
@@ -78,6 +74,7 @@ class InstrumentPresenter:
             bid=next(map(self._present_level, instrument.bids.top(1)), None),
             ask=next(map(self._present_level, instrument.asks.top(1)), None),
             statistics=self._present_statistics(),
+            indication=self._present_indication(),
         )
 
     def present_book(self, depth: int) -> messages.Book:
@@ -91,6 +88,7 @@ class InstrumentPresenter:
             stale=self._is_stale,
             bids=list(map(self._present_level, self._instrument.bids.top(depth))),
             asks=list(map(self._present_level, self._instrument.asks.top(depth))),
+            indication=self._present_indication(),
         )
 
     def present_trades(self, limit: int) -> messages.Trades:
@@ -116,7 +114,7 @@ class InstrumentPresenter:
     def present_update(self, update: InstrumentUpdate, depth: int) -> messages.Update | None:
         """Return the message for subscribers to this depth, or None if nothing has changed for them."""
         changes = update.level_changes(depth)
-        if not (changes or update.trades or update.is_new_phase or update.is_new_day):
+        if not (changes or update.is_new_statistics or update.is_new_phase or update.is_new_indication):
             return None
         return messages.Update(
             symbol=self._symbol,
@@ -126,7 +124,9 @@ class InstrumentPresenter:
             status=self._status,
             changes=list(map(self._present_change, changes)),
             trades=[self._present_trade(trade, self._units) for trade in update.trades],
+            amended_trades=[self._present_trade(each.trade, each.units) for each in update.amendments],
             statistics=self._present_statistics(),
+            indication=self._present_indication(),
         )
 
     def _format_level(self, level: Level) -> tuple[str, str, int]:
@@ -144,7 +144,7 @@ class InstrumentPresenter:
             time=time_text(trade.time),
             price=price_text(trade.price, units),
             quantity=quantity_text(trade.quantity, units),
-            aggressor=_SIDES[trade.aggressor],
+            aggressor=None if trade.aggressor is None else _SIDES[trade.aggressor],
         )
 
     def _format_candle(self, candle: Candle) -> tuple[str, str, str, str, str, int]:
@@ -152,9 +152,25 @@ class InstrumentPresenter:
         first, high, low, last = (price_text(price, units) for price in prices)
         return first, high, low, last, quantity_text(candle.volume, units), candle.trades
 
+    def _present_indication(self) -> messages.Indication | None:
+        indication = self._instrument.indication
+        if indication is UNSET or indication.price is None:
+            return None
+        return messages.Indication(
+            price=price_text(indication.price, self._units),
+            volume=quantity_text(int(indication.volume), self._units),
+            imbalance=quantity_text(int(indication.imbalance), self._units),
+            imbalance_side=None if indication.imbalance_side is None else _SIDES[indication.imbalance_side],
+        )
+
     def _present_statistics(self) -> messages.Statistics | None:
         day = self._instrument.statistics
         return None if day is None else messages.Statistics(*self._format_candle(day))
+
+
+def present_phase(phase: TradingPhase) -> messages.Status:
+    """Return the name that a trading phase has in the API."""
+    return cast(messages.Status, phase.name.lower())
 
 
 def _merge_candles(candles: Iterable[Candle], interval_ns: int) -> list[Candle]:
