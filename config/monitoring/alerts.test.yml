@@ -176,6 +176,8 @@ tests:
         values: '0+600x20'
       - series: 'ordinal_rejects_total{job="ordinal",instance="m",code="THROTTLED"}'
         values: '0+30x20'
+      - series: 'ordinal_rejects_total{job="ordinal",instance="m",code="MARKET_CLOSED"}'
+        values: '0+600x20'
       - series: 'ordinal_orders_total{job="ordinal-good",instance="m",symbol="ALFA"}'
         values: '0+60000x20'
       - series: 'ordinal_rejects_total{job="ordinal-good",instance="m",code="ORDER_ENDED"}'

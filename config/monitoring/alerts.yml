@@ -73,7 +73,9 @@ groups:
 
       - alert: OrdinalManyRejects
         expr: |
-          max by (job, code) (sum by (job, instance, code) (rate(ordinal_rejects_total[5m]))) > 1
+          max by (job, code) (
+            sum by (job, instance, code) (rate(ordinal_rejects_total{code!~"MARKET_CLOSED|WRONG_PHASE"}[5m]))
+          ) > 1
           and
           max by (job, code) (
             sum by (job, instance, code) (rate(ordinal_rejects_total[5m]))

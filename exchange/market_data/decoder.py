@@ -106,8 +106,8 @@ class _PrivateState(msgspec.Struct, array_like=True):
 class _Awaited(msgspec.Struct, array_like=True):
     """What the tape must still report of input `cause` before the current event can end.
 
-    `orders` has the positions of the orders that will be displayed, filled or canceled. `phase` is set if the phase will
-    change.
+    `orders` has the positions of the orders that will be displayed, filled or canceled. `phase` is set if the phase
+    will change.
     """
 
     cause: int = 0
@@ -310,7 +310,7 @@ class MarketDataDecoder:
         return PublicTrade(trade.cause, trade.number, trade.transact_time, trade.price, trade.quantity, aggressor)
 
     def _fill_resting(self, instrument: InstrumentState, half: TradeHalf, quantity: int) -> None:
-        """Lower a resting order's displayed quantity by a trade. An iceberg with nothing displayed awaits its refill."""
+        """Lower a resting order's displayed quantity by a trade. An exhausted iceberg awaits its refill."""
         position = half.order_position
         if not half.leaves_qty:
             self._awaited.orders.discard(position)

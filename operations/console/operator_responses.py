@@ -38,7 +38,7 @@ class SessionList(Struct, frozen=True):
 
 
 class OrderRow(Struct, frozen=True):
-    """An accepted order. `price` is null for a market order."""
+    """An accepted order. `price` is null without a limit. `terms` describes its type, time in force and options."""
 
     order_id: str
     time: str
@@ -48,6 +48,7 @@ class OrderRow(Struct, frozen=True):
     side: str
     quantity: str
     price: str | None
+    terms: str
 
 
 class OrderList(Struct, frozen=True):

@@ -19,6 +19,8 @@ from exchange.records.partitions import PartitionKind
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.registry import decode_record
 from exchange.records.trading import trade_tape
+from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, TimeInForce
+from exchange.records.trading.reference_data import Units
 from exchange.streams.api import History, LogError
 from exchange.telemetry.log import set_up_logging
 from exchange.telemetry.reasons import reason_of
@@ -107,7 +109,23 @@ class _SettledLog:
                     side=attributes.side.name.lower(),
                     quantity=quantity_text(attributes.quantity, order.units),
                     price=None if attributes.price is None else price_text(attributes.price, order.units),
+                    terms=_describe_terms(attributes, order.units),
                 )
+
+
+def _describe_terms(attributes: OrderAttributes, units: Units) -> str:
+    """Return text such as `stop limit, good till cancel, stop price 10.00`."""
+    options = attributes.options or OrderOptions()
+    terms = (
+        OrderType(attributes.order_type).name,
+        TimeInForce(attributes.time_in_force).name,
+        options.stop_price and f"stop price {price_text(options.stop_price, units)}",
+        options.max_floor and f"displays {quantity_text(options.max_floor, units)}",
+        options.min_qty and f"minimum {quantity_text(options.min_qty, units)}",
+        options.post_only and "post-only",
+        options.self_trade_mode and f"self-trade: {options.self_trade_mode.name}",
+    )
+    return ", ".join(term.lower().replace("_", " ") for term in terms if isinstance(term, str))
 
 
 def _ignore_progress(_partition: str, _done: int, _total: int) -> None:

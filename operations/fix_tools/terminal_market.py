@@ -31,6 +31,13 @@ _COMMAND = re.compile(r"(?P<verb>book|watch|unwatch)\s+(?P<symbol>[!-~]+)(?:\s+(
 _DEFAULT_DEPTH = 10
 _BID, _OFFER, _TRADE = "0", "1", "2"
 _DELETE = "2"
+_TRADE_TEXTS = {
+    None: "last trade {terms}",
+    "0": "trade {terms}",
+    "1": "trade {id} corrected to {terms}",
+    _DELETE: "trade {id} busted",
+}
+"""By MDUpdateAction(279), which a snapshot lacks."""
 _HTTP_TIMEOUT_S = 10
 
 
@@ -123,7 +130,9 @@ class MarketView:
             entry = {tag: value.decode("latin-1") for tag, value in raw.items()}
             side, is_continued = entry[b"269"], entry.get(b"58") == "CONTINUED"
             if side == _TRADE:
-                trade = f"{'last trade' if is_snapshot else 'trade'} {entry[b'271']} @ {entry[b'270']}"
+                trade = _TRADE_TEXTS[entry.get(b"279")].format(
+                    id=entry.get(b"278"), terms=f"{entry[b'271']} @ {entry[b'270']}"
+                )
                 yield Text(printable(f"{request.symbol}: {trade}"), "bold")
             elif entry.get(b"279") == _DELETE:
                 del request.levels[side][Decimal(entry[b"270"])]
@@ -144,11 +153,19 @@ class BookUnavailableError(Exception):
     """The REST API did not return a book. The message is shown to the user."""
 
 
+class _RestIndication(msgspec.Struct):
+    price: str
+    volume: str
+    imbalance: str
+    imbalance_side: str | None
+
+
 class _RestBook(msgspec.Struct):
     status: str
     stale: bool
     bids: list[PriceLevel]
     asks: list[PriceLevel]
+    indication: _RestIndication | None = None
 
 
 class _RestError(msgspec.Struct):
@@ -170,5 +187,11 @@ def fetch_book(api_url: str, tls: ssl.SSLContext | None, request: BookRequest) -
     except (OSError, HTTPException, msgspec.DecodeError) as error:
         remedy = "give the venue's HTTP port with --http-port"
         raise BookUnavailableError(f"no book from {api_url}: {reason_of(error)}; {remedy}") from error
-    notes = [note for note, applies in (("halted", book.status == "halted"), ("stale", book.stale)) if applies]
+    notes = [] if book.status == "continuous" else [book.status.replace("_", " ")]
+    if (indication := book.indication) is not None:
+        notes.append(f"indicative {indication.volume} @ {indication.price}")
+        if indication.imbalance_side is not None:
+            notes.append(f"imbalance {indication.imbalance} to {indication.imbalance_side}")
+    if book.stale:
+        notes.append("stale")
     return build_book_table(", ".join((request.symbol, *notes)), book.bids, book.asks)

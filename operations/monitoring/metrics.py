@@ -315,7 +315,7 @@ def _trading_metrics(totals: Mapping[str, PartitionTotals]) -> Iterator[Metric]:
         )  # fmt: skip
     markets = {partition: total.latest for partition, total in totals.items() if total.latest is not None}
     yield _gauge(
-        "resting_orders", "Orders in the books.", ("partition",),
+        "resting_orders", "Live orders, in the books or waiting.", ("partition",),
         (((partition,), market.resting_orders) for partition, market in markets.items()),
     )  # fmt: skip
     yield _gauge(

@@ -100,7 +100,7 @@ class IndicationChanged(Payload, frozen=True, tag=Kind.INDICATION_CHANGED.value)
 
 
 class PublicTradeAmended(Payload, frozen=True, tag=Kind.PUBLIC_TRADE_AMENDED.value):
-    """A trade was corrected to `trade`, or busted if that has quantity 0. `units` are those at the time of the trade."""
+    """A trade was corrected to `trade`, or busted if that has quantity 0. `units` are those of the trade."""
 
     symbol: str
     cause: int

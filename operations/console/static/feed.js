@@ -63,7 +63,8 @@ export function subscribe(symbol, depth, onChange, signal) {
   connect();
 }
 
-function applyUpdate(book, { changes, trades, book_sequence, position, time, status, statistics }) {
+function applyUpdate(book, update) {
+  const { changes, trades, amended_trades, book_sequence, position, time, status, statistics, indication } = update;
   for (const { action, side, price, quantity, orders } of changes) {
     const name = side === "buy" ? "bids" : "asks";
     book[name] = book[name].filter((level) => level.price !== price);
@@ -72,5 +73,10 @@ function applyUpdate(book, { changes, trades, book_sequence, position, time, sta
   book.bids.sort((a, b) => b.price - a.price);
   book.asks.sort((a, b) => a.price - b.price);
   book.trades = [...book.trades, ...trades].slice(-KEPT_TRADES);
-  Object.assign(book, { book_sequence, position, time, status, statistics });
+  for (const amended of amended_trades) {
+    const trade = book.trades.find(({ id }) => id === amended.id);
+    if (trade) Object.assign(trade, Number(amended.quantity) ? { ...amended, note: "Corrected" } : { note: "Busted" });
+    book.amendedAt = book_sequence;
+  }
+  Object.assign(book, { book_sequence, position, time, status, statistics, indication });
 }

@@ -35,6 +35,7 @@ function rows(levels, depth, largest, emptyText) {
 }
 
 function spread(bid, ask) {
-  const width = bid && ask ? formatLike(ask.price - bid.price, ask.price) : "–";
-  return el("div", el("span", "↑ Asks"), el("span", "Spread ", el("b", width)), el("span", "Bids ↓"));
+  const width = bid && ask ? formatLike(Math.abs(ask.price - bid.price), ask.price) : "–";
+  const label = bid && ask && Number(bid.price) >= Number(ask.price) ? "Crossed by " : "Spread ";
+  return el("div", el("span", "↑ Asks"), el("span", label, el("b", width)), el("span", "Bids ↓"));
 }

@@ -63,5 +63,5 @@ class MarketModel:
         self.instrument = structs.replace(self.instrument, largest_order=lots)
 
     def pause(self) -> None:
-        """Stop trading briefly. The first orders after the pause show whether a halt or a stall has ended."""
+        """Stop trading briefly. The first orders after the pause show whether continuous trading has resumed."""
         self._pause_s = _PAUSE_S

@@ -5,6 +5,7 @@ from itertools import groupby
 from exchange.market_data.state import InstrumentState, Level
 from exchange.market_data.updates import InstrumentUpdate, UpdateAction
 from exchange.records.trading.order_entry import Side
+from exchange.records.trading.trade_tape import TradingPhase
 from exchange.symbol_partition.matching.matcher import Matcher
 
 Book = tuple[list[Level], list[Level]]
@@ -46,7 +47,8 @@ class SubscriberBook:
                 levels[level.price] = level
             assert len(levels) <= (self.depth or len(levels))
             bids, asks = self._sides.values()
-            assert not bids or not asks or max(bids) < min(asks), "crossed book"
+            if update.instrument.phase is TradingPhase.CONTINUOUS and not update.is_new_phase:
+                assert not bids or not asks or max(bids) < min(asks), "crossed book"
 
     @property
     def book(self) -> Book:

@@ -13,11 +13,13 @@ from exchange.market_data.state import MarketState
 from exchange.market_data.updates import apply_records
 from exchange.records.trading.market_data import (
     BookChanged,
+    IndicationChanged,
     InstrumentDefined,
     InstrumentRedefined,
     MarketDataRecord,
     PhaseChanged,
     PublicTrade,
+    PublicTradeAmended,
     TradingDayStarted,
 )
 from exchange.records.trading.order_entry import Side
@@ -429,3 +431,77 @@ def test_subscriptions_continue_across_a_change_of_units_and_report_a_delisting(
         "35=f|324=S1|55=ALFA|325=Y|326=18|",
     ]
     assert "|146=1|55=BETA|" in client.request("x", "320=L2|559=4|")[0]
+
+
+def enter(phase: TradingPhase, symbol: str = "ALFA") -> PhaseChanged:
+    return PhaseChanged(symbol, 7, NOW, phase)
+
+
+INDICATION = IndicationChanged("ALFA", 7, NOW, 995, 30, 5, Side.SELL)
+
+
+@pytest.mark.parametrize(
+    ("version", "auction", "text", "closed"),
+    [
+        (Version.FIX_4_2, "336=OPENING_AUCTION|325=Y|326=5|", "", "336=CLOSED|325=Y|326=18|"),
+        (Version.FIX_4_4, "336=1|625=2|325=Y|326=21|", "58=OPENING_AUCTION|", "336=1|625=7|325=Y|326=18|58=CLOSED|"),
+        (
+            Version.FIX_5_0_SP2,
+            "336=1|625=2|325=Y|326=21|",
+            "58=OPENING_AUCTION|",
+            "336=1|625=7|325=Y|326=18|58=CLOSED|",
+        ),
+    ],
+)
+def test_security_status_has_the_phase_and_the_indication(
+    version: Version, auction: str, text: str, closed: str
+) -> None:
+    client, head = Client(version), "35=f|324=S|55=ALFA|"
+    client.request("e", "324=S|55=ALFA|263=1|")
+    assert client.publish(enter(TradingPhase.OPENING_AUCTION)) == [head + auction + text]
+    assert client.publish(INDICATION) == [f"{head}{auction}330=30|331=35|31=9.95|{text}"]
+    assert client.publish(enter(TradingPhase.CLOSED)) == [head + closed]
+    for phase in TradingPhase:
+        assert len(client.publish(enter(phase))) == 1
+
+
+def test_indication_entries_are_set_and_cleared() -> None:
+    client = Client(Version.FIX_5_0_SP2)
+    client.publish(enter(TradingPhase.OPENING_AUCTION), INDICATION)
+    (snapshot,) = client.request("V", f"262=M|263=1|264=0|267=2|269=Q|269=A|{ALFA}")
+    assert snapshot.endswith("|268=2|269=Q|270=9.95|271=30|269=A|271=5|277=Q|")
+    (update,) = client.publish(IndicationChanged("ALFA", 8, NOW, 996, 35, 0, None))
+    assert update.endswith("|268=2|279=0|269=Q|55=ALFA|270=9.96|271=35|279=0|269=A|55=ALFA|271=0|")
+    (update,) = client.publish(enter(TradingPhase.CONTINUOUS))
+    assert update.endswith("|268=2|279=2|269=Q|55=ALFA|279=2|269=A|55=ALFA|")
+    client = Client()
+    client.request("V", f"262=M|263=1|264=0|267=1|269=A|{ALFA}")
+    assert client.publish(INDICATION) == ["35=X|262=M|268=1|279=0|269=A|55=ALFA|271=5|277=Q|"]
+
+
+@pytest.mark.parametrize("version", Version)
+def test_correction_changes_a_trade_and_bust_deletes_it(version: Version) -> None:
+    def amend(price: int, quantity: int, old_quantity: int) -> list[str]:
+        amended = PublicTrade(7, 1, NOW, price, quantity, None)
+        (update,) = client.publish(PublicTradeAmended("ALFA", 9, NOW, (1, 2, 1, 0), amended, old_quantity))
+        return [field for field in update.split("|") if field[:4] in ("279=", "278=", "270=", "271=")]
+
+    client = Client(version)
+    client.publish(trade(995, 3, 1))
+    client.request("V", f"262=M|263=1|264=0|267=2|269=2|269=7|{ALFA}")
+    assert amend(990, 2, 3) == ["279=1", "278=sym-1-7-T1", "270=9.90", "271=2", "279=0", "270=9.90"]
+    assert amend(990, 0, 2) == ["279=2", "278=sym-1-7-T1", "270=9.90", "271=0", "279=2"]
+
+
+@pytest.mark.parametrize("version", Version)
+def test_trading_session_status_summarizes_the_instruments(version: Version) -> None:
+    client = Client(version)
+    client.market.listed["GAMA"] = "sym-1"
+    assert client.request("g", "335=T|336=1|263=1|") == []
+    assert client.publish(define("GAMA"), enter(TradingPhase.DELISTED, "GAMA")) == ["35=h|335=T|336=1|325=N|340=2|"]
+    assert client.publish(enter(TradingPhase.HALTED, "BETA")) == []
+    for phase, status in (("CLOSING_AUCTION", 5), ("CLOSED", 3), ("OPENING_AUCTION", 4), ("HALTED", 1)):
+        assert client.publish(enter(TradingPhase[phase])) == [f"35=h|335=T|336=1|325=Y|340={status}|"]
+    assert client.request("g", "335=T|263=2|") == client.publish(enter(TradingPhase.CONTINUOUS)) == []
+    (reject,) = client.request("g", "335=T|336=3|263=0|")
+    assert reject.startswith("35=j|45=2|372=g|379=T|380=0|")

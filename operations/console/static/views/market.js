@@ -4,7 +4,7 @@ import { get, poll } from "../api.js";
 import { Chart } from "../chart.js";
 import { el, patch } from "../dom.js";
 import { subscribe } from "../feed.js";
-import { dateAndTime, formatLike, grouped, timeOfDay } from "../format.js";
+import { dateAndTime, formatLike, grouped, timeOfDay, toLabel } from "../format.js";
 import { ladder } from "../ladder.js";
 import { errorNotice, facts, notice, panel, scroller, status, table } from "../widgets.js";
 
@@ -115,12 +115,12 @@ class MarketScreen {
     poll(() => this.#refreshChart(signal), showError, 200, signal);
   }
 
-  /** Fetch the candles if a trade, the interval or the width has changed them. */
+  /** Fetch the candles if a trade, an amendment, the interval or the width has changed them. */
   async #refreshChart(signal) {
     if (!this.#feed?.connected) return;
     const { symbol, tick } = this.#instrument;
     const [interval, limit] = [this.#interval ?? "5s", this.chart.capacity];
-    const key = [interval, limit, this.#feed.book.trades.at(-1)?.id].join();
+    const key = [interval, limit, this.#feed.book.trades.at(-1)?.id, this.#feed.book.amendedAt].join();
     if (key === this.#chartKey) return;
     const { candles } = await get("candles", { symbol, interval, limit }, signal);
     this.#interval ??= candles.length < MIN_5S_CANDLES ? "1s" : "5s";
@@ -173,8 +173,9 @@ function feedStatus(feed) {
 
 function tradingStatus(instrument) {
   if (instrument.stale) return status("warning", "Stale");
-  if (instrument.status === "delisted") return status("idle", "Delisted");
-  return instrument.status === "halted" ? status("error", "Halted") : status("ok", "Trading");
+  if (instrument.status === "continuous") return status("ok", "Trading");
+  const severity = { halted: "error", closed: "idle", delisted: "idle" }[instrument.status] ?? "warning";
+  return status(severity, toLabel(instrument.status));
 }
 
 /** The change since the day's first trade. */
@@ -207,11 +208,20 @@ function quote(instrument) {
   return [
     el("div.name", el("h1", instrument.symbol), tradingStatus(instrument)),
     el("div.price", el("span.last", grouped(instrument.statistics?.last) ?? "–"), change(instrument, true)),
-    facts([
-      ["Bid", level(instrument.bid)],
-      ["Ask", level(instrument.ask)],
-    ]),
+    instrument.indication
+      ? el("div.indication", indicationFacts(instrument.indication))
+      : facts([
+          ["Bid", level(instrument.bid)],
+          ["Ask", level(instrument.ask)],
+        ]),
   ];
+}
+
+function indicationFacts({ price, volume, imbalance, imbalance_side }) {
+  return facts([
+    ["Indicative", [grouped(price), el("span.muted", ` × ${grouped(volume)}`)]],
+    ["Imbalance", imbalance_side ? `${grouped(imbalance)} to ${imbalance_side}` : "None"],
+  ]);
 }
 
 function dayStatistics({ statistics, tick, lot, partition, position }) {
@@ -236,12 +246,13 @@ function describeCandle(candle) {
 
 function tradeTable(trades) {
   if (!trades.length) return notice("No trades yet");
-  const side = ({ aggressor }) => (aggressor === "buy" ? "up" : "down");
+  const side = ({ aggressor }) => ({ buy: "up", sell: "down" })[aggressor] ?? "muted";
+  const value = (trade, text) => (trade.note === "Busted" ? el("s", grouped(text)) : grouped(text));
   const columns = [
     ["Time", (trade) => timeOfDay(trade.time), "muted"],
-    ["Price", (trade) => el(`span.${side(trade)}`, grouped(trade.price)), "number"],
-    ["Size", (trade) => grouped(trade.quantity), "number"],
-    ["Taker", (trade) => el(`span.${side(trade)}`, trade.aggressor === "buy" ? "Buy" : "Sell"), "number"],
+    ["Price", (trade) => el(`span.${side(trade)}`, value(trade, trade.price)), "number"],
+    ["Size", (trade) => value(trade, trade.quantity), "number"],
+    ["Taker", (trade) => el(`span.${side(trade)}`, trade.note ?? toLabel(trade.aggressor ?? "auction")), "number"],
   ];
   return table(columns, trades.toReversed(), "dense");
 }

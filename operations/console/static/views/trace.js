@@ -14,6 +14,7 @@ const ORDER_COLUMNS = [
   ["Side", ({ side }) => el(side === "buy" ? "span.up" : "span.down", toLabel(side))],
   ["Quantity", (order) => grouped(order.quantity), "number"],
   ["Price", (order) => grouped(order.price) ?? "Market", "number"],
+  ["Type", (order) => order.terms, "aside.wraps"],
 ];
 
 export function showTrace(root, query, signal) {

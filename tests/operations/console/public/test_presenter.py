@@ -47,6 +47,6 @@ def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
         {
             "sequence": 2, "type": "update", "symbol": "ALFA", "book_sequence": 2, "previous_book_sequence": 1,
             "position": 6, "time": "1970-01-01T00:00:10.000000Z", "status": "continuous", "changes": [], "trades": [],
-            "statistics": None,
+            "amended_trades": [], "statistics": None, "indication": None,
         }
     ]  # fmt: skip
