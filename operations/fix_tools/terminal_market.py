@@ -123,7 +123,7 @@ class MarketView:
             yield describe_reject(fields)
             return
         shown = request.describe_top() if request.is_watch and request.is_answered else None
-        if is_snapshot := fields[b"35"] == b"W":
+        if fields[b"35"] == b"W":
             request.levels = {_BID: {}, _OFFER: {}}
         is_continued = False
         for raw in group_entries(fields, b"268"):

@@ -148,6 +148,7 @@ STRICT = {
         "H has 790",
         "V does not require 146 263 264 267",  # not needed to unsubscribe; otherwise the reply is a Y
         "e does not require 55 263",
+        "g does not require 263",
         "W, 268 does not require 270",
         "7 is BeginSeqNo SEQNUM, not BeginSeqNo INT",
         "9 is BodyLength LENGTH, not BodyLength INT",
@@ -176,6 +177,7 @@ STRICT = {
         "V does not require 146 263 264 267",  # not needed to unsubscribe; otherwise the reply is a Y
         "V, 146 requires 55",
         "e does not require 263",
+        "g does not require 263",
         "8 requires 55",
         "AE requires 55",
         "W requires 55",
@@ -192,6 +194,7 @@ STRICT = {
         "V does not require 263 264",  # not needed to unsubscribe; otherwise the reply is a Y
         "V, 146 requires 55",
         "e does not require 263",
+        "g does not require 263",
         "8 requires 6 55",
         "9 requires 41",
         "B requires 33",
