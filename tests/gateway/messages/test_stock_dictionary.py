@@ -205,6 +205,7 @@ STRICT = {
         "f requires 55",
         "y requires 320 322 560",
         "18 is ExecInst MULTIPLEVALUESTRING, not ExecInst MULTIPLECHARVALUE",
+        "277 is TradeCondition MULTIPLEVALUESTRING, not TradeCondition MULTIPLESTRINGVALUE",
     ],
 }
 """The known differences for each version. Outbound messages have only tags that the version defines for them."""
