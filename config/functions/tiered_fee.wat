@@ -1,6 +1,7 @@
 ;; A tiered maker/taker fee. Register it as `trade_fee`.
 ;;
 ;; The rate depends on the participant's volume before the trade, counted per quote asset. Each fee is rounded down.
+;; In an auction, both sides pay the maker rate.
 ;;
 ;;   Volume (at a scale of 2)   Maker   Taker
 ;;   below 100,000.00           10 bp   20 bp
@@ -9,7 +10,7 @@
 ;;
 ;; Accounts:  0 maker, 1 taker, 2 @fees
 ;; Assets:    0 quote, 1 base
-;; Arguments: cash and quantity in minor units, and 1 if the maker bought
+;; Arguments: cash and quantity in minor units, and 0 if the maker sold, 1 if it bought, or 2 in an auction
 ;; State:     key 0 of (participant, quote asset) is the volume
 (module
   (import "ledger" "debit" (func $debit (param i32 i32 i64)))
@@ -44,12 +45,13 @@
   (func (export "execute_128")
     (param $cash i64) (param $cash_high i64)
     (param $quantity i64) (param $quantity_high i64)
-    (param $maker_bought i64) (param $maker_bought_high i64)
+    (param $roles i64) (param $roles_high i64)
     (result i32)
     (if (i32.or (i64.ne (local.get $cash_high) (i64.const 0)) (i64.lt_s (local.get $cash) (i64.const 0)))
       (then (return (i32.const 1))))
     (call $credit (i32.const 2) (i32.const 0)
       (i64.add
         (call $charge (i32.const 0) (local.get $cash) (i64.const 10))
-        (call $charge (i32.const 1) (local.get $cash) (i64.const 20))))
+        (call $charge (i32.const 1) (local.get $cash)
+          (select (i64.const 10) (i64.const 20) (i64.eq (local.get $roles) (i64.const 2))))))
     (i32.const 0)))

@@ -12,6 +12,7 @@ from exchange.records.clearing.amounts import pack_amount
 from exchange.records.clearing.credit import BUDGETS, decode_budget_report
 from exchange.records.clearing.streams import trades_stream
 from exchange.records.clearing.trades import (
+    AuctionTradeExecuted,
     InstrumentListed,
     MarketRecord,
     ParticipantListed,
@@ -25,7 +26,7 @@ from exchange.records.record import Outputs
 from exchange.records.trading import reference_data, trade_tape
 from exchange.records.trading.order_entry import BOOK_SIDES, Side
 from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded, decode_reference_data
-from exchange.records.trading.trade_tape import ListingChanged, Trade, decode_tape
+from exchange.records.trading.trade_tape import AuctionTrade, ListingChanged, Trade, decode_tape
 
 VERSION = 2
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
@@ -80,7 +81,7 @@ class ClearingPartitioner:
             return TradeNotCleared(position)
         if isinstance(trade, ListingChanged):  # its `refdata` record can precede trades under the old listing
             return self._list(trade)
-        if type(trade) is not Trade:
+        if not isinstance(trade, Trade):
             return None
         instrument = self._instruments.get(trade.symbol)
         if instrument is None:  # its listing was quarantined, and default assets could be the wrong ones
@@ -88,7 +89,8 @@ class ClearingPartitioner:
         tick, price_decimals, lot, quantity_decimals = trade.units
         buyer_is_maker = BOOK_SIDES.get(trade.maker.attributes.side) == Side.BUY
         buyer, seller = (trade.maker, trade.taker) if buyer_is_maker else (trade.taker, trade.maker)
-        return TradeExecuted(
+        schema = AuctionTradeExecuted if isinstance(trade, AuctionTrade) else TradeExecuted
+        return schema(
             cause=trade.cause,
             number=trade.number,
             transact_time=trade.transact_time,

@@ -26,8 +26,10 @@ from exchange.records.trading.operator_commands import (
     InstrumentHalted,
     InstrumentResumed,
     OperatorCommand,
+    PhaseSet,
     SessionReset,
 )
+from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import (
     InstrumentAdded,
     InstrumentDelisted,
@@ -73,6 +75,10 @@ _Table = TypeVar("_Table", bound=Table)
 _POLL_S = 0.02
 _COMMANDS = operator_commands.STREAM
 _REFDATA = reference_data.STREAM
+
+
+class _RejectedError(CheckFailedError):
+    """The matcher has rejected a command."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,6 +143,33 @@ class AdminClient:
         position = await self._send_matcher_command(partition, InstrumentResumed(symbol, *self._who_and_why))
         return f"{symbol} resumed: {_format_position(partition, position)}"
 
+    async def set_phase(self, phase: TradingPhase, symbols: Sequence[str], duration_s: int = 0) -> str:
+        """Set the phase of the named instruments or, without symbols, of all that are not halted.
+
+        A reject does not stop the remaining commands. It is an error only if no command has taken effect.
+        """
+        name = phase.name.lower().replace("_", "-")
+        if duration_s and not phase.is_auction:
+            raise UsageError(f"--for: {name} is not an auction; omit the option")
+        published = await read_published(self._venue, self._peer, self._venue.symbol_partitions)
+        targets: list[tuple[str, str | None]] = [(_find_partition(published, it), it) for it in dict.fromkeys(symbols)]
+        lines, is_applied = [], False
+        for partition, symbol in targets or [(partition, None) for partition in self._venue.symbol_partitions]:
+            command = PhaseSet(symbol, phase, duration_s, *self._who_and_why)
+            try:
+                position = await self._send_matcher_command(partition, command)
+            except _RejectedError as error:
+                lines.append(str(error))
+            except (CheckFailedError, UnreachableError) as error:
+                raise type(error)("\n".join([*lines, str(error)])) from error
+            else:
+                subject = symbol or "instruments that are not halted"
+                lines.append(f"{subject} set to {name}: {_format_position(partition, position)}")
+                is_applied = True
+        if not is_applied:
+            raise CheckFailedError("\n".join(lines))
+        return "\n".join(lines)
+
     async def cancel(self, order_id: str) -> str:
         """Cancel an order on behalf of its member."""
         partition, order_position = parse_order_id(self._venue, order_id)
@@ -155,9 +188,7 @@ class AdminClient:
         assert response is not None
         if isinstance(response, CommandRejected):
             reject_reason, detail = response.reject_reason, response.detail
-            raise CheckFailedError(
-                f"rejected: {reject_reason.name} ({detail}): {_format_position(partition, position)}"
-            )
+            raise _RejectedError(f"rejected: {reject_reason.name} ({detail}): {_format_position(partition, position)}")
         assert not isinstance(response, InputRejected), "the matcher could not decode an operator command"
         return position
 

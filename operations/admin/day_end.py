@@ -31,14 +31,24 @@ def build_calendar_record(
     UTC. In a new partition, publish the record before the instruments.
     """
     time_of_day, zone = _find_in_force(published)
-    # The day in progress may have had its new end up to two days ago.
-    offsets = resolve_offsets(venue.time_zone, now - 3 * _DAY_S, now + _PUBLISHED_S)
-    if time_of_day == venue.day_end and zone.between(now, now + _CHECKED_S) == offsets.between(now, now + _CHECKED_S):
+    offsets = resolve_venue_offsets(venue, now)
+    if time_of_day == venue.day_end and offsets_agree(zone, offsets, now):
         return None
     initial = not any(isinstance(record, InstrumentAdded | CalendarRecord) for record in published)
     if initial and offsets == UTC and venue.day_end is not None:
         return DayEndSet(venue.day_end, who, why)
     return CalendarSet(venue.day_end, offsets, initial, who, why)
+
+
+def resolve_venue_offsets(venue: Venue, now: int) -> ZoneOffsets:
+    """Return the offsets of the venue's time zone for a record that is published at `now`, in seconds UTC."""
+    # The day in progress may have had its new end up to two days ago.
+    return resolve_offsets(venue.time_zone, now - 3 * _DAY_S, now + _PUBLISHED_S)
+
+
+def offsets_agree(published: ZoneOffsets, resolved: ZoneOffsets, now: int) -> bool:
+    """Return whether published offsets are still correct for long enough after `now`, in seconds UTC."""
+    return published.between(now, now + _CHECKED_S) == resolved.between(now, now + _CHECKED_S)
 
 
 def find_calendar_changes(venue: Venue, published: Iterable[RefdataRecord]) -> list[tuple[str, str, str]]:

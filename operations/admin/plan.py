@@ -25,12 +25,14 @@ from exchange.records.trading.reference_data import (
     ParticipantAdded,
     RefdataRecord,
     ResetScheduleSet,
+    ScheduleSet,
     SessionAdded,
     SessionConfigured,
     SessionRemoved,
 )
 from operations.admin.day_end import build_calendar_record, find_calendar_changes
 from operations.admin.published import PublishedData
+from operations.admin.schedule import build_schedule, find_schedule_changes, is_in_force
 from operations.config.checks import CREDIT_NEEDS_RISK_DECODER
 from operations.config.drop_copy_scopes import missing_scopes
 from operations.config.tables import InstrumentTable, SessionTable, format_quantity, percent_text
@@ -82,7 +84,7 @@ class Plan:
     added: list[str] = field(default_factory=list)
     """The config keys of the new entries."""
     market_changes: list[Change] = field(default_factory=list)
-    """Changes to instruments and to the trading day, which only a reload publishes."""
+    """Changes to instruments, the trading day and the schedule, which only a reload publishes."""
     interruptions: list[Interruption] = field(default_factory=list)
     other_changes: list[Change] = field(default_factory=list)
     """Changes to sessions, limits and the reset schedule, which a start also publishes."""
@@ -118,6 +120,7 @@ class _Planner:
     def build(self, now: int) -> Plan:
         self._plan_limit(REMEMBERED_ORDERS)
         self._plan_day_end(now)
+        self._plan_schedule(now)  # before the instruments, which would otherwise start in continuous trading
         self._plan_instruments()
         self._plan_participants()
         self._plan_accounts()
@@ -174,6 +177,23 @@ class _Planner:
                 if record is not None and not changes and not is_new:
                     change = Change("venue.time_zone", "the published offsets", "those of the time zone database")
                     self._note(self._plan.other_changes, partition, change)
+
+    def _plan_schedule(self, now: int) -> None:
+        """Plan the schedule. A start publishes a partition's first one and renews its offsets, but changes none."""
+        schedule = build_schedule(self._venue, now)
+        for partition, records in self._published.records.items():
+            earlier = [record.schedule for record in records if isinstance(record, ScheduleSet)]
+            old = earlier[-1] if earlier else None
+            if is_in_force(old, schedule, now):
+                continue
+            changes = find_schedule_changes(old, schedule)
+            for change in changes:
+                self._note(
+                    self._plan.market_changes if earlier else self._plan.other_changes, partition, Change(*change)
+                )
+            is_renewal = not changes and old is not None and old.zone.name == self._venue.time_zone
+            if self._changes_market or not earlier or is_renewal:
+                self._plan.records[partition].append(ScheduleSet(schedule, *self._changed_by))
 
     # --- instruments
 

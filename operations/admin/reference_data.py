@@ -8,7 +8,13 @@ from pathlib import Path
 from exchange.records.codec import encode
 from exchange.records.platform.epochs import RecordsLost
 from exchange.records.trading import operator_commands
-from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed, decode_operator_command
+from exchange.records.trading.operator_commands import (
+    InstrumentHalted,
+    InstrumentResumed,
+    OperatorCommand,
+    PhaseSet,
+    decode_operator_command,
+)
 from exchange.records.trading.reference_data import CONFIG, STREAM, InstrumentAdded, RefdataRecord
 from exchange.telemetry.log import logger
 from operations.admin.kill_switch import copy_kill_switches
@@ -91,5 +97,9 @@ async def _is_closed_by_loss(peer: OperatorPeer, partitions: Iterable[str]) -> b
     latest: set[type] = set()
     for partition in partitions:
         commands = map(decode_operator_command, await peer.read(partition, operator_commands.STREAM))
-        latest.update([type(it) for it in commands if isinstance(it, RecordsLost | InstrumentResumed)][-1:])
+        latest.update([type(it) for it in commands if isinstance(it, RecordsLost) or _ends_halt(it)][-1:])
     return latest == {RecordsLost}
+
+
+def _ends_halt(command: OperatorCommand | None) -> bool:
+    return isinstance(command, InstrumentResumed) or (isinstance(command, PhaseSet) and command.symbol is not None)

@@ -9,7 +9,8 @@ from typing import Annotated, Literal
 import typer
 import uvloop
 
-from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from exchange.records.trading.operator_commands import MAX_AUCTION_S, KillScope, KillSwitchSet
+from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import CONFIG
 from exchange.telemetry.log import set_up_logging
 from gateway.sessions.credentials import hashed_password
@@ -77,7 +78,7 @@ def add_instrument(
     by: By = None,
     why: Why = "",
 ) -> None:
-    """Add an instrument and open it for trading. A delisted instrument is listed again, halted.
+    """Add an instrument in the scheduled phase. A delisted instrument is listed again, halted.
 
     Example: ordinal admin config/demo.toml instrument add ETH/USD --tick 0.01 --lot 0.001 --largest-order 500
     """
@@ -103,7 +104,7 @@ def halt_instrument(
 def resume_instrument(
     context: typer.Context, symbol: Symbol, data: Data = None, port_base: PortBase = None, by: By = None, why: Why = ""
 ) -> None:
-    """Resume trading in a halted instrument.
+    """Resume a halted instrument, in the scheduled phase.
 
     Example: ordinal admin config/demo.toml instrument resume ALFA
     """
@@ -119,6 +120,36 @@ def delist_instrument(
     Example: ordinal admin config/demo.toml instrument delist ALFA --why "merged"
     """
     _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.delist(symbol))
+
+
+@admin_app.command("phase")
+def set_phase(
+    context: typer.Context,
+    phase: Annotated[
+        Literal["closed", "opening-auction", "continuous", "reopening-auction", "closing-auction"],
+        typer.Argument(metavar="PHASE", help="closed, continuous, or opening-, reopening- or closing-auction."),
+    ],
+    symbols: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="[SYMBOL]...", help="Default: all that are not halted.", autocompletion=completion.symbols
+        ),
+    ] = None,
+    duration_s: Annotated[
+        int | None,
+        typer.Option("--for", metavar="SECONDS", min=1, max=MAX_AUCTION_S, help="End the auction after this time."),
+    ] = None,
+    data: Data = None,
+    port_base: PortBase = None,
+    by: By = None,
+    why: Why = "",
+) -> None:
+    """Set the trading phase until the next scheduled transition. Naming a halted instrument ends its halt.
+
+    Example: ordinal admin config/demo.toml phase reopening-auction ALFA --for 60
+    """
+    arguments = TradingPhase[phase.upper().replace("-", "_")], symbols or (), duration_s or 0
+    _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.set_phase(*arguments))
 
 
 @_participant.command("add")

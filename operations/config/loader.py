@@ -10,6 +10,7 @@ import ssl
 import tomllib
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -56,6 +57,7 @@ from operations.config.tables import (
     ProcessSettings,
     ProcessTable,
     ProjectionTable,
+    ScheduleTable,
     SessionTable,
     Table,
     TlsTable,
@@ -153,7 +155,7 @@ def _parse(file: Path) -> dict[str, Any]:
 
 _TABLES = (
     "venue", "durability", "limits", "partition", "process", "instrument", "participant", "account", "session",
-    "projection", "tls", "asset", "bots", "jetstream", "node",
+    "projection", "tls", "asset", "bots", "jetstream", "node", "schedule",
 )  # fmt: skip
 _Model = TypeVar("_Model", bound=Table)
 
@@ -165,6 +167,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
     venue = read_table(VenueTable, text.get("venue", {}), "venue", errors)
     durability = read_table(DurabilityTable, text.get("durability", {}), "durability", errors)
     tls = _read_tls(text["tls"], errors) if "tls" in text else None
+    schedule = _read_schedule(text["schedule"], errors) if "schedule" in text else None
     partitions = _read_named(PartitionTable, text, "partition", errors)
     processes = _read_named(ProcessTable, text, "process", errors)
     instruments = _read_array(InstrumentTable, text, "instrument", "symbol", errors)
@@ -195,6 +198,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         port_base=venue.port_base,
         day_end=venue.day_end_s,
         time_zone=venue.time_zone,
+        schedule=schedule,
         partitions=partitions,
         processes={process.name: process for process in (*indexers, *parsed.values()) if process is not None},
         instruments=instruments,
@@ -217,6 +221,16 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         jetstream=jetstream,
         nodes=nodes,
     )
+
+
+def _read_schedule(text: object, errors: ConfigErrors) -> ScheduleTable | None:
+    """Parse `[schedule]` and check that its times ascend."""
+    table = read_table(ScheduleTable, text, "schedule", errors)
+    for (earlier_key, earlier), (key, time) in pairwise(table.times.items()) if table else ():
+        if time <= earlier:
+            allowed = f'a time after {earlier_key} ("{getattr(table, earlier_key)}") on the same day'
+            errors.add(f"schedule.{key}", f'"{getattr(table, key)}" is not allowed; allowed: {allowed}')
+    return table
 
 
 def _read_jetstream(text: object, errors: ConfigErrors) -> JetStreamTable | None:

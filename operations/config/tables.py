@@ -1,10 +1,12 @@
 """One model per config table. A field's description lists its allowed values and appears in error messages."""
 
+import json
 import re
 from collections.abc import Mapping
+from datetime import date
 from fractions import Fraction
 from ipaddress import ip_network
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, get_args
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, create_model
 
@@ -89,10 +91,36 @@ class VenueTable(Table):
     @property
     def day_end_s(self) -> int | None:
         """The end of the trading day in seconds after local midnight, as stored in records."""
-        if self.day_end is None:
-            return None
-        hours, minutes = self.day_end.split(":")
-        return int(hours) * 3600 + int(minutes) * 60
+        return None if self.day_end is None else parse_time_of_day(self.day_end)
+
+
+_Weekday = Literal["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"]
+WEEKDAYS: tuple[_Weekday, ...] = get_args(_Weekday)
+SCHEDULE_TIMES = ("opening_auction", "continuous", "closing_auction", "close")
+"""The keys of `[schedule]` that hold times, in the order of the day."""
+_ScheduleTime = Annotated[str, Field(pattern=f"^{_TIME_OF_DAY.pattern}(:[0-5][0-9])?$")]
+_SCHEDULE_TIME_TEXT = 'a time of day, in quotes such as "09:30" or "09:30:15"'
+_Holiday = Annotated[date, BeforeValidator(lambda value: date.fromisoformat(value) if type(value) is str else value)]
+
+
+class ScheduleTable(Table):
+    """`[schedule]`."""
+
+    opening_auction: _ScheduleTime | None = Field(default=None, description=_SCHEDULE_TIME_TEXT)
+    continuous: _ScheduleTime = Field(description=_SCHEDULE_TIME_TEXT)
+    closing_auction: _ScheduleTime | None = Field(default=None, description=_SCHEDULE_TIME_TEXT)
+    close: _ScheduleTime = Field(description=_SCHEDULE_TIME_TEXT)
+    weekdays: list[_Weekday] = Field(
+        default=list(WEEKDAYS[:5]), min_length=1, description=f"one or more of {json.dumps(WEEKDAYS)}"
+    )
+    holidays: list[_Holiday] = Field(
+        default=[], max_length=500, description='up to 500 dates in brackets, such as ["2027-01-01"]'
+    )
+
+    @property
+    def times(self) -> dict[str, int]:
+        """The times that the table sets, in seconds after local midnight, by key in the order of the day."""
+        return {key: parse_time_of_day(text) for key in SCHEDULE_TIMES if (text := getattr(self, key)) is not None}
 
 
 class TlsTable(Table):
@@ -395,6 +423,11 @@ def percent_text(hundredths: int) -> str:
     return decimal_text(hundredths, 2).decode().rstrip("0").rstrip(".")
 
 
+def parse_time_of_day(text: str) -> int:
+    """Parse `22:00` or `22:00:00` as 79200."""
+    return sum(int(part) * unit for part, unit in zip(text.split(":"), (3600, 60, 1), strict=False))
+
+
 def time_of_day_text(seconds: int) -> str:
-    """Format `79200` as `22:00`."""
-    return f"{seconds // 3600:02}:{seconds // 60 % 60:02}"
+    """Format `79200` as `22:00`, and `79201` as `22:00:01`."""
+    return f"{seconds // 3600:02}:{seconds // 60 % 60:02}" + (f":{seconds % 60:02}" if seconds % 60 else "")

@@ -26,6 +26,7 @@ if TYPE_CHECKING:  # lets the monitor and auditors import this module without lo
         NodeTable,
         ParticipantTable,
         PartitionTable,
+        ScheduleTable,
         SessionTable,
     )
 
@@ -102,6 +103,7 @@ class Venue:
     jetstream: "JetStreamTable | None" = None
     nodes: Mapping[str, "NodeTable"] = field(default_factory=dict)
     credentials_file: Path | None = None
+    schedule: "ScheduleTable | None" = None
 
     @property
     def server_nodes(self) -> dict[str, "NodeTable"]:

@@ -12,11 +12,13 @@ from rich.text import Text
 
 from exchange.hosting.process_config import ProcessConfig
 from exchange.hosting.status_client import name_supervisor
+from exchange.records.trading.phases import TradingPhase
 from exchange.streams.api import History
 from exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
 from exchange.telemetry.status import (
     ChildStatus,
     DecoderHostStatus,
+    DecoderStatus,
     GatewayStatus,
     HaltedInstrument,
     IndexerStatus,
@@ -113,6 +115,14 @@ class UnknownHealth(Struct, kw_only=True):
     reason: str
 
 
+class PhaseRow(Struct, frozen=True, order=True):
+    """An instrument that is closed or in an auction. `phase` is the lowercase name of its TradingPhase."""
+
+    partition: str
+    symbol: str
+    phase: str
+
+
 class VenueStatus(Struct):
     """The output of `ordinal status --json`. Units are as in exchange.telemetry.status."""
 
@@ -128,6 +138,7 @@ class VenueStatus(Struct):
     health: Health | UnknownHealth
     ledgers: list[LedgerRow] = []
     kill_switches: list[KillSwitchStatus] = []
+    phases: list[PhaseRow] = []
 
 
 class NodeSummary(Struct):
@@ -204,6 +215,7 @@ def _combine(
             for row in gateway.sessions
         ],
         halted=sorted(halted, key=lambda instrument: (instrument.partition, instrument.symbol)),
+        phases=_list_phases(roles),
         kill_switches=sorted({switch for host in hosts for switch in host.kill_switches}, key=astuple),
         history=[
             RetentionRow(name, retention.history, retention.free_point, retention.segments)
@@ -228,6 +240,17 @@ def _log(config: ProcessConfig, any_running: bool) -> History | None:
         if any_running:
             return None
         raise
+
+
+def _list_phases(roles: Sequence[DecoderStatus]) -> list[PhaseRow]:
+    """Return the instruments that are closed or in an auction, as the matcher replica that is ahead reports them."""
+    trading = {role.partition: role.trading for role in sorted(roles, key=lambda role: role.position) if role.trading}
+    return sorted(
+        PhaseRow(partition, symbol, name.lower())
+        for partition, status in trading.items()
+        for symbol, name in status.phases.items()
+        if TradingPhase[name] is TradingPhase.CLOSED or TradingPhase[name].is_auction
+    )
 
 
 def _processes(venue: Venue, polled: Mapping[str, PollResult]) -> Sequence[ChildStatus | UnsupervisedProcess]:
@@ -339,6 +362,7 @@ def _list_tables(status: VenueStatus) -> list[_Table]:
         ("ledger", ("name", "compute", "commit", "snapshot", "in flight", "accounts", "alerts"), ledgers),
         ("retention", ("sequencer", "history", "segments"), retention),
         ("halted instruments", ("symbol", "partition"), [(row.symbol, row.partition) for row in status.halted]),
+        ("phases", ("symbol", "partition", "phase"), [(it.symbol, it.partition, it.phase) for it in status.phases]),
         ("kill switches", ("scope", "name", "partition", "by", "why"), list(map(astuple, status.kill_switches))),
         ("rejected logons", ("last", "times", "session", "reason"), rejected),
     ]

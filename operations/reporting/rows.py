@@ -14,6 +14,7 @@ from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Side
 from exchange.records.trading.reference_data import Units
 from exchange.records.trading.trade_tape import (
+    AuctionTrade,
     CancelRejected,
     OrderAccepted,
     OrderCanceled,
@@ -95,7 +96,7 @@ class TradeRow(msgspec.Struct, gc=False):
     symbol: MemberText
     price: DecimalText
     quantity: DecimalText
-    aggressor: str
+    aggressor: str | None
     buy_participant: MemberText
     buy_session: MemberText
     buy_account: MemberText
@@ -116,10 +117,11 @@ def build_trade_row(event: TapeEvent, trade: Trade) -> TradeRow:
     partition, is_buy = event.partition, trade.taker.attributes.side is Side.BUY
     maker, taker = split_trade(trade)
     buy, sell = (taker, maker) if is_buy else (maker, taker)
+    aggressor = None if isinstance(trade, AuctionTrade) else "BUY" if is_buy else "SELL"
     return TradeRow(
         event.sequencing_time, partition, event.position, trade.transact_time, _format_trade_id(partition, buy),
         trade.symbol, _format_price(trade.price, trade.units), _format_quantity(trade.quantity, trade.units),
-        "BUY" if is_buy else "SELL", *_describe_side(partition, buy), *_describe_side(partition, sell),
+        aggressor, *_describe_side(partition, buy), *_describe_side(partition, sell),
         sell.attributes.side.name,
     )  # fmt: skip
 

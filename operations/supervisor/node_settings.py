@@ -31,7 +31,7 @@ def digest_node_settings(venue: Venue) -> dict[str, str]:
     return {
         key: hashlib.sha256(json.dumps(value, sort_keys=True, default=str).encode()).hexdigest()[:12]
         for key, value in settings.items()
-        if key not in _REFERENCE_DATA
+        if key not in _REFERENCE_DATA and not key.startswith("schedule.")
     }
 
 

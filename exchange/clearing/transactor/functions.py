@@ -13,11 +13,14 @@ from exchange.records.clearing.amounts import pack_amount
 from exchange.records.clearing.functions import CallFunction, FunctionChanged, FunctionRun, RegisterFunction, ValueSet
 from exchange.records.clearing.names import FEES
 from exchange.records.clearing.statuses import AlertReason, Status
-from exchange.records.clearing.trades import TradeExecuted
+from exchange.records.clearing.trades import AuctionTradeExecuted, TradeExecuted
 from exchange.records.clearing.transactions import Alert
 
 TRADE_FEE = "trade_fee"
 _FEE_ARGUMENTS = ("cash", "quantity", "maker_bought")
+
+_BOTH_MAKERS = 2
+"""The third argument of the fee function for an auction trade."""
 
 
 def register_function(builder: TransactionBuilder, operation: RegisterFunction) -> None:
@@ -63,7 +66,7 @@ def charge_fees(builder: TransactionBuilder, trade: TradeExecuted, cash: int, qu
     if TRADE_FEE not in builder.ledger.registry:
         return
     maker, taker = (trade.buyer, trade.seller) if trade.buyer_is_maker else (trade.seller, trade.buyer)
-    arguments = cash, quantity, int(trade.buyer_is_maker)
+    arguments = cash, quantity, _BOTH_MAKERS if isinstance(trade, AuctionTradeExecuted) else int(trade.buyer_is_maker)
     savepoint = builder.savepoint()
     try:
         _run(builder, TRADE_FEE, (maker, taker, FEES), (trade.quote, trade.base), arguments)

@@ -51,13 +51,19 @@ class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
     buyer_is_maker: bool
 
 
+class AuctionTradeExecuted(TradeExecuted, frozen=True, tag=Kind.AUCTION_TRADE_EXECUTED.value):
+    """A trade of an auction, in which both sides are makers. `buyer_is_maker` is True."""
+
+
 class TradeNotCleared(Payload, frozen=True, tag=Kind.TRADE_NOT_CLEARED.value):
     """The clearing partitioner skipped a quarantined or invalid record at `position` of its symbol partition."""
 
     position: int
 
 
-MarketRecord = InstrumentListed | ParticipantListed | TradeExecuted | TradeNotCleared | BudgetReport
+MarketRecord = (
+    InstrumentListed | ParticipantListed | TradeExecuted | AuctionTradeExecuted | TradeNotCleared | BudgetReport
+)
 
 decode_market_record: Callable[[bytes], MarketRecord] = msgspec.msgpack.Decoder(MarketRecord).decode
 """Decode and validate a record of a trades stream. Raises one of DECODE_ERRORS if it is malformed."""
