@@ -153,21 +153,22 @@ class AdminClient:
             raise UsageError(f"--for: {name} is not an auction; omit the option")
         published = await read_published(self._venue, self._peer, self._venue.symbol_partitions)
         targets: list[tuple[str, str | None]] = [(_find_partition(published, it), it) for it in dict.fromkeys(symbols)]
-        lines, is_applied = [], False
+        lines: list[str] = []
+        is_applied = False
         for partition, symbol in targets or [(partition, None) for partition in self._venue.symbol_partitions]:
             command = PhaseSet(symbol, phase, duration_s, *self._who_and_why)
             try:
                 position = await self._send_matcher_command(partition, command)
             except _RejectedError as error:
-                lines.append(str(error))
+                lines += error.lines
             except (CheckFailedError, UnreachableError) as error:
-                raise type(error)("\n".join([*lines, str(error)])) from error
+                raise type(error)([*lines, *error.lines]) from error
             else:
                 subject = symbol or "instruments that are not halted"
                 lines.append(f"{subject} set to {name}: {_format_position(partition, position)}")
                 is_applied = True
         if not is_applied:
-            raise CheckFailedError("\n".join(lines))
+            raise CheckFailedError(lines)
         return "\n".join(lines)
 
     async def cancel(self, order_id: str) -> str:

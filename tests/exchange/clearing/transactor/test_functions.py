@@ -3,6 +3,7 @@
 from hashlib import sha256
 
 import pytest
+from msgspec.structs import astuple, replace
 
 from exchange.clearing.transactor.transactor import Transactor
 from exchange.records.clearing.functions import (
@@ -14,10 +15,11 @@ from exchange.records.clearing.functions import (
 )
 from exchange.records.clearing.operations import Chain, DefineAsset, Deposit, OpenAccount, PlaceHold, Transfer
 from exchange.records.clearing.statuses import AlertReason, Status
+from exchange.records.clearing.trades import AuctionTradeExecuted
 from exchange.records.clearing.transactions import MAX_TRANSACTION_BYTES, Transaction
 from exchange.records.codec import encode
 from tests.exchange.clearing.functions.modules import OK, build_module, call, load_example
-from tests.exchange.clearing.partition import ClearingPartition, funded
+from tests.exchange.clearing.partition import TRADE, TRADES, ClearingPartition, funded
 
 SPLIT = load_example("split_payment")
 ADD_TO_KEY = build_module(
@@ -193,6 +195,13 @@ def test_tiered_fee_falls_with_volume() -> None:
         assert amounts(partition.trade(price=10_000, **changes))[4:] == fees
         partition.restart()
     assert partition.transactor.ledger.state.values["trade_fee"]["CRUX", "USD", 0] == 20_000
+
+
+def test_both_sides_of_an_auction_trade_pay_the_maker_fee() -> None:
+    partition = with_function(load_example("tiered_fee"), "trade_fee", 10**9)
+    trade = AuctionTradeExecuted(*astuple(replace(TRADE, price=10_000, quantity=10)))
+    (transaction,) = partition.put(TRADES, trade)
+    assert amounts(transaction)[4:] == [("ACME", -100), ("BOLT", -100), ("@fees", 200)]
 
 
 def test_fee_is_rounded_once_per_trade() -> None:
