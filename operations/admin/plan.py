@@ -323,13 +323,17 @@ def _format(value: object) -> str:
 
 
 def _instrument_values(partition: str | None, listing: Listing) -> dict[str, str]:
-    band = listing.options.price_band_bps
+    options, units = listing.options, listing.units
+    band = options.price_band_bps
     return {
         "partition": _format(partition),
         "tick": _format(price_text(1, listing.units)),
         "lot": _format(quantity_text(1, listing.units)),
         "largest_order": format_quantity(listing.max_order_qty, listing.units),
         "price_band": _format(None if band is None else percent_text(band)),
+        "price_protection": _format(options.protection_ticks and price_text(options.protection_ticks, units)),
+        "reference_price": _format(options.reference_price and price_text(options.reference_price, units)),
+        "volatility_auction_s": _format(options.volatility_auction_s),
         "base": _format(listing.base_asset),
         "quote": _format(listing.quote_asset),
     }

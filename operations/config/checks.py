@@ -56,6 +56,7 @@ def check_names(venue: Venue, errors: ConfigErrors) -> None:
             if value is not None and mantissa_and_decimals(value)[0] == 0:
                 errors.add(f"{key}.{name}", "zero; allowed: a decimal above zero in quotes")
         check_quantity(f"{key}.largest_order", instrument.largest_order, instrument, 10**18, errors)
+        _check_price_settings(key, instrument, errors)
     for name, projection in venue.projections.items():
         check_one_of(f"projection.{name}.partition", projection.partition, symbol + user, errors)
         targets = (projection.partition, *(user if projection.partition in symbol else ()))
@@ -81,6 +82,16 @@ def check_names(venue: Venue, errors: ConfigErrors) -> None:
     _check_unique("session", "comp_id", (s.comp_id for s in venue.sessions), errors)
     if not errors.lines:
         _check_drop_copy_sizes(venue, errors)
+
+
+def _check_price_settings(key: str, instrument: InstrumentTable, errors: ConfigErrors) -> None:
+    for name in ("price_protection", "reference_price"):
+        price = getattr(instrument, name)
+        if price is not None and not instrument.count_ticks(price):
+            allowed = f"a positive multiple of the tick size {instrument.tick}"
+            errors.add(f"{key}.{name}", f"{format_value(price)} is not allowed; allowed: {allowed}")
+    if instrument.volatility_auction_s is not None and instrument.price_band is None:
+        errors.add(f"{key}.volatility_auction_s", "unused without price_band; add a price band or remove the key")
 
 
 def check_quantity(key: str, quantity: str, instrument: InstrumentTable, max_lots: int, errors: ConfigErrors) -> None:

@@ -48,9 +48,8 @@ Symbol = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_./:+=&-]{0,31}$",
 Network = Annotated[str, AfterValidator(lambda text: str(ip_network(text)))]
 Port = Annotated[int, Field(ge=1, le=65535, description="a port, 1 to 65535")]
 SymbolPartitionName = Annotated[str, Field(description="the name of a symbol partition of this file")]
-DecimalText = Annotated[
-    str, Field(pattern=f"^{_DECIMAL.pattern}$", description='decimal text in quotes such as "0.01" (never a number)')
-]
+_DECIMAL_TEXT = 'decimal text in quotes such as "0.01" (never a number)'
+DecimalText = Annotated[str, Field(pattern=f"^{_DECIMAL.pattern}$", description=_DECIMAL_TEXT)]
 Quantity = Annotated[
     str,
     Field(pattern=r"^(0|[1-9][0-9]{0,18})(\.[0-9]{1,9})?$"),
@@ -211,18 +210,32 @@ class InstrumentTable(Table):
     )
     base: Symbol | None = Field(default=None, description=_SYMBOL_TEXT)
     quote: Symbol | None = Field(default=None, description=_SYMBOL_TEXT)
+    price_protection: DecimalText | None = Field(default=None, description=_DECIMAL_TEXT)
+    reference_price: DecimalText | None = Field(default=None, description=_DECIMAL_TEXT)
+    volatility_auction_s: int | None = Field(default=None, ge=1, le=86_400, description="seconds, 1 to 86400")
 
     def to_record(self, who: str = CONFIG, why: str = "") -> InstrumentAdded:
         """Build the reference data record that lists this instrument."""
         pair = _PAIR.fullmatch(self.symbol)
         base, quote = pair.groups() if pair else (None, None)
-        options = InstrumentOptions(self.band, self.base or base, self.quote or quote)
+        protection, reference = (self.count_ticks(it or "0") for it in (self.price_protection, self.reference_price))
+        options = InstrumentOptions(
+            self.band,
+            self.base or base,
+            self.quote or quote,
+            protection or None,
+            reference or None,
+            self.volatility_auction_s,
+        )
         return InstrumentAdded(self.symbol, self.units, self.count_lots(self.largest_order), who, why, options)
 
     def count_lots(self, quantity: str) -> int:
         """Convert a quantity to lots. Return 0 if it is not a multiple of the lot size, which validation rejects."""
-        lot = Fraction(self.lot)
-        return Fraction(quantity) // lot if lot and not Fraction(quantity) % lot else 0
+        return _count_steps(quantity, self.lot)
+
+    def count_ticks(self, price: str) -> int:
+        """Convert a price to ticks. Return 0 if it is not a multiple of the tick size, which validation rejects."""
+        return _count_steps(price, self.tick)
 
     @property
     def units(self) -> Units:
@@ -397,6 +410,11 @@ class CredentialsTables(Table):
     passwords: dict[str, str] = Field(description='session = "argon2 hash" (ordinal hash-password makes one)')
     secrets: dict[str, str] = Field(default={}, description='process = "shared secret of its streams_port"')
     tokens: dict[str, TokenTable] = Field(default={}, description="one [tokens.NAME] per token of the ledger API")
+
+
+def _count_steps(text: str, step_text: str) -> int:
+    step = Fraction(step_text)
+    return Fraction(text) // step if step and not Fraction(text) % step else 0
 
 
 def mantissa_and_decimals(text: str) -> tuple[int, int]:

@@ -23,8 +23,9 @@ from gateway.fix.session.settings import SessionSettings
 from gateway.fix.session.state import SequenceState
 from gateway.initiator import Initiator
 from operations.errors import CheckFailedError, connection_error
-from operations.fix_tools.terminal_language import InvalidCommandError, Terminal, describe_reject
+from operations.fix_tools.terminal_language import Terminal, describe_reject
 from operations.fix_tools.terminal_market import GROUPS, BookRequest, BookUnavailableError, MarketView, fetch_book
+from operations.fix_tools.terminal_options import InvalidCommandError
 from operations.history.record_text import printable
 
 _HEART_BT_INT_S = 30

@@ -14,13 +14,26 @@ from gateway.fix.dictionary.tags import (
     ORDER_CANCEL_REQUEST,
     ORDER_STATUS_REQUEST,
 )
+from operations.fix_tools.terminal_options import (
+    OPTION_WORDS,
+    VALUE_WORDS,
+    InvalidCommandError,
+    format_options,
+    parse_options,
+)
 from operations.history.record_text import printable
 
 HELP = """\
-buy|sell SYMBOL QUANTITY [@ PRICE] [day|gtc|ioc|fok]   without a price: a market order
-buy|sell SYMBOL QUANTITY [@ PRICE] ioc min QUANTITY    trade only if the minimum is available
+buy|sell SYMBOL QUANTITY [@ PRICE] [OPTION ...]        without a price: a market order; @ best: market-to-limit
+  day|gtc|ioc|fok|open|close                           time in force; open and close are for those auctions
+  gtd 2030-01-31|2030-01-31T15:30                      good till that trading day, or that time in UTC
+  stop PRICE                                           wait until a trade reaches PRICE
+  show QUANTITY                                        iceberg: display at most QUANTITY
+  min QUANTITY                                         with ioc: trade only if the minimum is available
+  post                                                 post-only: rejected if it would trade on entry
+  stp newest|oldest|both|decrement, stp-id ID          self-trade prevention: what to cancel, and among which orders
 short|short-exempt SYMBOL QUANTITY ...                 like sell, marked as a short sale
-replace NUMBER [QUANTITY] [@ PRICE]                    QUANTITY is the new total, including the filled quantity
+replace NUMBER [QUANTITY] [@ PRICE] [OPTION ...]       QUANTITY is the new total, including the filled quantity
 cancel NUMBER                                          NUMBER is shown after the #
 status NUMBER                                          request the order's current status
 orders                                                 list this terminal's live orders
@@ -33,21 +46,20 @@ status ORDERID SYMBOL buy|sell, book, help, quit"""
 
 _SIDES = {"buy": "1", "sell": "2", "short": "5", "short-exempt": "6"}
 _SIDE = f"(?P<side>{'|'.join(_SIDES)})"
-_ORDER = re.compile(
-    rf"{_SIDE}\s+(?P<symbol>\S+)\s+(?P<quantity>\S+)(?:\s+@\s*(?P<price>\S+))?"
-    r"(?:\s+(?P<tif>day|gtc|ioc|fok))?(?:\s+min\s+(?P<min_qty>\S+))?",
-    re.IGNORECASE,
-)
+_COMMANDS = (*_SIDES, "replace", "cancel", "status", "orders", "book", "watch", "unwatch", "help", "quit")
+_OPTION = rf"(?:{'|'.join(OPTION_WORDS)})(?!\S)"
+_PRICE_AND_OPTIONS = rf"(?:\s+@\s*(?P<price>\S+))?(?P<options>(?:\s+{_OPTION}.*)?)"
+_ORDER = re.compile(rf"{_SIDE}\s+(?P<symbol>\S+)\s+(?P<quantity>\S+){_PRICE_AND_OPTIONS}", re.IGNORECASE)
 _REPLACE = re.compile(
-    r"replace\s+#?(?P<number>\d+)(?:\s+(?P<quantity>[^\s@]+))?(?:\s+@\s*(?P<price>\S+))?", re.IGNORECASE
+    rf"replace\s+#?(?P<number>\d+)(?:\s+(?!{_OPTION})(?P<quantity>[^\s@]+))?{_PRICE_AND_OPTIONS}", re.IGNORECASE
 )
 _CANCEL_OR_STATUS = re.compile(
     rf"(?P<verb>cancel|status)\s+(?:#?(?P<number>\d+)|(?P<order_id>\S+)\s+(?P<symbol>\S+)\s+{_SIDE})",
     re.IGNORECASE,
 )
-_TIMES_IN_FORCE = {"day": "0", "gtc": "1", "ioc": "3", "fok": "4"}
 _SIDE_NAMES = {side: name for name, side in _SIDES.items()}
-_TIME_IN_FORCE_NAMES = {code: name for name, code in _TIMES_IN_FORCE.items()}
+_UNPRICED_TYPES = ("1", "3")
+"""OrdType(40) of market and stop orders."""
 _STATES = {
     "0": "live", "1": "partially filled", "2": "filled", "4": "canceled", "8": "rejected", "C": "expired",
 }  # fmt: skip
@@ -58,10 +70,6 @@ _TAG_ORDSTATUSREQID = b"790"  # simplefix has no constant for it
 
 Command = tuple[bytes, bytes]
 """(MsgType, body) to send."""
-
-
-class InvalidCommandError(ValueError):
-    """The line is not a valid command. The message is shown to the user."""
 
 
 @dataclass(slots=True)
@@ -75,7 +83,9 @@ class TerminalOrder:
     order_id: str = ""
     quantity: str = ""
     price: str = ""
-    time_in_force: str = ""
+    order_type: str = "2"
+    options: str = ""
+    """The time in force and other options, as they are typed."""
     state: str = ""
     leaves: str = ""
     average: str = ""
@@ -84,7 +94,8 @@ class TerminalOrder:
         """Update the order from an ExecutionReport(8)."""
         self.order_id, self.state, self.leaves, self.average = text[b"37"], text[b"39"], text[b"151"], text[b"6"]
         self.quantity, self.price = text.get(b"38", self.quantity), text.get(b"44", self.price)
-        self.time_in_force = text.get(b"59", self.time_in_force)
+        if b"40" in text:
+            self.order_type, self.options = text[b"40"], format_options(text)
         self.side = text.get(b"54", self.side)  # a later replace must not change the short-sale marking
         if text[b"150"] in ("5", "I"):
             self.cl_ord_id = text[b"11"]
@@ -152,9 +163,16 @@ class Terminal:
         return order
 
     def _new_order(self, match: re.Match[str], wall: int) -> bytes:
+        options, price = {b"59": "0"} | parse_options(match["options"]), match["price"] or ""
+        if price.lower() == "best":
+            order_type, price = "K", ""
+        elif b"99" in options:
+            order_type = "4" if price else "3"
+        else:
+            order_type = "2" if price else "1"
         order = self._add(match["symbol"], match["side"])
-        order.quantity, order.price = match["quantity"], match["price"] or ""
-        order.time_in_force = _TIMES_IN_FORCE[(match["tif"] or "day").lower()]
+        order.quantity, order.price = match["quantity"], price
+        order.order_type, order.options = order_type, format_options(options)
         self._pending[order.cl_ord_id] = order
         return encode_body(
             (fix.TAG_CLORDID, order.cl_ord_id),
@@ -162,18 +180,18 @@ class Terminal:
             (fix.TAG_SIDE, order.side),
             (fix.TAG_TRANSACTTIME, _time(wall)),
             (fix.TAG_ORDERQTY, order.quantity),
-            (fix.TAG_ORDTYPE, "2" if order.price else "1"),
+            (fix.TAG_ORDTYPE, order_type),
             (fix.TAG_PRICE, order.price),
-            (fix.TAG_TIMEINFORCE, order.time_in_force),
-            (fix.TAG_MINQTY, match["min_qty"] or ""),
+            *options.items(),
         )
 
     def _replace(self, match: re.Match[str], wall: int) -> bytes:
         order = self._get_by_number(match["number"])
         quantity, price = match["quantity"] or order.quantity, match["price"] or order.price
-        if not (match["quantity"] or match["price"]):
-            raise InvalidCommandError(f"replace #{order.number} needs a QUANTITY, an @ PRICE, or both")
-        if not (quantity and price):
+        options = parse_options(match["options"])
+        if not (match["quantity"] or match["price"] or options):
+            raise InvalidCommandError(f"replace #{order.number} needs a QUANTITY, an @ PRICE or an option")
+        if not (quantity and (price or order.order_type in _UNPRICED_TYPES)):
             raise InvalidCommandError(f"#{order.number} has no known quantity or price; run: status {order.number}")
         return encode_body(
             (fix.TAG_ORIGCLORDID, order.cl_ord_id),
@@ -183,8 +201,9 @@ class Terminal:
             (fix.TAG_SIDE, order.side),
             (fix.TAG_TRANSACTTIME, _time(wall)),
             (fix.TAG_ORDERQTY, quantity),
-            (fix.TAG_ORDTYPE, "2"),
+            (fix.TAG_ORDTYPE, order.order_type),
             (fix.TAG_PRICE, price),
+            *options.items(),
         )
 
     def _cancel(self, order: TerminalOrder, wall: int) -> bytes:
@@ -252,6 +271,18 @@ class Terminal:
         return describe_reject(fields)
 
 
+def list_completions(line: str) -> list[str]:
+    """Return the keywords that can complete the last word of an unfinished line."""
+    *words, partial = re.split(r"\s+", line.lower().lstrip())
+    if not words:
+        keywords: tuple[str, ...] = _COMMANDS
+    elif (words[0] in _SIDES and len(words) >= 3) or (words[0] == "replace" and len(words) >= 2):
+        keywords = VALUE_WORDS.get(words[-1], OPTION_WORDS)
+    else:
+        keywords = ()
+    return [keyword for keyword in keywords if keyword.startswith(partial)]
+
+
 def describe_reject(fields: Fields) -> Text:
     """Return the line for any reject that gives its reason in Text(58)."""
     return Text(f"rejected: {printable(fields.get(b'58', b'').decode('latin-1'))}", "red")
@@ -274,9 +305,9 @@ def _table(orders: list[TerminalOrder]) -> Table:
     for column in ("#", "side", "quantity", "symbol", "price", "TIF", "left", "average", "OrderID"):
         table.add_column(column, justify="right" if column in ("#", "quantity", "price", "left", "average") else "left")
     for order in orders:
-        side, time_in_force = _SIDE_NAMES[order.side], _TIME_IN_FORCE_NAMES.get(order.time_in_force, "")
+        side = _SIDE_NAMES[order.side]
         cells = (
-            str(order.number), side, order.quantity, order.symbol, order.price or "market", time_in_force, order.leaves,
+            str(order.number), side, order.quantity, order.symbol, order.price or "market", order.options, order.leaves,
             order.average, order.order_id or "unacknowledged",
         )  # fmt: skip
         table.add_row(*(Text(printable(cell)) for cell in cells), style="green" if side == "buy" else "red")
@@ -300,8 +331,13 @@ def _describe_report(text: dict[bytes, str]) -> Text:
             return Text(f"canceled{': ' if reason else ''}{reason}, {text[b'14']} filled, {order_id}", "yellow")
         case "C":
             return Text(f"expired, {text[b'14']} filled, {order_id}", "yellow")
-        case "D":
-            return Text(f"restated: {_order_text(text)}, {text[b'151']} left, {order_id}", "cyan")
+        case "D" | "L":
+            return Text(f"{_name_restatement(text)}: {_order_text(text)}, {text[b'151']} left, {order_id}", "cyan")
+        case "G" | "H":
+            event = "trade busted" if text[b"150"] == "H" else "trade corrected to"
+            last = f"{_side(text)} {text[b'32']} {text[b'55']} @ {text[b'31']}"
+            totals = f"{text[b'14']} filled, {text[b'151']} left, average {text[b'6']}"
+            return Text(f"{event}: {last}, {totals}, was ExecID {text[b'19']}", "bold yellow")
         case "8":
             return Text(f"rejected: {reason or text.get(b'103', '')}, {order_id}", "red")
         case "I" if text[b"39"] == "8":
@@ -312,10 +348,15 @@ def _describe_report(text: dict[bytes, str]) -> Text:
     return Text(f"ExecType {text[b'150']}: {_order_text(text)}")
 
 
+def _name_restatement(text: dict[bytes, str]) -> str:
+    if text.get(b"636") == "Y":
+        return "triggered"
+    return "reduced by self-trade prevention" if text.get(b"58", "").startswith("SELF_TRADE") else "restated"
+
+
 def _order_text(text: dict[bytes, str]) -> str:
-    price = f" @ {text[b'44']}" if b"44" in text else " at market" if text.get(b"40") == "1" else ""
-    time_in_force = _TIME_IN_FORCE_NAMES.get(text.get(b"59", ""), "")
-    return f"{_side(text)} {text.get(b'38', '?')} {text.get(b'55', '?')}{price} {time_in_force}".rstrip()
+    price = f" @ {text[b'44']}" if b"44" in text else " at market" if text.get(b"40") in _UNPRICED_TYPES else ""
+    return f"{_side(text)} {text.get(b'38', '?')} {text.get(b'55', '?')}{price} {format_options(text)}".rstrip()
 
 
 def _pad_decimals(price: str, average: str) -> str:

@@ -19,7 +19,8 @@ from exchange.telemetry.reasons import reason_of
 from gateway.fix.codec.fields import Fields
 from gateway.fix.codec.groups import group_entries
 from gateway.fix.dictionary.data_dictionary import GroupDefinition
-from operations.fix_tools.terminal_language import Command, InvalidCommandError, describe_reject, encode_body
+from operations.fix_tools.terminal_language import Command, describe_reject, encode_body
+from operations.fix_tools.terminal_options import InvalidCommandError
 from operations.history.book_table import PriceLevel, build_book_table
 from operations.history.record_text import printable
 

@@ -1,18 +1,31 @@
-"""An interactive prompt with line editing and history. Reports print above the line being typed."""
+"""An interactive prompt with line editing, history and completion. Reports print above the line being typed."""
 
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from prompt_toolkit import PromptSession
+from prompt_toolkit.completion import CompleteEvent, Completer, Completion
+from prompt_toolkit.document import Document
 from prompt_toolkit.patch_stdout import patch_stdout
+from prompt_toolkit.shortcuts import CompleteStyle
+
+from operations.fix_tools.terminal_language import list_completions
+
+
+class _KeywordCompleter(Completer):
+    def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterator[Completion]:
+        start = -len(document.get_word_before_cursor(WORD=True))
+        return (Completion(keyword, start) for keyword in list_completions(document.text_before_cursor))
 
 
 class TerminalPrompt:
     """Reads lines from a terminal, displaying `prompt`."""
 
     def __init__(self, prompt: str) -> None:
-        self._session: PromptSession[str] = PromptSession(prompt)
+        self._session: PromptSession[str] = PromptSession(
+            prompt, completer=_KeywordCompleter(), complete_style=CompleteStyle.READLINE_LIKE
+        )
         self._lines: deque[str] = deque()
 
     async def next_line(self) -> str | None:

@@ -59,6 +59,8 @@ def _describe_value(name: str, value: object) -> object:
         return HIDDEN
     if isinstance(value, Payload):
         return {"kind": value.kind.name.lower()} | _describe_struct(value)
+    if isinstance(value, order_entry.OrderOptions):
+        return {option: setting for option, setting in _describe_struct(value).items() if setting}
     if isinstance(value, msgspec.Struct):
         return _describe_struct(value)
     if isinstance(value, tuple | list):
@@ -126,6 +128,8 @@ def value_text(name: str, value: object) -> str:
         return "-"
     if isinstance(value, IntEnum):
         return value.name
+    if name == "expire_time" and isinstance(value, int):
+        return time_text(value)
     if isinstance(value, dict):
         return "{" + " ".join(f"{printable(inner)}={value_text(inner, item)}" for inner, item in value.items()) + "}"
     if isinstance(value, tuple | list):

@@ -29,6 +29,7 @@ from exchange.records.trading.order_entry import (
     InvalidOrder,
     NewOrder,
     NewOrderInUnits,
+    OrderOptions,
     PossDupRequest,
     ReplaceOrder,
     ReplaceOrderInUnits,
@@ -81,16 +82,16 @@ _WIDTH = 1_000
 _REPORT_EVERY = 10_000
 
 _REQUEST_FIELDS = (
-    "kind", "cl_ord_id", "side", "symbol", "order_type", "time_in_force", "quantity", "price", "reject_reason",
-    "detail", "who", "why", "id", "status",
+    "kind", "cl_ord_id", "side", "symbol", "order_type", "time_in_force", "quantity", "price",
+    *OrderOptions.__struct_fields__, "reject_reason", "detail", "who", "why", "id", "status",
 )  # fmt: skip
 _RESPONSE_FIELDS = (
     "last_qty", "last_px", "liquidity", "cum_qty", "leaves_qty", "keeps_priority", "ord_status", "reason",
     "reject_reason", "detail",
 )  # fmt: skip
 """Fields shown in the table, in this order. `--json` prints all fields."""
-_QUANTITIES = ("quantity", "last_qty", "cum_qty", "leaves_qty")
-_PRICES = ("price", "last_px")
+_QUANTITIES = ("quantity", "last_qty", "cum_qty", "leaves_qty", "min_qty", "max_floor")
+_PRICES = ("price", "last_px", "stop_price")
 
 
 class Request(NamedTuple):
@@ -139,6 +140,8 @@ class TraceEntry(NamedTuple):
         if isinstance(subject, ReplaceOrderInUnits):  # a replace of an order that a change of units had canceled
             units = subject.units
         fields = asdict(subject) | (asdict(subject.attributes) if isinstance(subject, NewOrder) else {})
+        if isinstance(options := fields.get("options"), OrderOptions):
+            fields |= {name: value for name, value in asdict(options).items() if value}
         if subject.kind.name.lower() != self.kind:
             fields["kind"] = subject.kind.name.lower()
         shown = _RESPONSE_FIELDS if isinstance(subject, TapeRecord) else _REQUEST_FIELDS

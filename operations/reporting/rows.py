@@ -19,10 +19,12 @@ from exchange.records.trading.trade_tape import (
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
+    OrderReduced,
     OrderRejected,
     OrderReplaced,
     OrderReport,
     OrderRestated,
+    OrderTriggered,
     Report,
     RequestRejected,
     Trade,
@@ -45,6 +47,8 @@ _ORDER_EVENTS: dict[type[Report], tuple[str, OrdStatus | None]] = {
     Fill: ("FILL", None),
     OrderReplaced: ("REPLACED", None),
     OrderRestated: ("RESTATED", None),
+    OrderTriggered: ("TRIGGERED", None),
+    OrderReduced: ("REDUCED", None),
     OrderCanceled: ("CANCELED", OrdStatus.CANCELED),
     OrderExpired: ("EXPIRED", OrdStatus.EXPIRED),
 }
@@ -132,7 +136,7 @@ def build_order_rows(event: TapeEvent) -> Iterator[OrderRow]:
     if isinstance(record, Trade):
         for fill in split_trade(record):
             yield _build_order_event(event, fill)
-    elif isinstance(record, OrderAccepted | OrderCanceled | OrderReplaced | OrderExpired | OrderRestated):
+    elif isinstance(record, OrderReport) and type(record) in _ORDER_EVENTS:
         yield _build_order_event(event, record)
     elif isinstance(record, OrderRejected):
         yield _build_order_reject(event, record)

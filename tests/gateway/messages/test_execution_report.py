@@ -20,10 +20,12 @@ from exchange.records.trading.trade_tape import (
     OrderCanceled,
     OrderExpired,
     OrderListed,
+    OrderReduced,
     OrderRejected,
     OrderReplaced,
     OrderRestated,
     OrderStatus,
+    OrderTriggered,
     ReplaceRejected,
     Report,
     Requester,
@@ -70,6 +72,9 @@ UNSOLICITED_REASONS = [
 ]
 EXPIRED = OrderExpired(60, 3, *ORDER_41, 4, 0, 3_957)
 RESTATED = OrderRestated(60, 4, *ORDER_41, 4, 6, 3_957)
+TRIGGERED = OrderTriggered(*astuple(RESTATED))
+REDUCED = OrderReduced(*astuple(RESTATED))
+AUCTION_FILL = amend(FILL, liquidity=Liquidity.AUCTION)
 STATUS = OrderStatus(60, 0, *ORDER_41, 4, 6, 3_957, 7, 9, "Q1", OrdStatus.PARTLY_FILLED)
 LISTED = OrderListed(*astuple(STATUS))
 STATUS_UNKNOWN = StatusUnknown(60, 0, *TO_CL1, 7, 9, "Q1", "A9", "ABC", 2, RejectReason.UNKNOWN_ORDER)
@@ -138,6 +143,24 @@ BODIES = [
     (amend(UNSOLICITED, reason=CancelReason.CANCEL_ON_DISCONNECT), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=99|58=CANCEL_ON_DISCONNECT: the session that entered the order was disconnected|"),
+    (amend(UNSOLICITED, reason=CancelReason.SELF_TRADE), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
+     "378=99|58=SELF_TRADE: the order would have traded with an order of its owner|"),
+    (amend(UNSOLICITED, reason=CancelReason.AUCTION_REMAINDER), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
+     "378=99|58=AUCTION_REMAINDER: unfilled quantity at the end of the auction|"),
+    (amend(UNSOLICITED, reason=CancelReason.STOP_OUTSIDE_BAND), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
+     "378=8|58=STOP_OUTSIDE_BAND: the limit price was outside the price band when the order was triggered|"),
+    (TRIGGERED, "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-4|150=D|39=1|11=A1|{ORDER}151=6|14=4|6=9.8925|{AT}"
+     "636=Y|378=99|58=TRIGGERED: a trade reached the stop price|"),
+    (REDUCED, "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-4|150=D|39=1|11=A1|{ORDER}151=6|14=4|6=9.8925|{AT}"
+     "378=5|58=SELF_TRADE: decremented instead of trading with an order of its owner|"),
+    (AUCTION_FILL, "CL1", "8",
+     f"37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=1|11=A1|{ORDER}32=3|31=9.89|58=LIQUIDITY_AUCTION|"
+     f"151=6|14=4|6=9.8925|75=20260105|{AT}"),
     *((MASS_CANCELED, session, "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=4|6=9.8925|{AT}378=99|58=MASS_CANCEL MC1|")
      for session in ("CL1", "CL2")),
@@ -194,7 +217,7 @@ def test_documented_report_tables_match_output() -> None:
         kind = f"8`, `150={fields['150']}" if msg_type == "8" else msg_type
         assert [tag for tag in documented[kind] if tag in fields] == list(fields)
         sent[kind].update(fields)
-        if "378" in fields and "58" in fields:
+        if "378" in fields and fields["150"] == "4":
             codes.add((re.split("[: ]", fields["58"])[0], fields["378"]))
     assert sent == {kind: set(tags) for kind, tags in documented.items()}
     assert set(re.findall(r"^\| `([A-Z_]+)` \| (\d+) \|", page, re.M)) == codes

@@ -227,6 +227,8 @@ EXTENDED = {
         "y, 146 has 969 1140",
         "BX is not in this version",
         "BY is not in this version",
+        "150 allows ['L']",
+        "851 allows ['4']",
     ],
     Version.FIX_5_0_SP2: [
         "BW, 1351 requires 1355",
@@ -236,6 +238,7 @@ EXTENDED = {
         "BX, 1351 requires 1355",
         "BY does not require 1426",
         "BY, 1351 requires 1355",
+        "2964 allows ['100']",
     ],
 }
 """The additional differences of the extended dialect."""

@@ -89,19 +89,21 @@ def test_every_standard_tag_and_enum_value_gets_a_business_level_reply(version: 
                 is_named = f"({tag})=" in reply or f"tag {tag}=" in reply
                 if msg_type in ("D", "G") and b"%d" % tag not in ORDER_TAGS and not is_named:
                     defaults.add(f"{tag}={value}")
-    assert defaults <= {"18=1", "18=5", "63=0", "114=N", "121=N", "423=2", "544=1", "775=0", "854=0", "854=1", "1091=Y"}
+    assert defaults <= {"63=0", "114=N", "121=N", "423=2", "544=1", "775=0", "854=0", "854=1", "1091=Y"}
 
 
 @pytest.mark.parametrize("version", Version)
 @pytest.mark.parametrize(
     ("extra", "detail"),
     [
-        ("2362=K|2964=1|", "SelfMatchPreventionID(2362)=K; omit it"),
+        ("2362=K|2964=4|", "SelfMatchPreventionInstruction(2964)=4; send 1, 2, 3 or 100"),
+        ("18=6 G|", "ExecInst(18)=6 G; omit it or send 1, 5 or 6"),
+        ("1138=1|1084=4|", "DisplayMethod(1084)=4; omit it"),
         ("7928=K|8000=N|", "tag 7928=K; omit it"),
         ("65=PR|", "SymbolSfx(65)=PR; omit it"),
         ("167=FUT|200=202612|", "MaturityMonthYear(200)=202612; omit it"),
         ("63=M3|", "SettlType(63)=M3; omit it or send 0"),
-        (f"126={TIME}|", f"ExpireTime(126)={TIME}; omit it"),
+        (f"168={TIME}|", f"EffectiveTime(168)={TIME}; omit it"),
         ("386=1|336=PRE-OPEN|", "NoTradingSessions(386)=1; omit it"),
         ("40=1|", "Price(44)=10 on a market order; omit it or send a limit order"),
     ],

@@ -7,7 +7,8 @@ from rich.console import Console
 from rich.table import Table
 
 from gateway.fix.codec.fields import Fields
-from operations.fix_tools.terminal_language import HELP, InvalidCommandError, Terminal
+from operations.fix_tools.terminal_language import HELP, Terminal, list_completions
+from operations.fix_tools.terminal_options import InvalidCommandError
 
 NOON = 1_700_000_000_000_000_000
 SENT = "60=20231114-22:13:20.000000"
@@ -233,3 +234,74 @@ def test_business_reject_names_its_order_and_leaves_other_requests_pending() -> 
     terminal.command("buy GAMA 1 @ 1", NOON)
     assert report(terminal, "35=j|379=T-1|58=GATE_CLOSED: stalled") == "#1 rejected: GATE_CLOSED: stalled"
     assert terminal.has_pending
+
+
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [
+        ("stop 11", "40=3|59=0|99=11|"),
+        ("@ 11.10 STOP 11 gtc", "40=4|44=11.10|59=1|99=11|"),
+        ("@ best", "40=K|59=0|"),
+        ("@ 10 show 20 post", "40=2|44=10|59=0|111=20|18=6|"),
+        ("open", "40=1|59=2|"),
+        ("close", "40=1|59=7|"),
+        ("@ 10 gtd 2030-01-31", "40=2|44=10|59=6|432=20300131|"),
+        ("@ 10 gtd 2030-01-31T15:30", "40=2|44=10|59=6|126=20300131-15:30:00|"),
+        ("stp decrement stp-id Desk", "40=1|59=0|2964=100|2362=Desk|"),
+    ],
+)
+def test_order_options_become_their_tags(words: str, expected: str) -> None:
+    assert body(Terminal("T"), f"buy ALFA 100 {words}") == f"D|11=T-1|55=ALFA|54=1|{SENT}|38=100|{expected}"
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        ("ioc gtc", "gtc conflicts with an earlier option"),
+        ("gtd tomorrow", "gtd needs a date or a UTC time"),
+        ("stp all", "stp needs one of: newest, oldest, both, decrement"),
+        ("stop", "stop needs a value"),
+        ("gtc hidden", "hidden is not an option"),
+    ],
+)
+def test_invalid_option_sends_nothing(words: str, error: str) -> None:
+    terminal = Terminal("T")
+    with pytest.raises(InvalidCommandError, match=error):
+        terminal.command(f"buy ALFA 100 {words}", NOON)
+    assert not terminal.has_pending
+
+
+def test_replace_names_the_current_order_type() -> None:
+    terminal = Terminal("T")
+    terminal.command("buy ALFA 100 @ 10.50 stop 10.40", NOON)
+    accepted = f"{ACCEPTED}|40=4|99=10.40|636=N"
+    assert report(terminal, accepted) == "#1 accepted: buy 100 ALFA @ 10.50 day stop 10.40, OrderID sym-1-7"
+    assert body(terminal, "replace 1 stop 10.45").endswith("|38=100|40=4|44=10.50|99=10.45|")
+    report(terminal, f"{ACCEPTED}|150=D|99=10.40|636=Y")
+    assert body(terminal, "replace 1 50").endswith("|38=50|40=2|44=10.50|")
+
+
+@pytest.mark.parametrize(
+    ("changes", "line"),
+    [
+        ("150=D|99=10.40|636=Y", "triggered: buy 100 ALFA @ 10.50 day stop 10.40, 100 left, OrderID sym-1-7"),
+        ("150=L|99=10.40|636=Y", "triggered: buy 100 ALFA @ 10.50 day stop 10.40, 100 left, OrderID sym-1-7"),
+        ("150=D|38=60|151=60|58=SELF_TRADE: decremented",
+         "reduced by self-trade prevention: buy 60 ALFA @ 10.50 day, 60 left, OrderID sym-1-7"),
+        ("150=D|59=6|126=20300131-15:30:00.000000|111=20|18=6",
+         "restated: buy 100 ALFA @ 10.50 gtd 2030-01-31T15:30:00 show 20 post, 100 left, OrderID sym-1-7"),
+        ("150=H|19=sym-1-9-1|32=30|31=10.50|151=70",
+         "trade busted: buy 30 ALFA @ 10.50, 0 filled, 70 left, average 0.00, was ExecID sym-1-9-1"),
+        ("150=G|19=sym-1-9-1|32=20|31=10.40|151=70|14=20|6=10.4",
+         "trade corrected to: buy 20 ALFA @ 10.40, 20 filled, 70 left, average 10.40, was ExecID sym-1-9-1"),
+    ],
+)  # fmt: skip
+def test_unsolicited_changes_are_described(changes: str, line: str) -> None:
+    assert report(terminal_with_order(), f"{ACCEPTED}|{changes}") == f"#1 {line}"
+
+
+def test_completion_offers_the_keywords_that_fit() -> None:
+    assert list_completions("s") == ["sell", "short", "short-exempt", "status"]
+    assert list_completions("buy s") == list_completions("buy ALFA 1 stop ") == []
+    assert list_completions("buy ALFA 1 s") == list_completions("replace 1 s") == ["stop", "show", "stp-id", "stp"]
+    assert list_completions("buy ALFA 1 stp ") == ["newest", "oldest", "both", "decrement"]
