@@ -7,6 +7,7 @@ from exchange.records.codec import MAX_INT
 from exchange.records.trading.order_entry import (
     NewOrder,
     NewOrderInUnits,
+    OrderAttributes,
     OrderType,
     ReplaceOrder,
     ReplaceOrderInUnits,
@@ -15,18 +16,29 @@ from exchange.records.trading.order_entry import (
 from exchange.records.trading.reference_data import Units
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import TradingPhase
+from exchange.symbol_partition.acceptance import RESTING, TIMES_IN_FORCE
 from exchange.symbol_partition.book.instrument import Instrument
 
 # Module globals, because looking up an enum member on its class is slow.
 MARKET = int(OrderType.MARKET)
 LIMIT = int(OrderType.LIMIT)
+STOP = int(OrderType.STOP)
+STOP_LIMIT = int(OrderType.STOP_LIMIT)
+MARKET_TO_LIMIT = int(OrderType.MARKET_TO_LIMIT)
 DAY = int(TimeInForce.DAY)
 GOOD_TILL_CANCEL = int(TimeInForce.GOOD_TILL_CANCEL)
 IMMEDIATE_OR_CANCEL = int(TimeInForce.IMMEDIATE_OR_CANCEL)
 FILL_OR_KILL = int(TimeInForce.FILL_OR_KILL)
+GOOD_TILL_DATE = int(TimeInForce.GOOD_TILL_DATE)
+AT_THE_OPENING = int(TimeInForce.AT_THE_OPENING)
+AT_THE_CLOSE = int(TimeInForce.AT_THE_CLOSE)
 
-_TIMES_IN_FORCE = tuple(int(time_in_force) for time_in_force in TimeInForce)
-_RESTING_TIMES_IN_FORCE = (None, DAY, GOOD_TILL_CANCEL)
+LIMIT_TYPES = (LIMIT, STOP_LIMIT)
+STOP_TYPES = (STOP, STOP_LIMIT)
+OVERNIGHT = (GOOD_TILL_CANCEL, GOOD_TILL_DATE)
+"""The times in force that outlast the trading day."""
+
+_AUCTION_ONLY = (AT_THE_OPENING, AT_THE_CLOSE)
 _HALTED = TradingPhase.HALTED
 _DELISTED = TradingPhase.DELISTED
 
@@ -48,18 +60,18 @@ def validate_order_attributes(
 ) -> RejectReason | None:
     """Validate a new order for a known instrument. Return the reject reason, or None if it is valid.
 
-    `price` is in ticks and is ignored for a market order. `quantity` is in lots.
+    `price` is in ticks and is ignored unless the type is limit or stop-limit. `quantity` is in lots.
     """
-    if order_type == LIMIT:
-        if time_in_force not in _TIMES_IN_FORCE:
+    if order_type == LIMIT or order_type == STOP_LIMIT:
+        if time_in_force not in TIMES_IN_FORCE[order_type]:
             return RejectReason.UNSUPPORTED_TIME_IN_FORCE
         if price is None:
             return RejectReason.PRICE_MISSING
         if not 0 < price <= MAX_INT:
             return RejectReason.PRICE_MALFORMED
-    elif order_type != MARKET:
+    elif order_type not in TIMES_IN_FORCE:
         return RejectReason.UNSUPPORTED_ORDER_TYPE
-    elif time_in_force not in _TIMES_IN_FORCE:
+    elif time_in_force not in TIMES_IN_FORCE[order_type]:
         return RejectReason.UNSUPPORTED_TIME_IN_FORCE
     if quantity <= 0:
         return RejectReason.QUANTITY_MALFORMED
@@ -69,21 +81,33 @@ def validate_order_attributes(
 
 
 def validate_replace_attributes(
-    order_type: int, time_in_force: int | None, price: int | None, quantity: int | None, instrument: Instrument
+    order_type: int,
+    time_in_force: int | None,
+    price: int | None,
+    quantity: int | None,
+    instrument: Instrument,
+    live: OrderAttributes | None = None,
 ) -> RejectReason | None:
     """Validate a replace for a known instrument. Return the reject reason, or None if it is valid.
 
-    The order rests in the book, so it must remain a Day or GTC limit order. `time_in_force`, `price` and `quantity` are
-    None if unchanged.
+    `time_in_force`, `price` and `quantity` are None if unchanged. `live` holds the attributes of the order that the
+    request identifies, if it is live.
     """
-    if order_type != LIMIT:
+    if live is None:
+        if order_type == MARKET or order_type not in TIMES_IN_FORCE:
+            return RejectReason.UNSUPPORTED_ORDER_TYPE
+        if time_in_force is not None and time_in_force not in RESTING and time_in_force not in _AUCTION_ONLY:
+            return RejectReason.UNSUPPORTED_TIME_IN_FORCE
+    elif order_type != live.order_type and (order_type, live.order_type) != (LIMIT, MARKET_TO_LIMIT):
         return RejectReason.UNSUPPORTED_ORDER_TYPE
-    if time_in_force not in _RESTING_TIMES_IN_FORCE:
+    elif time_in_force not in (None, live.time_in_force) and (
+        time_in_force not in RESTING or live.time_in_force in _AUCTION_ONLY
+    ):
         return RejectReason.UNSUPPORTED_TIME_IN_FORCE
     # A value that the order keeps was validated on entry. One tick and one lot are always valid and stand in for it.
     price = 1 if price is None else price
     quantity = 1 if quantity is None else quantity
-    return validate_order_attributes(order_type, GOOD_TILL_CANCEL, price, quantity, instrument)
+    return validate_order_attributes(LIMIT, GOOD_TILL_CANCEL, price, quantity, instrument)
 
 
 def validate_market_state(price: int | None, instrument: Instrument) -> RejectReason | None:
@@ -91,5 +115,5 @@ def validate_market_state(price: int | None, instrument: Instrument) -> RejectRe
     if instrument.phase is _HALTED:
         return RejectReason.INSTRUMENT_HALTED
     if price is not None and not instrument.lowest_price <= price <= instrument.highest_price:
-        return RejectReason.PRICE_OUTSIDE_BAND
+        return None if instrument.volatility_auction_s else RejectReason.PRICE_OUTSIDE_BAND
     return None

@@ -55,7 +55,7 @@ async def replay_sequenced(venue: Venue, data_dir: Path, peer: OperatorPeer, par
 
 def _describe_books(matcher: Matcher) -> dict[str, BookState]:
     return {
-        symbol: BookState(instrument.phase is TradingPhase.HALTED, sum(1 for _ in instrument.book.orders()))
+        symbol: BookState(instrument.phase is TradingPhase.HALTED, sum(1 for _ in instrument.orders()))
         for symbol, instrument in matcher.instruments.items()
     }
 

@@ -77,7 +77,7 @@ def iterated_set(world: World) -> Iterator[Replacement]:
     def resting_orders(self: Market) -> Iterator[Any]:
         salt = 0 if world.running is None else world.running.salt
         for symbol in sorted(self.instruments, key=lambda symbol: hash((salt, len(symbol), *symbol.encode()))):
-            yield from self.instruments[symbol].book.orders()
+            yield from self.instruments[symbol].orders()
 
     yield Market, "resting_orders", resting_orders
 

@@ -124,6 +124,19 @@ class ParticipantAdded(Payload, frozen=True, tag=Kind.PARTICIPANT_ADDED.value):
     options: ParticipantOptions = ParticipantOptions()
 
 
+class ParticipantLimitsSet(Payload, frozen=True, tag=Kind.PARTICIPANT_LIMITS_SET.value):
+    """Replaces a participant's limits in this partition. None means no limit.
+
+    `max_notional` is the largest value of one order in its quote asset, as (mantissa, decimals).
+    """
+
+    participant: _StreamNamePart
+    max_notional: tuple[_Positive, _Decimals] | None
+    max_open_orders: _Positive | None
+    who: str = CONFIG
+    why: str = ""
+
+
 class LimitSet(Payload, frozen=True, tag=Kind.LIMIT_SET.value):
     """Sets a matcher limit from this position on. `name` is its key in the config's `[limits]` table."""
 
@@ -328,7 +341,14 @@ ListingUpdate = InstrumentRelisted | InstrumentChanged | InstrumentDelisted
 _SessionUpdate = SessionConfigured | SessionRemoved | SessionDisabled | SessionEnabled
 
 RefdataRecord = (
-    ReferenceData | ScheduleSet | ListingUpdate | _SessionUpdate | DropCopyScopeSet | ResetScheduleSet | CalendarSet
+    ReferenceData
+    | ScheduleSet
+    | ListingUpdate
+    | _SessionUpdate
+    | DropCopyScopeSet
+    | ParticipantLimitsSet
+    | ResetScheduleSet
+    | CalendarSet
 )
 """Any record of the stream, including those that supersede an earlier one."""
 

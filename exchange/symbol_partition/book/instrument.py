@@ -1,10 +1,14 @@
 """The matcher's state for one instrument."""
 
+from collections.abc import Iterator
+from itertools import chain
+
 from exchange.records.codec import MAX_INT
 from exchange.records.trading.order_entry import BOOK_SIDES, Side
 from exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, Listing, Units
 from exchange.records.trading.trade_tape import TradingPhase
-from exchange.symbol_partition.book.order_book import Book
+from exchange.symbol_partition.book.order_book import Book, Order
+from exchange.symbol_partition.book.waiting_orders import WaitingOrders
 
 _BUY = int(Side.BUY)
 _SELL = int(Side.SELL)
@@ -19,18 +23,24 @@ class Instrument:
     __slots__ = (
         "base_asset",
         "book",
+        "has_stops",
         "highest_price",
         "is_revised",
         "last_price",
+        "last_trade_price",
         "lowest_price",
         "max_order_qty",
         "original_units",
         "phase",
         "price_band",
+        "protection",
         "quote_asset",
+        "reference_price",
         "sides",
         "symbol",
         "units",
+        "volatility_auction_s",
+        "waiting",
     )  # fmt: skip
 
     def __init__(self, symbol: str, units: Units, max_order_qty: int, price_band: int | None) -> None:
@@ -46,7 +56,17 @@ class Instrument:
         self.price_band = price_band
         """In basis points of the last trade price; None for no band."""
         self.last_price: int | None
-        """The last trade price in ticks. None if there is no band, or no trade since listing or resumption."""
+        """The center of the band in ticks. None if there is no band, or no trade since listing or resumption."""
+        self.last_trade_price: int | None = None
+        """In ticks. None until the first trade since the instrument was listed or its units or assets changed."""
+        self.protection: int | None = None
+        """The distance of price protection, in ticks."""
+        self.reference_price: int | None = None
+        """The configured reference price, in ticks."""
+        self.volatility_auction_s: int | None = None
+        self.waiting = WaitingOrders()
+        self.has_stops = False
+        """False only if no stop has yet to execute. Derived, for speed."""
         self.lowest_price: int
         self.highest_price: int
         """The lowest and the highest limit price that the band allows now, in ticks."""
@@ -57,12 +77,18 @@ class Instrument:
         self.sides = {side: sides[book_side] for side, book_side in BOOK_SIDES.items()}
         """Maps an order's side to (the book side it rests on, the book side it matches against)."""
 
+    def orders(self) -> Iterator[Order]:
+        """Iterate over all live orders: the bids and the asks in price-time priority, then the others by OrderID."""
+        return chain(self.book.orders(), self.waiting.orders())
+
     def apply_listing(self, listing: Listing) -> None:
         """Take the settings of a listing. Before a change of units, empty the book and lift the band."""
         self.units, self.max_order_qty = listing.units, listing.max_order_qty
         self.base_asset, self.quote_asset = listing.base_asset, listing.quote_asset
         self.is_revised = self.units != self.original_units
-        self.price_band = listing.options.price_band_bps
+        options = listing.options
+        self.protection, self.reference_price = options.protection_ticks, options.reference_price
+        self.price_band, self.volatility_auction_s = options.price_band_bps, options.volatility_auction_s
         if self.price_band is None or self.last_price is None:
             self.lift_band()
         else:

@@ -26,18 +26,21 @@ FILL_OR_KILL_LEVELS = 1_000
 class Order:
     """An accepted order. `position` is the log position of the record that entered it, and forms the OrderID.
 
-    `price` is the limit in ticks (0 for a market order, which never rests) and `leaves` the unfilled lots. `notional`
-    is the sum of price times quantity over its fills. While the order rests, only the book may change these.
+    `price` is the limit in ticks: for a stop order that of its price protection, and 0 if there is none. `leaves` is
+    the unfilled lots, and `notional` the sum of price times quantity over its fills. While the order rests, only the
+    book may change these.
     """
 
     __slots__ = (
-        "attributes", "cl_ord_id", "leaves", "level", "next", "notional", "participant", "position", "prev", "price",
-        "route", "session",
+        "attributes", "cl_ord_id", "leaves", "level", "next", "notional", "participant", "peak", "position", "prev",
+        "price", "route", "session",
     )  # fmt: skip
 
     prev: Order
     next: Order
     level: Level
+    peak: int
+    """The lots that an iceberg in the book may trade before its next refill. Other orders leave it unset."""
 
     def __init__(
         self, participant: str, session: str, route: Route, position: int, cl_ord_id: str, attributes: OrderAttributes
@@ -57,9 +60,26 @@ class Order:
         """The filled lots."""
         return self.attributes.quantity - self.leaves
 
+    @property
+    def max_floor(self) -> int:
+        """The most lots that the order displays, or 0 if it is not an iceberg."""
+        options = self.attributes.options
+        return 0 if options is None else options.max_floor
+
+    @property
+    def displayed(self) -> int:
+        """The lots that an order in the book displays."""
+        return min(self.peak, self.leaves) if self.max_floor else self.leaves
+
     def keeps_priority(self, new: OrderAttributes) -> bool:
-        """Return False if a replace with these attributes leaves the order live at a new price or a higher quantity."""
-        return (new.price == self.price and new.quantity <= self.attributes.quantity) or new.quantity <= self.cum_qty
+        """Return whether a replace with these attributes keeps the order's place in its queue, or ends the order."""
+        old = self.attributes
+        if new.quantity <= self.cum_qty:
+            return True
+        before, after = old.options, new.options
+        if before and after and (after.stop_price != before.stop_price or 0 < before.max_floor < after.max_floor):
+            return False
+        return new.price == old.price and new.quantity <= old.quantity
 
 
 MakerFill = tuple[Order, int, int, int, int]
@@ -146,13 +166,15 @@ class BookSide:
     code serves both.
     """
 
-    __slots__ = ("_ladder", "_levels", "sign")
+    __slots__ = ("_ladder", "_levels", "icebergs", "sign")
 
     def __init__(self, sign: int) -> None:
         self.sign = sign
         """1 for bids, -1 for asks."""
         self._levels: dict[int, Level] = {}
         self._ladder = PriceLadder()
+        self.icebergs: set[Order] = set()
+        """The orders that were given a peak with `show`. Their order in the set is not deterministic."""
 
     def add(self, order: Order) -> None:
         """Add an order at the back of its price level's queue."""
@@ -175,6 +197,8 @@ class BookSide:
 
     def remove(self, order: Order) -> None:
         """Remove a resting order. Raises KeyError if it was the only order at its price and is already removed."""
+        if self.icebergs:
+            self.icebergs.discard(order)
         prev_order = order.prev
         next_order = order.next
         order.prev = order.next = _UNLINKED
@@ -193,6 +217,21 @@ class BookSide:
         order.leaves -= lots
         order.level.lots -= lots
 
+    def show(self, order: Order, peak: int) -> None:
+        """Set the peak of a resting iceberg, in lots."""
+        order.peak = peak
+        self.icebergs.add(order)
+
+    def fill(self, order: Order, price: int, lots: int) -> MakerFill:
+        """Fill `lots` of one resting order at `price`. A completely filled order leaves the book."""
+        if lots == order.leaves:
+            self.remove(order)
+            order.leaves = 0
+        else:
+            self.reduce(order, lots)
+        order.notional += price * lots
+        return order, price, lots, order.leaves, order.notional
+
     def can_fill(self, limit: int | None, quantity: int) -> bool:
         """Return whether `match` would fill all `quantity` lots within FILL_OR_KILL_LEVELS price levels."""
         for level in islice(self.levels(), FILL_OR_KILL_LEVELS):
@@ -207,7 +246,8 @@ class BookSide:
         """Match up to `quantity` lots against this side in price-time priority.
 
         `limit` is the worst price the taker accepts, or None for any. Returns the fills in execution order. A
-        completely filled maker has left the book; a partially filled one keeps its time priority.
+        completely filled maker has left the book; a partially filled one keeps its time priority. Icebergs trade as
+        if they were displayed in full.
         """
         sign = self.sign
         levels = self._levels
@@ -236,6 +276,8 @@ class BookSide:
                 maker.leaves = 0
                 maker.notional += price * lots
                 fills.append((maker, price, lots, 0, maker.notional))
+                if self.icebergs:
+                    self.icebergs.discard(maker)
                 following = maker.next
                 maker.prev = maker.next = _UNLINKED
                 maker = following
@@ -253,6 +295,11 @@ class BookSide:
         """Return the best price in ticks, or None if this side is empty."""
         run = self._ladder.last_run
         return self.sign * run[-1] if run else None
+
+    def first(self) -> Order | None:
+        """Return the order that is next to trade, or None if this side is empty."""
+        run = self._ladder.last_run
+        return self._levels[self.sign * run[-1]].next if run else None
 
     def orders(self) -> Iterator[Order]:
         """Yield all resting orders in price-time priority."""

@@ -136,6 +136,11 @@ class ClOrdIds:
         """Register a resting order. Its ClOrdID must be unused."""
         self.live[order.cl_ord_id] = self.live_positions[order.position] = order
 
+    def remove_live(self, order: Order) -> None:
+        """Unregister an order that is about to match again with the same ClOrdID."""
+        del self.live[order.cl_ord_id]
+        del self.live_positions[order.position]
+
     def retire(self, order: Order, terminal_record: bytes | None, limit: int) -> None:
         """Unregister an order that is terminal or being replaced, and `remember` its ClOrdID."""
         del self.live[order.cl_ord_id]

@@ -5,16 +5,39 @@ Orders match in price-time priority and trade at the resting order's price. The 
 
 from collections.abc import Sequence
 
+from msgspec import structs
 from msgspec.structs import force_setattr
 
 from exchange.records.trading.cancel_reasons import CancelReason
-from exchange.records.trading.order_entry import OrderAttributes
-from exchange.records.trading.trade_tape import Requester
+from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, SelfTradeMode
+from exchange.records.trading.trade_tape import Requester, TradingPhase
 from exchange.symbol_partition.book.instrument import Instrument
-from exchange.symbol_partition.book.order_book import MakerFill, Order
+from exchange.symbol_partition.book.order_book import BookSide, MakerFill, Order
+from exchange.symbol_partition.book.waiting_orders import OrderQueue
 from exchange.symbol_partition.matching.market import Market
+from exchange.symbol_partition.matching.price_protection import find_price_bound
+from exchange.symbol_partition.matching.self_trade import can_fill, find_mode, has_same_owner
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
-from exchange.symbol_partition.order_rules import DAY, FILL_OR_KILL, IMMEDIATE_OR_CANCEL, MARKET
+from exchange.symbol_partition.order_rules import (
+    AT_THE_CLOSE,
+    FILL_OR_KILL,
+    GOOD_TILL_CANCEL,
+    IMMEDIATE_OR_CANCEL,
+    LIMIT,
+    MARKET,
+    OVERNIGHT,
+    STOP,
+    STOP_TYPES,
+    validate_market_state,
+)
+
+MAX_STOPS_PER_RECORD = 1_000
+"""The maximum number of triggered stops that one input record executes. The rest stay queued."""
+
+MAX_REFILLS = 100
+"""The number of iceberg refills after which an incoming order trades with hidden quantity directly."""
+
+_CONTINUOUS = TradingPhase.CONTINUOUS
 
 
 class Executor:
@@ -23,47 +46,124 @@ class Executor:
     def __init__(self, market: Market, tape: TapeWriter) -> None:
         self._market = market
         self._tape = tape
+        self._stops_cause = -1
+        self._stops_left = 0
+        """The number of stops that the input record at position `_stops_cause` may still execute."""
 
     def execute(self, order: Order) -> None:
-        """Match an order, then rest or cancel its remainder.
+        """Match an order, then rest or cancel its remainder. An order that cannot trade yet only rests.
 
-        The order is new, or was replaced and lost time priority. It is neither in the book nor registered as live.
+        The order is new, triggered, or was replaced and lost time priority. It is neither in the book nor registered as
+        live. The caller must call `run_stops` afterwards.
         """
-        market, attributes = self._market, order.attributes
-        instrument = market.instruments[attributes.symbol]
-        own, opposite = instrument.sides[attributes.side]
-        limit = attributes.price
-        if limit is None and order.participant in market.budgets:
-            limit = instrument.band_limit(attributes.side)  # the price at which its credit was checked
-        if attributes.time_in_force == FILL_OR_KILL and not opposite.can_fill(limit, order.leaves):
+        attributes = order.attributes
+        instrument = self._market.instruments[attributes.symbol]
+        limit, time_in_force = attributes.price, attributes.time_in_force
+        if attributes.order_type != LIMIT:
+            if limit is None and not order.price:  # a triggered stop order has its bound already
+                order.price = find_price_bound(attributes, instrument, order.participant in self._market.budgets) or 0
+            limit = order.price or None
+            if attributes.order_type in STOP_TYPES:
+                self.rest(instrument, order)
+                return
+        if instrument.phase is not _CONTINUOUS or time_in_force == AT_THE_CLOSE:
+            self.rest(instrument, order)
+            return
+        _, opposite = instrument.sides[attributes.side]
+        if time_in_force == FILL_OR_KILL and not can_fill(order, opposite, limit, order.leaves):
             self._cancel_remainder(order, CancelReason.FILL_OR_KILL)
             return
-        options = attributes.options
-        if options is not None and options.min_qty and not opposite.can_fill(limit, options.min_qty):
+        options, traded = attributes.options, 0
+        if options is None and not opposite.icebergs:
+            if fills := opposite.match(limit, order.leaves):
+                self._apply_fills(instrument, order, fills)
+        elif options is not None and options.min_qty and not can_fill(order, opposite, limit, options.min_qty):
             self._cancel_remainder(order, CancelReason.MIN_QTY_NOT_MET)
             return
-        fills = opposite.match(limit, order.leaves)
-        if fills:
-            self._apply_fills(instrument, order, fills)
-            if not order.leaves:
+        else:
+            cum_qty = order.cum_qty
+            if not self._match_singly(instrument, order, opposite, limit):
                 return
+            traded = order.cum_qty - cum_qty
+        if not order.leaves:
+            return
         if attributes.order_type == MARKET:
             self._cancel_remainder(order, CancelReason.MARKET_REMAINDER)
-        elif attributes.time_in_force == IMMEDIATE_OR_CANCEL:
+        elif time_in_force == IMMEDIATE_OR_CANCEL:
             self._cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
         else:
-            # Share the instrument's equal string. The decoded one would cost 64 bytes per resting order.
-            force_setattr(attributes, "symbol", instrument.symbol)
-            own.add(order)
-            market.participants[order.participant].add_live(order)
-            if market.budgets:
-                market.reserve(order, 0, order.leaves)
+            self.rest(instrument, order, traded)
+
+    def rest(self, instrument: Instrument, order: Order, traded: int = 0) -> None:
+        """Register an order as live, reserve its credit and `place` it."""
+        market, attributes = self._market, order.attributes
+        # Share the instrument's equal string. The decoded one would cost 64 bytes per resting order.
+        force_setattr(attributes, "symbol", instrument.symbol)
+        market.participants[order.participant].add_live(order)
+        if market.budgets:
+            market.reserve(order, 0, order.leaves)
+        if (
+            attributes.options is None
+            and attributes.order_type == LIMIT
+            and attributes.time_in_force <= GOOD_TILL_CANCEL
+            and instrument.phase is _CONTINUOUS
+        ):
+            instrument.sides[attributes.side][0].add(order)
+        else:
+            market.track_expiry(order)
+            self.place(instrument, order, traded)
+
+    def place(self, instrument: Instrument, order: Order, traded: int = 0) -> None:
+        """Add a live order that is in no queue to the back of the one that its attributes and the phase select.
+
+        `traded` is the lots that it has just traded on entry, which count against an iceberg's peak.
+        """
+        attributes = order.attributes
+        if attributes.order_type in STOP_TYPES:
+            instrument.waiting.add_stop(order)
+            instrument.has_stops = True
+        elif attributes.time_in_force == AT_THE_CLOSE and instrument.phase is not TradingPhase.CLOSING_AUCTION:
+            instrument.waiting.at_the_close.append(order)
+        elif attributes.order_type == MARKET:
+            instrument.waiting.add_market_order(order)
+        else:
+            side, _ = instrument.sides[attributes.side]
+            side.add(order)
+            if max_floor := order.max_floor:
+                side.show(order, max_floor - traded % max_floor)
+            if instrument.phase is not _CONTINUOUS or not _is_plain(order.attributes):
+                self._tape.write_displayed(order)
+
+    def show_full_peak(self, order: Order) -> None:
+        """Refill an iceberg in the book without moving it."""
+        order.peak = order.max_floor
+        self._tape.write_displayed(order)
+
+    def run_stops(self, instrument: Instrument) -> None:
+        """In continuous trading, execute the triggered stops in order, including those that they trigger."""
+        if self._stops_cause != self._tape.cause:
+            self._stops_cause, self._stops_left = self._tape.cause, MAX_STOPS_PER_RECORD
+        triggered = instrument.waiting.triggered
+        while self._stops_left and instrument.phase is _CONTINUOUS and (order := triggered.first()) is not None:
+            self._stops_left -= 1
+            triggered.remove(order)
+            self._market.reserve(order, order.leaves, 0)
+            self._market.participants[order.participant].remove_live(order)
+            order_type = MARKET if order.attributes.order_type == STOP else LIMIT
+            order.attributes = structs.replace(order.attributes, order_type=order_type)
+            self._tape.write_triggered(order)
+            if validate_market_state(order.attributes.price, instrument) is None:
+                self.execute(order)
+            else:
+                self._cancel_remainder(order, CancelReason.STOP_OUTSIDE_BAND)
+        instrument.has_stops = instrument.waiting.has_stops()
 
     def replace(self, order: Order, attributes: OrderAttributes, requester: Requester) -> None:
         """Give a resting order new attributes and the requester's ClOrdID. The quantity must cover its fills."""
         ids, side = self._market.participants[order.participant], order.level.side
         orig_cl_ord_id, keeps_priority = order.cl_ord_id, order.keeps_priority(attributes)
         leaves = attributes.quantity - order.cum_qty
+        displayed = order.displayed if attributes.options is not None and not isinstance(side, OrderQueue) else 0
         ids.retire(order, None, self._market.remembered_orders)
         if self._market.budgets:
             self._market.reserve(order, order.leaves, leaves if keeps_priority else 0)
@@ -78,6 +178,11 @@ class Executor:
             self._remember(order, report)
         elif keeps_priority:
             ids.add_live(order)
+            if attributes.options is not None:
+                self._market.track_expiry(order)
+            if displayed and order.max_floor:
+                side.show(order, min(displayed, order.max_floor))
+            self._redisplay(order)
         else:
             self.execute(order)
 
@@ -85,13 +190,66 @@ class Executor:
         """Cancel a resting order. `requester` is None for an unsolicited cancel."""
         self._remove(order, self._tape.write_canceled(order, reason, requester))
 
+    def expire_good_till_date(self, now: int) -> None:
+        """Expire the GTD orders that are due at a clock tick."""
+        for order in self._market.pop_expired_orders(now):
+            self._remove(order, self._tape.write_expired(order))
+
     def end_day(self) -> None:
-        """Expire all Day orders, then restate the orders that carry over."""
+        """Expire all orders except GTC and GTD orders, then restate those."""
         for order in list(self._market.resting_orders()):
-            if order.attributes.time_in_force == DAY:
+            if order.attributes.time_in_force not in OVERNIGHT:
                 self._remove(order, self._tape.write_expired(order))
         for order in self._market.resting_orders():
             self._tape.write_restated(order)
+
+    def _match_singly(self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None) -> bool:
+        """Match one resting order at a time, with refills and self-trade prevention. Return False if it cancels."""
+        mode, sign, refills = find_mode(taker), opposite.sign, 0
+        while taker.leaves and (maker := opposite.first()) is not None:
+            if limit is not None and sign * maker.price < sign * limit:
+                break
+            if mode is not None and has_same_owner(taker, maker):
+                if not self._prevent_self_trade(taker, maker, mode):
+                    return False
+                continue
+            displayed = maker.displayed
+            lots = min(taker.leaves, displayed if refills < MAX_REFILLS else maker.leaves)
+            self._apply_fills(instrument, taker, (opposite.fill(maker, maker.price, lots),))
+            if maker.leaves and maker.max_floor:
+                maker.peak = displayed - lots
+                if maker.peak <= 0:
+                    refills += 1
+                    opposite.remove(maker)
+                    self.place(instrument, maker)
+        return True
+
+    def _prevent_self_trade(self, taker: Order, maker: Order, mode: SelfTradeMode) -> bool:
+        """Cancel or decrement the orders, the resting one first. Return whether the incoming order remains."""
+        lots = min(taker.leaves, maker.leaves)
+        if mode is SelfTradeMode.DECREMENT and lots < maker.leaves:
+            self._market.reserve(maker, maker.leaves, maker.leaves - lots)
+            maker.level.side.reduce(maker, lots)
+            self._report_decrement(maker, lots)
+            self._redisplay(maker)
+        elif mode is not SelfTradeMode.CANCEL_NEWEST:
+            self.cancel(maker, CancelReason.SELF_TRADE)
+        if mode is SelfTradeMode.DECREMENT and lots < taker.leaves:
+            taker.leaves -= lots
+            self._report_decrement(taker, lots)
+        elif mode is not SelfTradeMode.CANCEL_OLDEST:
+            self._cancel_remainder(taker, CancelReason.SELF_TRADE)
+            return False
+        return True
+
+    def _report_decrement(self, order: Order, lots: int) -> None:
+        order.attributes = structs.replace(order.attributes, quantity=order.attributes.quantity - lots)
+        self._tape.write_reduced(order)
+
+    def _redisplay(self, order: Order) -> None:
+        """Write the displayed quantity of an order that changed in place, unless readers can infer it."""
+        if not _is_plain(order.attributes) and not isinstance(order.level.side, OrderQueue):
+            self._tape.write_displayed(order)
 
     def _apply_fills(self, instrument: Instrument, taker: Order, fills: Sequence[MakerFill]) -> None:
         """Write a Trade for each of one or more fills, and move the completely filled orders to the history."""
@@ -110,6 +268,9 @@ class Executor:
                 market.participants[maker.participant].retire(maker, trade, market.remembered_orders)
             if not taker.leaves:
                 self._remember(taker, trade)
+            if instrument.has_stops:
+                instrument.waiting.trigger(price)
+        instrument.last_trade_price = price
         if instrument.price_band is not None:
             instrument.move_band(price)
 
@@ -127,3 +288,13 @@ class Executor:
         """Add an order that is not resting to the history."""
         ids = self._market.participants[order.participant]
         ids.remember(order.cl_ord_id, order.position, terminal_record, self._market.remembered_orders)
+
+
+def _is_plain(attributes: OrderAttributes) -> bool:
+    """Return whether readers of the tape can infer from an order's reports what it displays (decision 87)."""
+    options = attributes.options
+    return (
+        attributes.order_type == LIMIT
+        and attributes.time_in_force <= GOOD_TILL_CANCEL
+        and (options is None or options == OrderOptions(options.min_qty))
+    )

@@ -17,14 +17,17 @@ from exchange.records.trading.reference_data import (
     DayEndSet,
     LimitSet,
     ParticipantAdded,
+    ParticipantLimitsSet,
     RefdataRecord,
 )
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import Level, Order
+from exchange.symbol_partition.book.waiting_orders import OrderQueue
 from exchange.symbol_partition.matching.accounts import Accounts
 from exchange.symbol_partition.matching.budgets import Budgets
 from exchange.symbol_partition.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
 from exchange.symbol_partition.matching.connection_tracker import ConnectionTracker
+from exchange.symbol_partition.matching.expiries import Expiries
 from exchange.symbol_partition.matching.rejects import Reject
 from exchange.symbol_partition.matching.trading_day import TradingDay
 
@@ -54,6 +57,10 @@ class Market:
         """By participant, for those with credit checks."""
         self.kill_switches: dict[str, KillSwitchSet] = {}
         """The commands that activated them, by target, in order of activation."""
+        self.limits: dict[str, ParticipantLimitsSet] = {}
+        """By participant, for those with a limit."""
+        self.expire_times = Expiries(self.participants, "expire_time")
+        self.expire_dates = Expiries(self.participants, "expire_date")
         self.accounts = Accounts()
         self.day = TradingDay(None, None)
         self.connections = ConnectionTracker()
@@ -67,6 +74,10 @@ class Market:
                 self.participants[record.participant] = ClOrdIds()
                 if record.options.credit_check:
                     self.budgets[record.participant] = Budgets()
+            case ParticipantLimitsSet(max_notional=None, max_open_orders=None):
+                self.limits.pop(record.participant, None)
+            case ParticipantLimitsSet():
+                self.limits[record.participant] = record
             case AccountAdded():
                 self.accounts.add(record.account, record.participant)
             case DayEndSet() | CalendarSet():
@@ -107,23 +118,39 @@ class Market:
             cost = budgets.lot_cost(self.instruments[order.attributes.symbol], order.attributes.side, price)
             cost.budget.amount -= cost.fill_amount(lots)
 
+    def track_expiry(self, order: Order) -> None:
+        """Register the expiry, if any, of a live order that is new or was replaced."""
+        options = order.attributes.options
+        if options is not None and options.expire_time:
+            self.expire_times.add(order, options.expire_time)
+        elif options is not None and options.expire_date:
+            self.expire_dates.add(order, options.expire_date)
+
+    def pop_expired_orders(self, now: int) -> list[Order]:
+        """Return the GTD orders that expire with a clock tick at `now`, by OrderID."""
+        due = self.expire_times.pop_due(now)
+        if self.expire_dates:
+            due |= self.expire_dates.pop_due(self.day.find_date(now) - 1)
+        return sorted(due.values(), key=_ORDER_ID)
+
     def resting_orders(self) -> Iterator[Order]:
-        """Yield all resting orders: by instrument, bids before asks, in price-time priority."""
+        """Yield all live orders, by instrument and then in the order of `Instrument.orders`."""
         for instrument in self.instruments.values():
-            yield from instrument.book.orders()
+            yield from instrument.orders()
 
     def sort_for_reporting(self, orders: Iterable[Order]) -> list[Order]:
         """Sort resting orders by instrument, then bids before asks, then best price first, then OrderID.
 
-        Sorting by time priority would require walking every participant's orders at each price.
+        Orders outside the book follow their instrument's asks, by OrderID. Sorting by time priority would require
+        walking every participant's orders at each price.
         """
         created = {symbol: number for number, symbol in enumerate(self.instruments)}
         by_level: defaultdict[Level, list[Order]] = defaultdict(list)
         for order in orders:
             by_level[order.level].append(order)
-
-        def key(level: Level) -> tuple[int, ...]:
+        groups: defaultdict[tuple[int, ...], list[Order]] = defaultdict(list)
+        for level, members in by_level.items():
             sign = level.side.sign
-            return created[level.next.attributes.symbol], -sign, -sign * level.price
-
-        return [order for level in sorted(by_level, key=key) for order in sorted(by_level[level], key=_ORDER_ID)]
+            rank = (2,) if isinstance(level.side, OrderQueue) else (-sign, -sign * level.price)
+            groups[created[level.next.attributes.symbol], *rank] += members
+        return [order for key in sorted(groups) for order in sorted(groups[key], key=_ORDER_ID)]

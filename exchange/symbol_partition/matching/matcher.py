@@ -116,7 +116,7 @@ class Matcher:
         return self._tape.activity
 
     def count_resting_orders(self) -> int:
-        """Return the number of orders in all books, without visiting them."""
+        """Return the number of live orders, without visiting them."""
         return sum(len(ids.live) for ids in self._market.participants.values())
 
     def reads(self, stream: str) -> bool:
@@ -186,9 +186,13 @@ class Matcher:
         restore_market(self._market, parts)
 
     def _on_tick(self, now: int) -> None:
+        self._executor.expire_good_till_date(now)
         if self._market.day.roll_over(now):
             self._executor.end_day()
         self._connections.on_tick(now)
+        for instrument in self._market.instruments.values():
+            if instrument.has_stops:
+                self._executor.run_stops(instrument)
 
     def _on_venue_record(self, stream: str, payload: bytes, now: int) -> None:
         """Dispatch reference data, budget instructions, operator commands, epochs and gateway heartbeats."""

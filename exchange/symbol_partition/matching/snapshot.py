@@ -11,7 +11,7 @@ from exchange.records.clearing.amounts import Amount, pack_amount
 from exchange.records.codec import DECODE_ERRORS
 from exchange.records.trading.operator_commands import KillSwitchSet
 from exchange.records.trading.order_entry import OrderAttributes, Route
-from exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, Units
+from exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, ParticipantLimitsSet, Units
 from exchange.records.trading.trade_tape import Notional, TradingPhase, pack_notional
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import Order
@@ -51,6 +51,14 @@ class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fiel
     """The base and the quote asset, unless both are the defaults."""
     original_units: Units | None = None
     """None if they equal `units`."""
+    last_trade_price: int | None = None
+    protection: int | None = None
+    reference_price: int | None = None
+    volatility_auction_s: int | None = None
+    peaks: dict[int, int] = {}
+    """The peak of each iceberg in the book, by order position."""
+    waiting: list[tuple[int, int, int, OrderSnapshot]] = []
+    """The orders outside the book, in queue order: (index of the queue, key in it, Order.price, order)."""
 
 
 class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -68,6 +76,7 @@ class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=T
     adopted_ids: dict[str, int] = {}
     """The number of adopted ClOrdIDs in the younger generation, for each participant that has any."""
     kill_switches: list[KillSwitchSet] = []
+    limits: list[ParticipantLimitsSet] = []
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -89,6 +98,7 @@ def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
     market.day, market.connections = state.day, state.connections
     market.remembered_orders, market.stall_timeout_ns = state.remembered_orders, state.stall_timeout_ns
     market.kill_switches = {switch.target: switch for switch in state.kill_switches}
+    market.limits = {limits.participant: limits for limits in state.limits}
     for account, participant in state.account_owners.items():
         market.accounts.add(account, participant)
     for participant, (older, younger) in state.participants.items():
@@ -114,6 +124,7 @@ def _encode_state(market: Market) -> bytes:
         stall_timeout_ns=market.stall_timeout_ns,
         adopted_ids={name: ids.younger.adopted for name, ids in market.participants.items() if ids.younger.adopted},
         kill_switches=list(market.kill_switches.values()),
+        limits=list(market.limits.values()),
         budgets={
             participant: [(each.asset, each.scale, pack_amount(each.amount)) for each in budgets.by_asset.values()]
             for participant, budgets in market.budgets.items()
@@ -122,19 +133,29 @@ def _encode_state(market: Market) -> bytes:
     return msgspec.msgpack.encode(state)
 
 
+def _snapshot_order(order: Order) -> OrderSnapshot:
+    return OrderSnapshot(
+        order.participant, order.session, order.route, order.position, order.cl_ord_id, order.attributes, order.leaves,
+        pack_notional(order.notional),
+    )  # fmt: skip
+
+
 def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
-    orders = [
-        OrderSnapshot(
-            order.participant, order.session, order.route, order.position, order.cl_ord_id, order.attributes,
-            order.leaves, pack_notional(order.notional),
-        )
-        for order in instrument.book.orders()
-    ]  # fmt: skip
+    book = instrument.book
+    orders = [_snapshot_order(order) for order in book.orders()]
+    peaks = dict(sorted((order.position, order.peak) for order in book.bids.icebergs | book.asks.icebergs))
+    waiting = [
+        (index, order.level.price, order.price, _snapshot_order(order))
+        for index, queue in enumerate(instrument.waiting.queues)
+        for order in queue.orders()
+    ]
     assets = instrument.base_asset, instrument.quote_asset
     return InstrumentSnapshot(
         instrument.symbol, instrument.units, instrument.max_order_qty, instrument.price_band, instrument.last_price,
         instrument.phase, orders, None if assets == (instrument.symbol, DEFAULT_QUOTE_ASSET) else assets,
         None if instrument.original_units == instrument.units else instrument.original_units,
+        instrument.last_trade_price, instrument.protection, instrument.reference_price, instrument.volatility_auction_s,
+        peaks, waiting,
     )  # fmt: skip
 
 
@@ -147,11 +168,24 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
         instrument.base_asset, instrument.quote_asset = state.assets
     if state.last_price is not None:
         instrument.move_band(state.last_price)
+    instrument.last_trade_price, instrument.protection = state.last_trade_price, state.protection
+    instrument.reference_price, instrument.volatility_auction_s = state.reference_price, state.volatility_auction_s
     for saved in state.orders:
-        structs.force_setattr(saved.attributes, "symbol", instrument.symbol)  # one string for all orders
-        order = Order(saved.participant, saved.session, saved.route, saved.position, saved.cl_ord_id, saved.attributes)
-        order.leaves, order.notional = saved.leaves, int(saved.notional)
+        order = _restore_order(market, instrument, saved, saved.attributes.price or 0)
         side, _ = instrument.sides[order.attributes.side]
         side.add(order)
-        market.participants[order.participant].add_live(order)
-        market.reserve(order, 0, order.leaves)
+        if order.position in state.peaks:
+            side.show(order, state.peaks[order.position])
+    for index, key, price, saved in state.waiting:
+        instrument.waiting.queues[index].append(_restore_order(market, instrument, saved, price), key)
+    instrument.has_stops = instrument.waiting.has_stops()
+
+
+def _restore_order(market: Market, instrument: Instrument, saved: OrderSnapshot, price: int) -> Order:
+    structs.force_setattr(saved.attributes, "symbol", instrument.symbol)  # one string for all orders
+    order = Order(saved.participant, saved.session, saved.route, saved.position, saved.cl_ord_id, saved.attributes)
+    order.price, order.leaves, order.notional = price, saved.leaves, int(saved.notional)
+    market.participants[order.participant].add_live(order)
+    market.reserve(order, 0, order.leaves)
+    market.track_expiry(order)
+    return order

@@ -41,12 +41,15 @@ from exchange.records.trading.trade_tape import (
     Notional,
     OrderAccepted,
     OrderCanceled,
+    OrderDisplayed,
     OrderExpired,
     OrderListed,
+    OrderReduced,
     OrderRejected,
     OrderReplaced,
     OrderRestated,
     OrderStatus,
+    OrderTriggered,
     ReplaceRejected,
     Requester,
     StatusUnknown,
@@ -143,6 +146,19 @@ class TapeWriter:
     def write_restated(self, order: Order) -> None:
         """Write an OrderRestated."""
         self._append(OrderRestated(*self._order_fields(order, order.leaves)))
+
+    def write_triggered(self, order: Order) -> None:
+        """Write an OrderTriggered for an order that has its new type."""
+        self._append(OrderTriggered(*self._order_fields(order, order.leaves)))
+
+    def write_reduced(self, order: Order) -> None:
+        """Write an OrderReduced for an order that has its new quantity."""
+        self._append(OrderReduced(*self._order_fields(order, order.leaves)))
+
+    def write_displayed(self, order: Order) -> None:
+        """Write an OrderDisplayed for an order in the book. It takes no ordinal."""
+        symbol, side = order.attributes.symbol, order.attributes.side
+        self._append(OrderDisplayed(*self._header(), order.position, symbol, side, order.price, order.displayed), 0)
 
     # Responses
 

@@ -1,5 +1,7 @@
 """Day orders expire at the first clock tick at or after the day's end (architecture, time and reference data)."""
 
+from datetime import date, timedelta
+
 import msgspec
 
 from exchange.records.trading.reference_data import CalendarRecord
@@ -36,6 +38,11 @@ class TradingDay(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True)
             return False
         self._schedule(now)
         return True
+
+    def find_date(self, now: int) -> int:
+        """Return the trading day that contains a time, as the number YYYYMMDD."""
+        day = date(1970, 1, 1) + timedelta(self._rule.find_day(now)[0])
+        return day.year * 10_000 + day.month * 100 + day.day
 
     @property
     def _rule(self) -> DayRule:

@@ -19,14 +19,15 @@ class Limits:
     phase: TradingPhase = TradingPhase.CONTINUOUS
     lowest_price: int = 900
     highest_price: int = 1100
+    volatility_auction_s: int | None = None
 
 
 @pytest.mark.parametrize(
     ("order_type", "time_in_force", "price", "quantity", "reject_reason"),
     [
-        (3, 2, None, 0, RejectReason.UNSUPPORTED_ORDER_TYPE),
+        (5, 2, None, 0, RejectReason.UNSUPPORTED_ORDER_TYPE),
         (0, 0, 990, 10, RejectReason.UNSUPPORTED_ORDER_TYPE),
-        (2, 2, None, 0, RejectReason.UNSUPPORTED_TIME_IN_FORCE),
+        (3, 2, None, 0, RejectReason.UNSUPPORTED_TIME_IN_FORCE),
         (1, 5, None, 0, RejectReason.UNSUPPORTED_TIME_IN_FORCE),
         (2, 0, None, 0, RejectReason.PRICE_MISSING),
         (2, 0, 0, 0, RejectReason.PRICE_MALFORMED),

@@ -8,7 +8,7 @@ from exchange.symbol_partition.matching.connection_tracker import Disconnect
 from exchange.symbol_partition.matching.executor import Executor
 from exchange.symbol_partition.matching.market import Market, OrderSource
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
-from exchange.symbol_partition.order_rules import GOOD_TILL_CANCEL
+from exchange.symbol_partition.order_rules import OVERNIGHT
 
 
 class ConnectionStateHandler:
@@ -54,7 +54,7 @@ class ConnectionStateHandler:
             for order in self._market.participants[participant].live_positions.values()
             if (due := sessions.get(order.session)) is not None
             and (due.before is None or order.position < due.before)
-            and (due.good_till_cancel or order.attributes.time_in_force != GOOD_TILL_CANCEL)
+            and (due.good_till_cancel or order.attributes.time_in_force not in OVERNIGHT)
         )
         for order in orders:
             self._executor.cancel(order, CancelReason.CANCEL_ON_DISCONNECT)

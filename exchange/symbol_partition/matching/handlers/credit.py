@@ -19,6 +19,7 @@ from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.budgets import Budget
 from exchange.symbol_partition.matching.market import Market
+from exchange.symbol_partition.matching.price_protection import find_price_bound
 from exchange.symbol_partition.matching.rejects import Reject
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 
@@ -65,7 +66,11 @@ class CreditHandler:
         `replaced` is the resting order that would get these attributes. A shortfall is reported to the risk decoder.
         """
         budgets, instrument = self._market.budgets[participant], self._market.instruments[attributes.symbol]
-        price = attributes.price or instrument.band_limit(attributes.side)
+        price = attributes.price
+        if price is None:
+            if replaced is not None and replaced.keeps_priority(attributes):
+                return None  # it keeps its price bound, and its quantity does not rise
+            price = find_price_bound(attributes, instrument, True)
         if price is None:
             return Reject(RejectReason.PRICE_BOUND_REQUIRED)
         cost = budgets.lot_cost(instrument, attributes.side, price)

@@ -58,6 +58,7 @@ class ListingHandler:
         instrument = delisted or Instrument(record.symbol, record.units, record.max_order_qty, None)
         self._market.instruments[record.symbol] = instrument
         instrument.lift_band()
+        instrument.last_trade_price = None
         instrument.apply_listing(record)
         if delisted is not None or not isinstance(record, InstrumentAdded):
             instrument.enter_phase(TradingPhase.HALTED)
@@ -71,9 +72,10 @@ class ListingHandler:
                 self._tape.write_phase(instrument)
             self._cancel_orders(instrument, CancelReason.INSTRUMENT_CHANGED)
             instrument.lift_band()
+            instrument.last_trade_price = None
         instrument.apply_listing(record)
         self._tape.write_listing(instrument)
 
     def _cancel_orders(self, instrument: Instrument, reason: CancelReason) -> None:
-        for order in list(instrument.book.orders()):
+        for order in list(instrument.orders()):
             self._executor.cancel(order, reason)

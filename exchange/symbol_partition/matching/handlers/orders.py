@@ -14,6 +14,7 @@ from exchange.records.trading.order_entry import (
     InvalidRequest,
     NewOrder,
     OrderAttributes,
+    OrderOptions,
     ReplaceOrder,
 )
 from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, RejectReason
@@ -24,15 +25,29 @@ from exchange.symbol_partition.matching.executor import Executor
 from exchange.symbol_partition.matching.handlers.credit import CreditHandler
 from exchange.symbol_partition.matching.market import MILLISECOND, Market, OrderSource
 from exchange.symbol_partition.matching.order_lookup import ResolvedOrder, resolve_order
+from exchange.symbol_partition.matching.participant_limits import check_notional, check_open_orders
 from exchange.symbol_partition.matching.rejects import Reject, build_reject
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 from exchange.symbol_partition.order_rules import (
+    DAY,
+    FILL_OR_KILL,
+    GOOD_TILL_CANCEL,
+    IMMEDIATE_OR_CANCEL,
+    LIMIT,
+    LIMIT_TYPES,
     MARKET,
+    MARKET_TO_LIMIT,
+    STOP,
     validate_listing,
     validate_market_state,
     validate_order_attributes,
     validate_replace_attributes,
 )
+from exchange.symbol_partition.order_terms import NO_OPTIONS, merge_options, validate_entry, validate_terms
+
+_CONTINUOUS = TradingPhase.CONTINUOUS
+_PLAIN_TIMES_IN_FORCE = frozenset({DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL})
+"""A limit order with one of these and no options skips the checks of exchange.symbol_partition.order_terms."""
 
 
 class OrderHandler:
@@ -51,9 +66,12 @@ class OrderHandler:
     def on_new_order(self, source: OrderSource, request: NewOrder, delay: int, stale: bool = False) -> None:
         """Accept and execute a new order, or reject it."""
         attributes = request.attributes
-        if attributes.order_type == MARKET:
-            attributes = structs.replace(attributes, price=None)
         instrument = self._market.instruments.get(attributes.symbol)
+        if attributes.order_type != LIMIT and attributes.order_type != STOP_LIMIT:
+            price = None
+            if attributes.order_type == MARKET_TO_LIMIT and instrument is not None:
+                price = instrument.sides[attributes.side][1].best()
+            attributes = structs.replace(attributes, price=price)
         reject = self._validate_request(source, request.cl_ord_id, delay, stale)
         reject = reject or self._validate_order(source, request, attributes, instrument)
         if reject is not None:
@@ -65,6 +83,8 @@ class OrderHandler:
         )
         self._tape.write_accepted(order, instrument.units, request)
         self._executor.execute(order)
+        if instrument.has_stops:
+            self._executor.run_stops(instrument)
 
     def on_cancel(self, source: OrderSource, request: CancelOrder) -> None:
         """Cancel an order, or reject the request. A cancel is never late or stale."""
@@ -83,7 +103,7 @@ class OrderHandler:
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
         reject = (
             self._validate_request(source, request.cl_ord_id, delay, stale)
-            or self._validate_replace(request)
+            or self._validate_replace(request, target)
             or _validate_target(request, target, request.account)
         )
         if reject is not None:
@@ -92,14 +112,11 @@ class OrderHandler:
         assert target is not None
         order, instrument = target.order, self._market.instruments[request.symbol]
         attributes = _merge_attributes(order, request)
-        reason = validate_market_state(attributes.price, instrument)
-        # A replace that keeps time priority adds nothing to the book, so halts and price bands do not apply.
-        if reason is not None and not order.keeps_priority(attributes):
-            reject = build_reject(reason, instrument, request.quantity, request.price)
-        elif source.participant in self._market.budgets:
-            reject = self._credit.check(source.participant, attributes, order)
+        reject = self._validate_change(order, attributes, request, instrument)
         if reject is None:
             self._executor.replace(order, attributes, _accept_change(source, request, order))
+            if instrument.has_stops:
+                self._executor.run_stops(instrument)
         else:
             self._reject_change(source, request, target, reject)
 
@@ -144,20 +161,69 @@ class OrderHandler:
             return build_reject(reason, instrument, None, None)
         account, quantity, price = attributes.account, attributes.quantity, attributes.price
         reason = validate_order_attributes(attributes.order_type, attributes.time_in_force, price, quantity, instrument)
+        is_plain = (
+            attributes.options is None
+            and attributes.order_type == LIMIT
+            and attributes.time_in_force in _PLAIN_TIMES_IN_FORCE
+            and instrument.phase is _CONTINUOUS
+        )
+        if not is_plain:
+            reason = reason or self._validate_terms(attributes, attributes.options)
         if reason is None and account is not None and not self._market.accounts.allows(source.participant, account):
             return Reject(RejectReason.UNKNOWN_ACCOUNT, account)
-        reason = reason or validate_market_state(price, instrument)
-        if reason is None and source.participant in self._market.budgets:
-            return self._credit.check(source.participant, attributes)
-        return None if reason is None else build_reject(reason, instrument, quantity, price)
+        if reason is None:
+            reason = validate_market_state(price, instrument) if is_plain else validate_entry(attributes, instrument)
+        if reason is not None:
+            return build_reject(reason, instrument, quantity, price)
+        if self._market.limits and (limits := self._market.limits.get(source.participant)):
+            assert source.ids is not None
+            reject = check_notional(limits, attributes, instrument)
+            if reject := reject or check_open_orders(limits, attributes, instrument, len(source.ids.live)):
+                return reject
+        return (
+            self._credit.check(source.participant, attributes) if source.participant in self._market.budgets else None
+        )
 
-    def _validate_replace(self, request: ReplaceOrder) -> Reject | None:
+    def _validate_terms(self, attributes: OrderAttributes, named: OrderOptions | None) -> RejectReason | None:
+        named, now = named or NO_OPTIONS, self._tape.now
+        return validate_terms(attributes, named, now, self._market.day.find_date(now) if named.expire_date else 0)
+
+    def _validate_change(
+        self, order: Order, attributes: OrderAttributes, request: ReplaceOrder, instrument: Instrument
+    ) -> Reject | None:
+        """Check the attributes that a replace would give a live order."""
+        is_plain = (
+            attributes.options is None
+            and attributes.order_type == LIMIT
+            and attributes.time_in_force in _PLAIN_TIMES_IN_FORCE
+            and instrument.phase is _CONTINUOUS
+        )
+        if is_plain:
+            reason = validate_market_state(attributes.price, instrument)
+        elif reason := self._validate_terms(attributes, request.options):
+            return Reject(reason)
+        elif attributes.order_type == MARKET_TO_LIMIT:
+            reason = validate_entry(structs.replace(attributes, order_type=LIMIT), instrument)
+        else:
+            reason = validate_entry(attributes, instrument)
+        # A replace that keeps time priority adds nothing to the book, so the phase, band and limits do not apply.
+        if reason is not None and not order.keeps_priority(attributes):
+            return build_reject(reason, instrument, request.quantity, request.price)
+        market, participant = self._market, order.participant
+        limits = market.limits.get(participant)
+        reject = None if limits is None else check_notional(limits, attributes, instrument)
+        if reject is not None and not order.keeps_priority(attributes):
+            return reject
+        return self._credit.check(participant, attributes, order) if participant in market.budgets else None
+
+    def _validate_replace(self, request: ReplaceOrder, target: ResolvedOrder | None) -> Reject | None:
         instrument = self._market.instruments.get(request.symbol)
         if instrument is None:
             return None  # no order has this symbol, which `_validate_target` reports
-        quantity, price = request.quantity, request.price
+        quantity, price = request.quantity, None if request.order_type in (MARKET, STOP) else request.price
+        live = target.order.attributes if target is not None and target.terminal_status is None else None
         reason = validate_listing(request, instrument) or validate_replace_attributes(
-            request.order_type, request.time_in_force, price, quantity, instrument
+            request.order_type, request.time_in_force, price, quantity, instrument, live
         )
         return None if reason is None else build_reject(reason, instrument, quantity, price)
 
@@ -192,15 +258,18 @@ def _validate_target(
 
 def _merge_attributes(order: Order, request: ReplaceOrder) -> OrderAttributes:
     """Return the order's attributes after a replace. It keeps the values that the request omits."""
-    current = order.attributes
+    current, options = order.attributes, request.options
+    time_in_force = current.time_in_force if request.time_in_force is None else request.time_in_force
+    if options is not None or current.options is not None:
+        options = merge_options(current.options, options, time_in_force)
     return structs.replace(
         current,
         side=request.side,
-        time_in_force=current.time_in_force if request.time_in_force is None else request.time_in_force,
+        time_in_force=time_in_force,
         # Fills cannot be undone, so the new total is at least CumQty (docs/members/rules.md, replacing).
         quantity=current.quantity if request.quantity is None else max(request.quantity, order.cum_qty),
-        price=current.price if request.price is None else request.price,
-        options=current.options if request.options is None else request.options,
+        price=current.price if request.price is None or current.price is None else request.price,
+        options=options,
     )
 
 

@@ -1,0 +1,56 @@
+"""Self-trade prevention: which resting orders an incoming order may not trade with (decision 88)."""
+
+from itertools import islice
+
+from exchange.records.trading.order_entry import SelfTradeMode
+from exchange.symbol_partition.book.order_book import FILL_OR_KILL_LEVELS, BookSide, Order
+
+FILL_OR_KILL_ORDERS = 10_000
+"""The maximum number of resting orders checked for a FOK or MinQty order with self-trade prevention."""
+
+
+def find_mode(taker: Order) -> SelfTradeMode | None:
+    """Return the mode of an incoming order, or None if it may trade with its owner."""
+    options = taker.attributes.options
+    if options is None:
+        return None
+    return options.self_trade_mode or (None if options.self_trade_id is None else SelfTradeMode.CANCEL_NEWEST)
+
+
+def has_same_owner(taker: Order, maker: Order) -> bool:
+    """Return whether the resting order belongs to the owner of an incoming order that has a mode."""
+    if maker.participant != taker.participant:
+        return False
+    ours, theirs = taker.attributes.options, maker.attributes.options
+    assert ours is not None
+    return ours.self_trade_id is None or (theirs is not None and theirs.self_trade_id == ours.self_trade_id)
+
+
+def can_fill(taker: Order, opposite: BookSide, limit: int | None, quantity: int) -> bool:
+    """Return whether an incoming order would trade `quantity` lots before self-trade prevention stops or reduces it."""
+    mode = find_mode(taker)
+    if mode is None:
+        return opposite.can_fill(limit, quantity)
+    visits = FILL_OR_KILL_ORDERS
+    for level in islice(opposite.levels(), FILL_OR_KILL_LEVELS):
+        if limit is not None and opposite.sign * level.price < opposite.sign * limit:
+            break
+        # A refill goes behind the owner's order, so hidden quantity counts only if the taker gets past that order.
+        hidden, maker = 0, level.next
+        while maker is not level:
+            if not visits:
+                return False
+            visits -= 1
+            if not has_same_owner(taker, maker):
+                displayed = maker.displayed
+                quantity -= displayed
+                hidden += maker.leaves - displayed
+                if quantity <= 0:
+                    return True
+            elif mode is not SelfTradeMode.CANCEL_OLDEST:
+                return False
+            maker = maker.next
+        quantity -= hidden
+        if quantity <= 0:
+            return True
+    return False

@@ -1,0 +1,73 @@
+"""Validates the instructions that a plain limit order lacks, and merges them in a replace."""
+
+from msgspec import structs
+
+from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, Side
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import TradingPhase
+from exchange.symbol_partition.acceptance import IMMEDIATE, RESTING, validate_phase
+from exchange.symbol_partition.book.instrument import Instrument
+from exchange.symbol_partition.order_rules import (
+    GOOD_TILL_DATE,
+    LIMIT,
+    MARKET,
+    MARKET_TO_LIMIT,
+    STOP,
+    STOP_TYPES,
+    validate_market_state,
+)
+
+NO_OPTIONS = OrderOptions()
+
+
+def validate_terms(attributes: OrderAttributes, named: OrderOptions, now: int, today: int) -> RejectReason | None:
+    """Check that an order's options fit its type and time in force. Return the reject reason, or None.
+
+    `named` holds the options in the request. Those that a replace keeps are not checked against the time or the
+    quantity again. `now` is in nanoseconds UTC, and `today` is the trading day as YYYYMMDD.
+    """
+    options = attributes.options or NO_OPTIONS
+    order_type, time_in_force = attributes.order_type, attributes.time_in_force
+    if options.post_only and (order_type != LIMIT or time_in_force not in RESTING):
+        return RejectReason.UNSUPPORTED_TERM
+    if options.min_qty and time_in_force not in RESTING | IMMEDIATE:
+        return RejectReason.UNSUPPORTED_TERM
+    if bool(options.expire_time) + bool(options.expire_date) != (time_in_force == GOOD_TILL_DATE):
+        return RejectReason.INVALID_EXPIRY
+    if 0 < named.expire_time <= now or 0 < named.expire_date < today:
+        return RejectReason.INVALID_EXPIRY
+    if not options.stop_price if order_type in STOP_TYPES else named.stop_price:
+        return RejectReason.INVALID_STOP_PRICE
+    if options.max_floor and (order_type in (MARKET, STOP) or time_in_force in IMMEDIATE):
+        return RejectReason.INVALID_MAX_FLOOR
+    return RejectReason.INVALID_MAX_FLOOR if named.max_floor > attributes.quantity else None
+
+
+def validate_entry(attributes: OrderAttributes, instrument: Instrument) -> RejectReason | None:
+    """Check a valid order against the phase, the band and the book. Return the reject reason, or None."""
+    reason = validate_phase(attributes, instrument.phase)
+    if reason is not None or instrument.phase is not TradingPhase.CONTINUOUS:
+        return reason
+    options, price = attributes.options or NO_OPTIONS, attributes.price
+    sign = 1 if attributes.side is Side.BUY else -1
+    if attributes.order_type in STOP_TYPES:
+        last = instrument.last_trade_price
+        return None if last is None or sign * last < sign * options.stop_price else RejectReason.STOP_PRICE_REACHED
+    if attributes.order_type == MARKET_TO_LIMIT:
+        return RejectReason.NO_OPPOSITE_ORDERS if price is None else None
+    reason = validate_market_state(price, instrument)
+    if reason is None and options.post_only and price is not None:
+        best = instrument.sides[attributes.side][1].best()
+        return RejectReason.POST_ONLY_WOULD_TRADE if best is not None and sign * best <= sign * price else None
+    return reason
+
+
+def merge_options(current: OrderOptions | None, named: OrderOptions | None, time_in_force: int) -> OrderOptions | None:
+    """Return the options after a replace. It keeps those that it omits, except an expiry that no longer applies."""
+    if current is None:
+        return None if named == NO_OPTIONS else named
+    changes = {field: value for field, value in structs.asdict(named or NO_OPTIONS).items() if value}
+    if time_in_force != GOOD_TILL_DATE or "expire_time" in changes or "expire_date" in changes:
+        current = structs.replace(current, expire_time=0, expire_date=0)
+    merged = structs.replace(current, **changes)
+    return None if merged == NO_OPTIONS else merged
