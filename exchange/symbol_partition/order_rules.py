@@ -62,7 +62,7 @@ def validate_order_attributes(
 
     `price` is in ticks and is ignored unless the type is limit or stop-limit. `quantity` is in lots.
     """
-    if order_type == LIMIT or order_type == STOP_LIMIT:
+    if order_type in LIMIT_TYPES:
         if time_in_force not in TIMES_IN_FORCE[order_type]:
             return RejectReason.UNSUPPORTED_TIME_IN_FORCE
         if price is None:

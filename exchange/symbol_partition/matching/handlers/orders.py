@@ -67,7 +67,7 @@ class OrderHandler:
         """Accept and execute a new order, or reject it."""
         attributes = request.attributes
         instrument = self._market.instruments.get(attributes.symbol)
-        if attributes.order_type != LIMIT and attributes.order_type != STOP_LIMIT:
+        if attributes.order_type not in LIMIT_TYPES:
             price = None
             if attributes.order_type == MARKET_TO_LIMIT and instrument is not None:
                 price = instrument.sides[attributes.side][1].best()
