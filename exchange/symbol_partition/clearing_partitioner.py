@@ -3,7 +3,8 @@
 It converts ticks and lots to exact decimals. Rounding is left to the transactor, which knows the scale of each asset.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 
 import msgspec
 
@@ -16,6 +17,8 @@ from exchange.records.clearing.trades import (
     InstrumentListed,
     MarketRecord,
     ParticipantListed,
+    TradeBusted,
+    TradeCorrected,
     TradeExecuted,
     TradeNotCleared,
     decode_market_record,
@@ -26,7 +29,7 @@ from exchange.records.record import Outputs
 from exchange.records.trading import reference_data, trade_tape
 from exchange.records.trading.order_entry import BOOK_SIDES, Side
 from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded, decode_reference_data
-from exchange.records.trading.trade_tape import AuctionTrade, ListingChanged, Trade, decode_tape
+from exchange.records.trading.trade_tape import AuctionTrade, ListingChanged, Trade, TradeAmended, decode_tape
 
 VERSION = 2
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
@@ -81,7 +84,15 @@ class ClearingPartitioner:
             return TradeNotCleared(position)
         if isinstance(trade, ListingChanged):  # its `refdata` record can precede trades under the old listing
             return self._list(trade)
-        if not isinstance(trade, Trade):
+        schema: Callable[..., TradeExecuted]
+        if isinstance(trade, Trade):
+            schema = AuctionTradeExecuted if isinstance(trade, AuctionTrade) else TradeExecuted
+            cause, number, time, lots = trade.cause, trade.number, trade.transact_time, trade.quantity
+        elif type(trade) is TradeAmended:
+            schema = partial(TradeCorrected, is_auction=trade.is_auction) if trade.quantity else TradeBusted
+            cause, number, time = trade.trade_cause, trade.trade_number, trade.trade_time
+            lots = trade.quantity or trade.old_quantity
+        else:
             return None
         instrument = self._instruments.get(trade.symbol)
         if instrument is None:  # its listing was quarantined, and default assets could be the wrong ones
@@ -89,17 +100,16 @@ class ClearingPartitioner:
         tick, price_decimals, lot, quantity_decimals = trade.units
         buyer_is_maker = BOOK_SIDES.get(trade.maker.attributes.side) == Side.BUY
         buyer, seller = (trade.maker, trade.taker) if buyer_is_maker else (trade.taker, trade.maker)
-        schema = AuctionTradeExecuted if isinstance(trade, AuctionTrade) else TradeExecuted
         return schema(
-            cause=trade.cause,
-            number=trade.number,
-            transact_time=trade.transact_time,
+            cause=cause,
+            number=number,
+            transact_time=time,
             symbol=instrument.symbol,
             base=instrument.base,
             quote=instrument.quote,
             price=pack_amount(trade.price * tick),
             price_decimals=price_decimals,
-            quantity=pack_amount(trade.quantity * lot),
+            quantity=pack_amount(lots * lot),
             quantity_decimals=quantity_decimals,
             buyer=buyer.participant,
             seller=seller.participant,

@@ -21,10 +21,11 @@ from exchange.records.trading.trade_tape import (
     OrderTriggered,
     ReplaceRejected,
 )
-from exchange.records.trading.user_feed import Fill, NotDelivered
+from exchange.records.trading.user_feed import Fill, FillAmended, NotDelivered
 
 OrderEvent = (
     Fill
+    | FillAmended
     | OrderAccepted
     | OrderCanceled
     | OrderReplaced

@@ -45,6 +45,7 @@ from exchange.records.trading.trade_tape import (
     RequestRejected,
     StatusUnknown,
     Trade,
+    TradeAmended,
 )
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry, kind_of_projection
@@ -153,7 +154,7 @@ def _matches_instrument(symbol: str, record: Payload) -> bool:
             return record.attributes.symbol == symbol
         case Trade() | OrderRejected() | StatusUnknown() | MassResponse() | InstrumentStateChanged() | ListingChanged():
             return record.symbol == symbol
-        case OrderDisplayed() | AuctionIndicated():
+        case OrderDisplayed() | AuctionIndicated() | TradeAmended():
             return record.symbol == symbol
         case ChangeRequest() | StatusRequest() | InvalidOrder() | MassRequest():
             return record.symbol == symbol
@@ -166,7 +167,7 @@ def _matches_account(account: str, record: Payload) -> bool:
     match record:
         case OrderReport() | NewOrder():
             return record.attributes.account == account
-        case Trade():
+        case Trade() | TradeAmended():
             return account in (record.maker.attributes.account, record.taker.attributes.account)
         case ReplaceOrder() | InvalidOrder() | OrderRejected() | RequestRejected():
             return record.account == account
@@ -176,9 +177,9 @@ def _matches_account(account: str, record: Payload) -> bool:
 
 
 def _is_fill_of(participant: str, record: Payload) -> bool:
-    if isinstance(record, Trade):
+    if isinstance(record, Trade | TradeAmended):
         return participant in (record.maker.participant, record.taker.participant)
-    return isinstance(record, user_feed.Fill) and record.participant == participant
+    return isinstance(record, user_feed.Fill | user_feed.FillAmended) and record.participant == participant
 
 
 def _matches_kind(name: str, record: Payload) -> bool:

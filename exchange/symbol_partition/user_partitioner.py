@@ -4,7 +4,7 @@ Each participant has one stream per symbol partition, in its user partition. A t
 involved (architecture, sessions: delivery). A matcher heartbeat goes to each user partition once.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
@@ -12,12 +12,22 @@ from exchange.decoding.snapshot import Part
 from exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from exchange.records.record import Destination, Outputs
 from exchange.records.trading import heartbeat, reference_data, trade_tape
+from exchange.records.trading.order_entry import OrdStatus
 from exchange.records.trading.reference_data import ParticipantAdded, decode_reference_data
-from exchange.records.trading.trade_tape import AuctionTrade, Report, Trade, TradeHalf, decode_tape
+from exchange.records.trading.trade_tape import (
+    AuctionTrade,
+    Report,
+    TapeRecord,
+    Trade,
+    TradeAmended,
+    TradeHalf,
+    decode_tape,
+)
 from exchange.records.trading.user_feed import (
     ALL_PARTICIPANTS,
     FeedHeartbeat,
     Fill,
+    FillAmended,
     Liquidity,
     NotDelivered,
     user_stream,
@@ -59,10 +69,12 @@ class UserPartitioner:
                 record = decode_tape(payload)
             except DECODE_ERRORS:
                 return ()
-            if type(record) is Trade or type(record) is AuctionTrade:
-                return self._deliver_fills(record)
-            destination = self._destinations.get(record.participant) if isinstance(record, Report) else None
-            return () if destination is None else ((destination, payload),)
+            if type(record) is Trade:
+                return self._deliver_fills(split_trade(record))
+            if isinstance(record, Report):
+                destination = self._destinations.get(record.participant)
+                return () if destination is None else ((destination, payload),)
+            return self._deliver_fills(split_tape_record(record))
         if stream == heartbeat.STREAM:
             return self._deliver_heartbeats(position, payload)
         if stream == reference_data.STREAM:
@@ -76,9 +88,9 @@ class UserPartitioner:
         output = encode(NotDelivered(position))
         return [(destination, output) for destination in self._destinations.values()]
 
-    def _deliver_fills(self, trade: Trade) -> Outputs:
+    def _deliver_fills(self, fills: Iterable[Report]) -> Outputs:
         outputs: list[tuple[Destination, bytes]] = []
-        for fill in split_trade(trade):
+        for fill in fills:
             destination = self._destinations.get(fill.participant)
             if destination is not None:
                 try:
@@ -114,6 +126,32 @@ class UserPartitioner:
         """Restore the state from a snapshot. Raises ValueError if it is malformed."""
         for participant, user_partition in _decode_state(parts[_STATE]):
             self._add_participant(participant, user_partition)
+
+
+def split_tape_record(record: TapeRecord) -> tuple[Report, ...]:
+    """Return the reports that participants receive of a tape record."""
+    if isinstance(record, Trade):
+        return split_trade(record)
+    if isinstance(record, TradeAmended):
+        return split_amendment(record)
+    return (record,) if isinstance(record, Report) else ()
+
+
+def split_amendment(amended: TradeAmended) -> tuple[FillAmended, FillAmended]:
+    """Return the maker's and the taker's report of a bust or correction."""
+
+    def build(half: TradeHalf, offset: int, liquidity: Liquidity, ord_status: OrdStatus) -> FillAmended:
+        return FillAmended(
+            amended.cause, amended.ordinal + offset, amended.transact_time, half.participant, half.session, half.route,
+            half.order_position, half.cl_ord_id, half.attributes, amended.units, half.cum_qty, half.leaves_qty,
+            half.notional, amended.trade_cause, amended.trade_number, amended.trade_time, amended.ref_cause,
+            amended.ref_ordinal + offset, amended.old_price, amended.old_quantity, amended.price, amended.quantity,
+            _AUCTION if amended.is_auction else liquidity, ord_status,
+        )  # fmt: skip
+
+    return build(amended.maker, 0, _ADDED, amended.maker_status), build(
+        amended.taker, 1, _REMOVED, amended.taker_status
+    )
 
 
 def split_trade(trade: Trade) -> tuple[Fill, Fill]:

@@ -17,7 +17,7 @@ from typing import Generic, NamedTuple, TypeVar
 from exchange.records.platform.projection import NotProjected
 from exchange.records.positions import StreamEnd, StreamPosition
 from exchange.records.trading.trade_tape import Report
-from exchange.records.trading.user_feed import Fill, UserFeedPayload, cause_of, decode_user_feed
+from exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, cause_of, decode_user_feed
 from exchange.symbol_partition.drop_copy_scope import Scope
 from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.drop_copy.scope_history import ScopeHistory
@@ -37,6 +37,8 @@ from gateway.messages.trade_dates import UTC_DATES, TradeDates
 
 RECORDS_PER_READ = 500
 """Maximum records per read, so that a replay does not starve other sessions."""
+
+_Captured = Fill | FillAmended
 
 
 class ReadRequest(NamedTuple):
@@ -197,7 +199,9 @@ class TradeReplay(Replay[Message]):
         request = self._request
         if not isinstance(record, Report):
             return False
-        return record.transact_time >= request.until or (request.cause is not None and record.cause > request.cause)
+        if request.ordinal is not None and request.cause is not None and record.cause > request.cause:
+            return True
+        return record.transact_time >= request.until  # a trade's busts and corrections can follow at any distance
 
     def _emit(self, found: MatchedRange, trades: int, remaining: int) -> Steps[None]:
         """Emit the trades of one stream. Of the total `trades`, `remaining` are still unsent."""
@@ -206,7 +210,11 @@ class TradeReplay(Replay[Message]):
         while position < found.end:
             for payload in (yield from self._read(found.stream, position, found.end, RECORDS_PER_READ)):
                 record = decode_user_feed(payload)
-                if type(record) is Fill and request.matches(record) and (session := scope.reporting_session(record)):
+                if (
+                    isinstance(record, _Captured)
+                    and request.matches(record)
+                    and (session := scope.reporting_session(record))
+                ):
                     capture = trade_capture_report(
                         record, stream.symbol_partition, request, trades, remaining == 1, self._dates
                     )
@@ -216,7 +224,9 @@ class TradeReplay(Replay[Message]):
                 position += 1
 
     def _matches(self, stream: str, record: UserFeedPayload) -> bool:
-        return type(record) is Fill and self._request.matches(record) and self._scope.on(stream).in_scope(record)
+        return (
+            isinstance(record, _Captured) and self._request.matches(record) and self._scope.on(stream).in_scope(record)
+        )
 
 
 def create_trade_replay(

@@ -34,7 +34,7 @@ from exchange.records.trading.trade_tape import (
     StatusReport,
     StatusUnknown,
 )
-from exchange.records.trading.user_feed import Fill, Liquidity
+from exchange.records.trading.user_feed import Fill, FillAmended, Liquidity
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
@@ -143,6 +143,8 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
     elif type(report) is OrderRestated or type(report) is OrderTriggered or type(report) is OrderReduced:
         event = _format_event(report, partition, "D", derive_ord_status(report), report.cl_ord_id)
         text = _format_order(report, partition, event) + _RESTATEMENT_FIELDS[type(report)]
+    elif type(report) is FillAmended:
+        text = _format_amended(report, partition, dates)
     elif type(report) is OrderStatus or type(report) is OrderListed:
         text = _format_status(report, partition)
     else:
@@ -207,6 +209,18 @@ def _format_replaced(report: OrderReplaced, partition: str, session: str) -> str
     text = _format_order(report, partition, f"{event}41={report.orig_cl_ord_id}\x01", priority)
     requester = report.requester.session
     return text if requester == session else f"{text}58=REQUESTED: replaced by session {requester}\x01"
+
+
+def _format_amended(report: FillAmended, partition: str, dates: TradeDates) -> str:
+    """Format a trade correct or trade cancel. TradeDate(75) is that of the trade."""
+    texts, exec_type = UNIT_TEXTS[report.units], "G" if report.quantity else "H"
+    event = _format_event(report, partition, exec_type, _DIGITS[report.ord_status], report.cl_ord_id)
+    return (
+        f"{_format_order(report, partition, event)}19={partition}-{report.ref_cause}-{report.ref_ordinal}\x01"
+        f"527={partition}-{report.trade_cause}-T{report.trade_number}\x0132={texts.quantities[report.last_qty]}\x01"
+        f"31={texts.prices[report.price]}\x01{_LIQUIDITY_FIELDS[report.liquidity]}"
+        f"75={dates.format(report.trade_time)}\x01"
+    )
 
 
 def _format_status(report: StatusReport, partition: str) -> str:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from enum import Enum, unique
 from typing import Final, NamedTuple
 
-from exchange.records.trading.user_feed import Fill
+from exchange.records.trading.user_feed import Fill, FillAmended
 from gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, parse_timestamp
 from gateway.fix.codec.groups import group_entries
 from gateway.fix.codec.messages import Message
@@ -59,11 +59,15 @@ class TradeRequest(NamedTuple):
     ordinal: int | None = None
     number: int | None = None
 
-    def matches(self, fill: Fill) -> bool:
-        """Whether a fill from `symbol_partition` matches the filters."""
+    def matches(self, fill: Fill | FillAmended) -> bool:
+        """Whether a fill, bust or correction from `symbol_partition` matches the filters.
+
+        A bust or correction has its own time and ExecID, and the ID of its trade.
+        """
+        cause = fill.trade_cause if type(fill) is FillAmended and self.number is not None else fill.cause
         return (
             self.since <= fill.transact_time < self.until
-            and self.cause in (None, fill.cause)
+            and self.cause in (None, cause)
             and self.ordinal in (None, fill.ordinal)
             and self.symbol in (None, fill.attributes.symbol)
             and self.number in (None, fill.trade_number)
@@ -151,23 +155,37 @@ def _acknowledgement(request: TradeRequest, result: int, status: int, total: byt
 
 
 def trade_capture_report(
-    fill: Fill, partition: str, request: TradeRequest, trades: int, is_last: bool, dates: TradeDates = UTC_DATES
+    fill: Fill | FillAmended,
+    partition: str,
+    request: TradeRequest,
+    trades: int,
+    is_last: bool,
+    dates: TradeDates = UTC_DATES,
 ) -> Message:
-    """Build the (MsgType, body) of an AE for a fill of a symbol partition. `trades` is the total in the reply.
+    """Build the (MsgType, body) of an AE for a fill, bust or correction. `trades` is the total in the reply.
 
     The IDs and values equal those in the fill's ExecutionReport.
     """
     attributes, texts, time = fill.attributes, UNIT_TEXTS[fill.units], TIME_TEXTS[fill.transact_time]
-    exec_id, trade_id = f"{partition}-{fill.cause}-{fill.ordinal}", f"{partition}-{fill.cause}-T{fill.trade_number}"
-    trade_date = dates.format(fill.transact_time)
+    if isinstance(fill, Fill):
+        trans_type, exec_type, reference, ord_status = "0", "F", "", derive_ord_status(fill)
+        trade_cause, trade_time, price = fill.cause, fill.transact_time, fill.last_px
+    else:
+        trans_type, exec_type = ("2", "G") if fill.quantity else ("1", "H")
+        reference, ord_status = f"572={partition}-{fill.ref_cause}-{fill.ref_ordinal}\x01", f"{fill.ord_status:X}"
+        trade_cause, trade_time, price = fill.trade_cause, fill.trade_time, fill.price
+    exec_id, trade_id = f"{partition}-{fill.cause}-{fill.ordinal}", f"{partition}-{trade_cause}-T{fill.trade_number}"
+    trade_date = dates.format(trade_time)
+    avg_px = average_price(fill.notional, fill.cum_qty, fill.units) if fill.cum_qty else "0"
     last = "912=Y\x01" if is_last else ""
     # FIX 4.4 has no LastLiquidityInd in an AE, so the side's Text(58) carries it.
     return TRADE_CAPTURE_REPORT, (
-        f"571={exec_id}\x01487=0\x01568={request.request_id.decode('latin-1')}\x01150=F\x01748={trades}\x01{last}"
-        f"880={trade_id}\x0117={exec_id}\x0139={derive_ord_status(fill)}\x01527={trade_id}\x01570=Y\x01"
+        f"571={exec_id}\x01487={trans_type}\x01568={request.request_id.decode('latin-1')}\x01"
+        f"150={exec_type}\x01748={trades}\x01{last}{reference}"
+        f"880={trade_id}\x0117={exec_id}\x0139={ord_status}\x01527={trade_id}\x01570=Y\x01"
         f"55={attributes.symbol}\x0138={texts.quantities[attributes.quantity]}\x01"
-        f"32={texts.quantities[fill.last_qty]}\x0131={texts.prices[fill.last_px]}\x0175={trade_date}\x01"
-        f"6={average_price(fill.notional, fill.cum_qty, fill.units)}\x0160={time}\x01"
+        f"32={texts.quantities[fill.last_qty]}\x0131={texts.prices[price]}\x0175={trade_date}\x01"
+        f"6={avg_px}\x0160={time}\x01"
         f"552=1\x0154={attributes.side}\x0137={partition}-{fill.order_position}\x0111={fill.cl_ord_id}\x01"
         f"{format_optional('1', attributes.account)}40={ORDER_TYPE_CODES[attributes.order_type]}\x01"
         f"58=LIQUIDITY_{fill.liquidity.name}\x01"

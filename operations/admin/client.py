@@ -5,6 +5,7 @@ once it is settled and its recipient has confirmed it: a matcher on the trade ta
 """
 
 import asyncio
+import re
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -22,6 +23,8 @@ from exchange.records.platform.passwords import PasswordSet
 from exchange.records.positions import Nanoseconds, Position
 from exchange.records.trading import operator_commands, reference_data
 from exchange.records.trading.operator_commands import (
+    DECIMAL_PATTERN,
+    AmendTrade,
     CancelOnBehalf,
     InstrumentHalted,
     InstrumentResumed,
@@ -67,6 +70,7 @@ from operations.history.venue_log import (
     fetch_partitions,
     name_venue,
     parse_order_id,
+    parse_trade_id,
     partitions_changed_error,
 )
 from operations.monitoring.status_poller import poll_statuses
@@ -176,6 +180,25 @@ class AdminClient:
         partition, order_position = parse_order_id(self._venue, order_id)
         position = await self._send_matcher_command(partition, CancelOnBehalf(order_position, *self._who_and_why))
         return f"{order_id} canceled: {_format_position(partition, position)}"
+
+    async def bust(self, trade_id: str) -> str:
+        """Bust a trade."""
+        return f"{trade_id} busted: {await self._amend_trade(trade_id, None, '0')}"
+
+    async def correct(self, trade_id: str, price: str | None, quantity: str | None) -> str:
+        """Correct a trade's price or lower its quantity. Both are decimal text, and None keeps the value."""
+        if price is None and quantity is None:
+            raise UsageError("correct: nothing to change; pass --price, --quantity or both")
+        for option, value in (("--price", price), ("--quantity", quantity)):
+            if value is not None and not (re.match(DECIMAL_PATTERN, value) and value.strip("0.")):
+                remedy = "pass a positive decimal number, or use `bust` to remove the trade"
+                raise UsageError(f"{option}: {value!a} is not allowed; {remedy}")
+        return f"{trade_id} corrected: {await self._amend_trade(trade_id, price, quantity)}"
+
+    async def _amend_trade(self, trade_id: str, price: str | None, quantity: str | None) -> str:
+        partition, cause, number = parse_trade_id(self._venue, trade_id)
+        command = AmendTrade(cause, number, price, quantity, *self._who_and_why)
+        return _format_position(partition, await self._send_matcher_command(partition, command))
 
     async def _partition_of(self, symbol: str) -> str:
         return _find_partition(await read_published(self._venue, self._peer, self._venue.symbol_partitions), symbol)

@@ -13,6 +13,7 @@ import msgspec
 from exchange.records.trading.clock import BASE_TICK_MS
 from exchange.records.trading.reference_data import (
     CONFIG,
+    REMEMBERED_TRADES,
     STALL_TIMEOUT_MS,
     TICK_INTERVAL_MS,
     AccountAdded,
@@ -129,6 +130,7 @@ class _Planner:
             self._plan.records[partition] += scopes
         self._plan_reset_schedule()
         self._plan_limit(STALL_TIMEOUT_MS)
+        self._plan_limit(REMEMBERED_TRADES)
         self._plan_limit(TICK_INTERVAL_MS, BASE_TICK_MS)
         self._plan_sessions()
         self._errors.raise_if_any()

@@ -37,6 +37,7 @@ CompId = Annotated[
         metavar="COMP_ID", help="SenderCompID of the session, such as ACME-1.", autocompletion=completion.sessions
     ),
 ]
+TradeId = Annotated[str, typer.Argument(metavar="TRADE_ID", help="SecondaryExecID(527), such as sym-1-1234-T1.")]
 Scope = Annotated[
     Literal["session", "participant", "venue"], typer.Argument(metavar="SCOPE", help="session, participant or venue.")
 ]
@@ -297,6 +298,40 @@ def cancel(
     Example: ordinal admin config/demo.toml cancel sym-1-1234 --why "requested by phone"
     """
     _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.cancel(order_id))
+
+
+@admin_app.command()
+def bust(
+    context: typer.Context,
+    trade_id: TradeId,
+    data: Data = None,
+    port_base: PortBase = None,
+    by: By = None,
+    why: Why = "",
+) -> None:
+    """Bust a trade. The ledger reverses it, and no quantity returns to the book. A bust is final.
+
+    Example: ordinal admin config/demo.toml bust sym-1-1234-T1 --why "off-market price"
+    """
+    _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.bust(trade_id))
+
+
+@admin_app.command()
+def correct(
+    context: typer.Context,
+    trade_id: TradeId,
+    price: Annotated[str | None, typer.Option(help="The new price. Default: unchanged.")] = None,
+    quantity: Annotated[str | None, typer.Option(help="The new, lower quantity. Default: unchanged.")] = None,
+    data: Data = None,
+    port_base: PortBase = None,
+    by: By = None,
+    why: Why = "",
+) -> None:
+    """Correct the price of a trade, or lower its quantity.
+
+    Example: ordinal admin config/demo.toml correct sym-1-1234-T1 --price 10.05 --why "agreed by both members"
+    """
+    _run_admin_command(context, data, port_base, by, why, lambda client: client.correct(trade_id, price, quantity))
 
 
 @admin_app.command()

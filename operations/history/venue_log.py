@@ -1,5 +1,6 @@
 """Reads the log of a running or stopped venue without taking a lock."""
 
+import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -143,6 +144,17 @@ def parse_order_id(venue: VenueLayout, order_id: str) -> tuple[str, Position]:
         partitions = ", ".join(venue.symbol_partitions)
         raise UsageError(f"{order_id} is not an OrderID; expected PARTITION-POSITION with one of {partitions}")
     return partition, Position(position)
+
+
+def parse_trade_id(venue: VenueLayout, trade_id: str) -> tuple[str, Position, int]:
+    """Split a trade ID into symbol partition, position and number. Raise UsageError if it is invalid for this venue."""
+    match = re.fullmatch(r"(.+)-([0-9]{1,18})-T([0-9]{1,18})", trade_id)
+    if match is None or match[1] not in venue.symbol_partitions:
+        expected = (
+            f"PARTITION-POSITION-TNUMBER, as in SecondaryExecID(527), with one of {', '.join(venue.symbol_partitions)}"
+        )
+        raise UsageError(f"{trade_id} is not a trade ID; expected {expected}")
+    return match[1], Position(int(match[2])), int(match[3])
 
 
 def read_listings(log: History, partition: str) -> Listings:

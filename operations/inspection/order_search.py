@@ -15,11 +15,10 @@ from exchange.records.trading.trade_tape import (
     OrderReport,
     RequestRejected,
     TapeRecord,
-    Trade,
     decode_tape,
 )
 from exchange.streams.api import History, HistoryRemovedError
-from exchange.symbol_partition.user_partitioner import split_trade
+from exchange.symbol_partition.user_partitioner import split_tape_record
 from operations.audit.workers import Progress
 from operations.errors import CheckFailedError
 from operations.history.record_text import time_text
@@ -121,12 +120,12 @@ def _search_retained_tape(log: History, partition: str, end: End, value: str) ->
 
 
 def _search_tape(log: History, partition: str, first: Position, end: End, value: int | str) -> Iterator[TapeRecord]:
-    """Yield the tape records that may contain a value, with two fills in place of a trade."""
+    """Yield the tape records that may contain a value, with two reports in place of a trade or an amendment."""
     if isinstance(value, str):
         value = value.encode(errors="replace").decode()  # a command line may have invalid bytes
     for record in log.search(partition, first, end, [encode_needle(value)]):
         if record.stream == trade_tape.STREAM and (payload := try_decode(decode_tape, record.payload)):
-            yield from split_trade(payload) if isinstance(payload, Trade) else (payload,)
+            yield from split_tape_record(payload) or (payload,)
 
 
 def _list_cl_ord_ids(report: TapeRecord) -> tuple[str, ...]:

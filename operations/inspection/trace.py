@@ -50,10 +50,11 @@ from exchange.records.trading.trade_tape import (
     StatusReport,
     TapeRecord,
     Trade,
+    TradeAmended,
 )
-from exchange.records.trading.user_feed import Fill, cause_of, decode_user_feed, user_stream
+from exchange.records.trading.user_feed import Fill, FillAmended, cause_of, decode_user_feed, user_stream
 from exchange.streams.api import History, HistoryRemovedError, RecordsLostError
-from exchange.symbol_partition.user_partitioner import split_trade
+from exchange.symbol_partition.user_partitioner import split_tape_record
 from operations.audit.workers import Progress
 from operations.errors import CheckFailedError
 from operations.history.record_text import RecordJson, price_text, quantity_text, record_to_json, time_text, value_text
@@ -86,12 +87,12 @@ _REQUEST_FIELDS = (
     *OrderOptions.__struct_fields__, "reject_reason", "detail", "who", "why", "id", "status",
 )  # fmt: skip
 _RESPONSE_FIELDS = (
-    "last_qty", "last_px", "liquidity", "cum_qty", "leaves_qty", "keeps_priority", "ord_status", "reason",
-    "reject_reason", "detail",
+    "last_qty", "last_px", "old_quantity", "old_price", "quantity", "price", "liquidity", "cum_qty", "leaves_qty",
+    "keeps_priority", "ord_status", "reason", "reject_reason", "detail",
 )  # fmt: skip
 """Fields shown in the table, in this order. `--json` prints all fields."""
-_QUANTITIES = ("quantity", "last_qty", "cum_qty", "leaves_qty", "min_qty", "max_floor")
-_PRICES = ("price", "last_px", "stop_price")
+_QUANTITIES = ("quantity", "old_quantity", "last_qty", "cum_qty", "leaves_qty", "min_qty", "max_floor")
+_PRICES = ("price", "old_price", "last_px", "stop_price")
 
 
 class Request(NamedTuple):
@@ -189,6 +190,7 @@ class _Search:
         self._user_stream = user_stream(partition, participant)
         self._cl_ord_ids: set[str] = set()
         self._causes: set[int] = set()
+        self._trades: set[tuple[int, int]] = set()
         self._needles: dict[bytes, None] = {}
         self._found: dict[tuple[str, int], TraceEntry] = {}
         self._reports: dict[bytes, tuple[str, int]] = {}
@@ -217,10 +219,11 @@ class _Search:
             self._found[key] = entry._replace(sent=(*entry.sent, message))
 
     def _scan_ledger(self, end: End) -> None:
-        """Find the transaction that booked each of the order's trades."""
-        fills = [entry.subject for entry in self._found.values() if isinstance(entry.subject, Fill)]
-        pending = {(fill.cause, fill.trade_number) for fill in fills}
-        if not pending:
+        """Find the transactions that booked the order's trades, and their busts and corrections."""
+        reports = [entry.subject for entry in self._found.values() if entry.partition == self._partition]
+        fills = [report for report in reports if isinstance(report, Fill)]
+        remaining = sum(isinstance(report, Fill | FillAmended) for report in reports)
+        if not remaining:
             return
         first = find_by_time(self._log, CLEARING, self._order.sequencing_time, self._log.partitions[CLEARING].end)
         for record in self._log.search(CLEARING, first, end, {encode_needle(fill.transact_time) for fill in fills}):
@@ -228,11 +231,11 @@ class _Search:
                 continue
             transaction = decode_transaction(record.payload)
             trade = transaction.operation if transaction.source == trades_stream(self._partition) else None
-            if isinstance(trade, TradeExecuted) and (trade.cause, trade.number) in pending:
+            if isinstance(trade, TradeExecuted) and (trade.cause, trade.number) in self._trades:
                 entry = TraceEntry(CLEARING, record, transaction.kind.name.lower(), None, None, transaction)
                 self._found[CLEARING, record.position] = entry
-                pending.remove((trade.cause, trade.number))
-                if not pending:
+                remaining -= 1
+                if not remaining:
                     return
 
     def _scan(self, partition: str, first: Position, end: End, progress: Progress) -> None:
@@ -251,7 +254,7 @@ class _Search:
         if payload is None:
             return
         if record.stream == self._user_stream or (is_home and record.stream == trade_tape.STREAM):
-            for response in split_trade(payload) if isinstance(payload, Trade) else (payload,):
+            for response in split_tape_record(payload) if isinstance(payload, Trade | TradeAmended) else (payload,):
                 if isinstance(response, TapeRecord):
                     self._on_response(partition, record, payload.kind.name.lower(), response)
         elif record.stream.startswith(f"{self._user_stream}/") and record.payload in self._reports:
@@ -271,6 +274,8 @@ class _Search:
                 payload.order_position is not None
             ):
                 return payload.order_position == self._order.position
+            case operator_commands.AmendTrade():
+                return (payload.trade_cause, payload.trade_number) in self._trades
             case ChangeRequest():
                 return payload.orig_cl_ord_id in self._cl_ord_ids
             case StatusRequest():
@@ -299,9 +304,13 @@ class _Search:
         if referenced is None and response.cause not in self._causes:
             return
         if referenced is not None and referenced != self._order.position:
-            if not isinstance(response, Fill):  # the matcher had evicted the order, and another reused its ClOrdID
+            # Unless this is the other side of a trade, the matcher evicted the order and another reused its ClOrdID.
+            if not isinstance(response, Fill | FillAmended):
                 self._found.pop((self._partition, response.cause), None)
             return
+        if isinstance(response, Fill):
+            self._trades.add((response.cause, response.trade_number))
+            self._add_needle(response.cause)  # finds the operator's AmendTrade
         has_exec_id = isinstance(response, OrderReport | OrderRejected) and not isinstance(response, StatusReport)
         exec_id = f"{self._partition}-{response.cause}-{response.ordinal}" if has_exec_id else None
         entry = TraceEntry(partition, record, kind, exec_id, _originating_request(response), response)

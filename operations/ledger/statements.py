@@ -14,6 +14,7 @@ from exchange.clearing.state import LedgerState
 from exchange.decoding.checkpoints.logged_checkpoints import checkpoints_from
 from exchange.records.clearing.amounts import Amount
 from exchange.records.clearing.streams import TRANSACTOR
+from exchange.records.clearing.trades import TradeBusted, TradeCorrected
 from exchange.records.clearing.transactions import Transaction, decode_transaction
 from exchange.records.decimal_text import decimal_text
 from exchange.records.partitions import CLEARING
@@ -157,4 +158,6 @@ def _describe_entry(transaction: Transaction, number: int) -> tuple[str, str]:
     assert operation is not None, "a transaction with entries has an operation"
     if (trade_id := transaction.trade_id) is None:
         return operation.kind.name.lower(), transaction.reference
-    return "fee" if transaction.is_fee(number) else "trade", trade_id
+    if transaction.is_fee(number):
+        return "fee", trade_id
+    return operation.kind.name.lower() if isinstance(operation, TradeBusted | TradeCorrected) else "trade", trade_id

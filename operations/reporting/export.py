@@ -14,7 +14,7 @@ from typing import Any, BinaryIO
 import msgspec
 from msgspec.structs import astuple
 
-from exchange.records.trading.trade_tape import Trade
+from exchange.records.trading.trade_tape import Trade, TradeAmended
 from exchange.telemetry.reasons import system_reason_of
 from operations.errors import CheckFailedError, UsageError
 from operations.history.record_text import escape_cell, time_text
@@ -75,7 +75,7 @@ def export_events(
                 for event in events:
                     for row in build_order_rows(event):
                         orders.add(row)
-                    if isinstance(event.record, Trade):
+                    if isinstance(event.record, Trade | TradeAmended):
                         trades.add(build_trade_row(event, event.record))
             return ExportedFile(str(paths[0]), orders.rows), ExportedFile(str(paths[1]), trades.rows)
     except OSError as error:

@@ -28,9 +28,10 @@ from exchange.records.trading.trade_tape import (
     Report,
     RequestRejected,
     Trade,
+    TradeAmended,
 )
-from exchange.records.trading.user_feed import Fill
-from exchange.symbol_partition.user_partitioner import split_trade
+from exchange.records.trading.user_feed import Fill, FillAmended, Liquidity
+from exchange.symbol_partition.user_partitioner import split_amendment, split_trade
 from operations.history.record_text import price_text, quantity_text, value_text
 from operations.reporting.merged_tape import TapeEvent
 
@@ -90,7 +91,7 @@ class OrderRow(msgspec.Struct, gc=False):
 
 
 class TradeRow(msgspec.Struct, gc=False):
-    """One trade with both of its sides."""
+    """One trade, bust or correction, with both of its sides."""
 
     sequencing_time: Time
     partition: str
@@ -114,27 +115,28 @@ class TradeRow(msgspec.Struct, gc=False):
     sell_exec_id: str
     sell_cl_ord_id: MemberText
     sell_side: str
+    event: str
 
 
-def build_trade_row(event: TapeEvent, trade: Trade) -> TradeRow:
+def build_trade_row(event: TapeEvent, trade: Trade | TradeAmended) -> TradeRow:
     """Build the row of `trade`, which is the event's record."""
     partition, is_buy = event.partition, trade.taker.attributes.side is Side.BUY
-    maker, taker = split_trade(trade)
+    maker, taker = split_trade(trade) if isinstance(trade, Trade) else split_amendment(trade)
+    aggressor = None if taker.liquidity is Liquidity.AUCTION else "BUY" if is_buy else "SELL"
     buy, sell = (taker, maker) if is_buy else (maker, taker)
-    aggressor = None if isinstance(trade, AuctionTrade) else "BUY" if is_buy else "SELL"
     return TradeRow(
         event.sequencing_time, partition, event.position, trade.transact_time, _format_trade_id(partition, buy),
-        trade.symbol, _format_price(trade.price, trade.units), _format_quantity(trade.quantity, trade.units),
+        trade.symbol, _format_price(trade.price, trade.units), _format_quantity(buy.last_qty, trade.units),
         aggressor, *_describe_side(partition, buy), *_describe_side(partition, sell),
-        sell.attributes.side.name,
+        sell.attributes.side.name, _name_amendment(buy) if isinstance(buy, FillAmended) else "TRADE",
     )  # fmt: skip
 
 
 def build_order_rows(event: TapeEvent) -> Iterator[OrderRow]:
     """Yield the order events of a tape record: two for a trade, maker first, and none for a status report."""
     record = event.record
-    if isinstance(record, Trade):
-        for fill in split_trade(record):
+    if isinstance(record, Trade | TradeAmended):
+        for fill in split_trade(record) if isinstance(record, Trade) else split_amendment(record):
             yield _build_order_event(event, fill)
     elif isinstance(record, OrderReport) and type(record) in _ORDER_EVENTS:
         yield _build_order_event(event, record)
@@ -145,7 +147,9 @@ def build_order_rows(event: TapeEvent) -> Iterator[OrderRow]:
 
 
 def _build_order_event(event: TapeEvent, report: OrderReport) -> OrderRow:
-    name, status = _ORDER_EVENTS[type(report)]
+    name, status = (
+        (_name_amendment(report), report.ord_status) if type(report) is FillAmended else _ORDER_EVENTS[type(report)]
+    )
     if status is None:
         live = OrdStatus.PARTLY_FILLED if report.cum_qty else OrdStatus.NEW
         status = live if report.leaves_qty else OrdStatus.FILLED
@@ -155,9 +159,9 @@ def _build_order_event(event: TapeEvent, report: OrderReport) -> OrderRow:
     row.cum_quantity = _format_quantity(report.cum_qty, units)
     row.leaves_quantity = _format_quantity(report.leaves_qty, units)
     _set_attributes(row, report.attributes, units)
-    if isinstance(report, Fill):
+    if isinstance(report, Fill | FillAmended):
         row.trade_id, row.liquidity = _format_trade_id(event.partition, report), report.liquidity.name
-        row.last_price = _format_price(report.last_px, units)
+        row.last_price = _format_price(report.last_px if isinstance(report, Fill) else report.price, units)
         row.last_quantity = _format_quantity(report.last_qty, units)
     elif isinstance(report, OrderReplaced):
         row.orig_cl_ord_id, row.requesting_session = report.orig_cl_ord_id, report.requester.session
@@ -170,6 +174,10 @@ def _build_order_event(event: TapeEvent, report: OrderReport) -> OrderRow:
             else:
                 row.cl_ord_id, row.orig_cl_ord_id = report.requester.cl_ord_id, report.cl_ord_id
     return row
+
+
+def _name_amendment(report: FillAmended) -> str:
+    return "CORRECTION" if report.quantity else "BUST"
 
 
 def _build_order_reject(event: TapeEvent, reject: OrderRejected) -> OrderRow:
@@ -207,7 +215,7 @@ def _set_attributes(row: OrderRow, order: OrderAttributes, units: Units) -> None
         row.min_quantity = _format_quantity(order.options.min_qty, units)
 
 
-def _describe_side(partition: str, fill: Fill) -> tuple[str, str, str | None, str, str, str]:
+def _describe_side(partition: str, fill: Fill | FillAmended) -> tuple[str, str, str | None, str, str, str]:
     order_id, exec_id = f"{partition}-{fill.order_position}", _format_exec_id(partition, fill)
     return fill.participant, fill.session, fill.attributes.account, order_id, exec_id, fill.cl_ord_id
 
@@ -216,5 +224,5 @@ def _format_exec_id(partition: str, report: Report) -> str:
     return f"{partition}-{report.cause}-{report.ordinal}"
 
 
-def _format_trade_id(partition: str, fill: Fill) -> str:
-    return f"{partition}-{fill.cause}-T{fill.trade_number}"
+def _format_trade_id(partition: str, fill: Fill | FillAmended) -> str:
+    return f"{partition}-{fill.cause if isinstance(fill, Fill) else fill.trade_cause}-T{fill.trade_number}"

@@ -21,12 +21,14 @@ from exchange.records.trading.trade_tape import (
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
+    OrderReduced,
     OrderReplaced,
     OrderReport,
     Trade,
+    TradeAmended,
 )
-from exchange.records.trading.user_feed import Fill
-from exchange.symbol_partition.user_partitioner import split_trade
+from exchange.records.trading.user_feed import Fill, FillAmended
+from exchange.symbol_partition.user_partitioner import split_amendment, split_trade
 from operations.history.record_text import printable, quantity_text, time_text
 from operations.reporting.merged_tape import TapeEvent
 from operations.reporting.rows import TradeRow, build_trade_row
@@ -74,11 +76,11 @@ def analyze_events(events: Iterable[TapeEvent]) -> Findings:
     for event in events:
         record = event.record
         reports: Sequence[OrderReport] = ()
-        if isinstance(record, Trade):
-            reports = split_trade(record)
+        if isinstance(record, Trade | TradeAmended):
+            reports = split_trade(record) if isinstance(record, Trade) else split_amendment(record)
             if record.maker.participant == record.taker.participant:
                 self_trades.append(build_trade_row(event, record))
-        elif isinstance(record, OrderAccepted | OrderReplaced | OrderCanceled | OrderExpired):
+        elif isinstance(record, OrderAccepted | OrderReplaced | OrderReduced | OrderCanceled | OrderExpired):
             reports = (record,)
         for report in reports:
             key = report.participant, report.attributes.symbol, event.partition, report.units
@@ -104,6 +106,7 @@ class _Activity:
         self._live: dict[int, _LiveOrder] = {}
         self._orders = self._order_volume = self._transactions = self._traded_volume = 0
         self._first_position = self.last_position = 0
+        self._first_trade: tuple[int, int] | None = None
 
     def apply(self, position: int, report: OrderReport) -> None:
         order = self._live.pop(report.order_position, None) or _LiveOrder(report.leaves_qty)
@@ -111,7 +114,15 @@ class _Activity:
             self._transactions += not order.has_traded
             self._traded_volume += report.last_qty
             order.has_traded = True
+            self._first_trade = self._first_trade or (report.cause, report.trade_number)
             self._count(position, 0, 0)
+        elif isinstance(report, FillAmended):
+            if self._first_trade and (report.trade_cause, report.trade_number) >= self._first_trade:  # it was counted
+                self._traded_volume -= report.old_quantity - report.quantity
+                if not report.cum_qty:
+                    self._transactions -= 1
+                    order.has_traded = False
+                self._count(position, 0, 0)
         elif isinstance(report, OrderAccepted):
             self._count(position, 1, report.leaves_qty)
         elif isinstance(report, OrderReplaced):  # a cancel and a new order
@@ -152,12 +163,15 @@ def _format_ratio(ordered: int, traded: int) -> str | None:
 def print_findings(findings: Findings, console: Console) -> None:
     """Print the self-trades, one line for each side, and the ratios."""
     count = len(findings.self_trades)
+    amendments = sum(trade.event != "TRADE" for trade in findings.self_trades)
+    amended = f", and {amendments} busts or corrections" if amendments else ""
     suffix = f" (showing the first {SELF_TRADES_SHOWN}; --json lists all)" if count > SELF_TRADES_SHOWN else ""
-    console.print(Text(f"Self-trades: {count}{suffix}", "bold"))
+    console.print(Text(f"Self-trades: {count - amendments}{amended}{suffix}", "bold"))
     for trade in findings.self_trades[:SELF_TRADES_SHOWN]:
         lines = (
             f"{trade.buy_participant}  {trade.quantity} {trade.symbol} at {trade.price}  "
-            f"{time_text(trade.transact_time)}  {trade.partition} position {trade.position}",
+            f"{time_text(trade.transact_time)}  {trade.partition} position {trade.position}"
+            + ("" if trade.event == "TRADE" else f"  {trade.event} of {trade.trade_id}"),
             f"  buy   order {trade.buy_order_id}  session {trade.buy_session}  account {trade.buy_account or '-'}",
             f"  sell  order {trade.sell_order_id}  session {trade.sell_session}  account {trade.sell_account or '-'}",
         )

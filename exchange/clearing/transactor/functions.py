@@ -13,7 +13,7 @@ from exchange.records.clearing.amounts import pack_amount
 from exchange.records.clearing.functions import CallFunction, FunctionChanged, FunctionRun, RegisterFunction, ValueSet
 from exchange.records.clearing.names import FEES
 from exchange.records.clearing.statuses import AlertReason, Status
-from exchange.records.clearing.trades import AuctionTradeExecuted, TradeExecuted
+from exchange.records.clearing.trades import AuctionTradeExecuted, TradeCorrected, TradeExecuted
 from exchange.records.clearing.transactions import Alert
 
 TRADE_FEE = "trade_fee"
@@ -66,7 +66,8 @@ def charge_fees(builder: TransactionBuilder, trade: TradeExecuted, cash: int, qu
     if TRADE_FEE not in builder.ledger.registry:
         return
     maker, taker = (trade.buyer, trade.seller) if trade.buyer_is_maker else (trade.seller, trade.buyer)
-    arguments = cash, quantity, _BOTH_MAKERS if isinstance(trade, AuctionTradeExecuted) else int(trade.buyer_is_maker)
+    is_auction = trade.is_auction if type(trade) is TradeCorrected else type(trade) is AuctionTradeExecuted
+    arguments = cash, quantity, _BOTH_MAKERS if is_auction else int(trade.buyer_is_maker)
     savepoint = builder.savepoint()
     try:
         _run(builder, TRADE_FEE, (maker, taker, FEES), (trade.quote, trade.base), arguments)

@@ -8,15 +8,20 @@ import msgspec
 from exchange.clearing.functions.registry import FunctionRegistry
 from exchange.clearing.limits import LedgerLimits
 from exchange.clearing.state import LedgerState, restore_state
+from exchange.clearing.transactor.booked_trades import BookedTrades
 from exchange.clearing.transactor.deduplication import DeduplicationWindow
 from exchange.clearing.transactor.expiry import ExpiryQueue
 from exchange.clearing.transactor.reversed_ids import ReversedIds
 from exchange.decoding.snapshot import Part
 from exchange.records.clearing.functions import FunctionChanged, RegisterFunction
+from exchange.records.clearing.trades import AuctionTradeExecuted, TradeBusted, TradeCorrected, TradeExecuted
 from exchange.records.clearing.transactions import Hold, HoldClosed, Transaction, TransactionReversed
 from exchange.records.codec import encode
+from exchange.records.trading.reference_data import REMEMBERED_TRADES
 
 _RULES_PART = "rules"
+_TRADE_SCHEMAS = frozenset((TradeExecuted, AuctionTradeExecuted, TradeBusted, TradeCorrected))
+"""A lookup here is faster than `isinstance`, which every transfer would pay for."""
 
 
 class Ledger:
@@ -27,6 +32,7 @@ class Ledger:
         self.limits = LedgerLimits()
         self.window = DeduplicationWindow()
         self.reversed = ReversedIds()
+        self.trades = BookedTrades()
         self.registry = FunctionRegistry()
         self.expiries = ExpiryQueue(self.state.holds)
         # Snapshots store only the limits that were set, so that adding a limit does not change their bytes.
@@ -36,6 +42,8 @@ class Ledger:
         """Set a field of LedgerLimits."""
         self._overrides[name] = value
         self.limits = replace(self.limits, **self._overrides)
+        if name == REMEMBERED_TRADES:
+            self.trades.set_limit(value)
 
     def apply(self, transaction: Transaction) -> None:
         """Apply the next transaction, whatever its status."""
@@ -51,6 +59,8 @@ class Ledger:
                 operation = transaction.operation
                 binary = operation.binary if isinstance(operation, RegisterFunction) else None
                 self.registry.replace(effect.name, binary)
+        if type(transaction.operation) in _TRADE_SCHEMAS and transaction.entries:
+            self.trades.apply(transaction)
         self.window.advance(self.state.count, self.limits.deduplication_window)
 
     def snapshot(self) -> Iterator[Part]:
@@ -58,6 +68,7 @@ class Ledger:
         yield self.state.snapshot()
         yield Part(_RULES_PART, False, lambda: encode((self._overrides, self.reversed)))
         yield from self.window.snapshot()
+        yield from self.trades.snapshot()
         yield from self.registry.snapshot(self.state.functions)
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
@@ -68,5 +79,6 @@ class Ledger:
         )
         self.limits = msgspec.convert(self._overrides, LedgerLimits)
         self.window.restore(parts)
+        self.trades.restore(parts)
         self.registry.restore(self.state.functions, parts)
         self.expiries = ExpiryQueue(self.state.holds)

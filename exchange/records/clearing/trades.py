@@ -55,6 +55,16 @@ class AuctionTradeExecuted(TradeExecuted, frozen=True, tag=Kind.AUCTION_TRADE_EX
     """A trade of an auction, in which both sides are makers. `buyer_is_maker` is True."""
 
 
+class TradeBusted(TradeExecuted, frozen=True, tag=Kind.TRADE_BUSTED.value):
+    """Reverses the entries and fees of the trade with this `cause` and `number`. The fields hold its last terms."""
+
+
+class TradeCorrected(TradeExecuted, frozen=True, tag=Kind.TRADE_CORRECTED.value):
+    """Reverses the entries and fees of the trade with this `cause` and `number`, and books it with these terms."""
+
+    is_auction: bool = False
+
+
 class TradeNotCleared(Payload, frozen=True, tag=Kind.TRADE_NOT_CLEARED.value):
     """The clearing partitioner skipped a quarantined or invalid record at `position` of its symbol partition."""
 
@@ -62,7 +72,7 @@ class TradeNotCleared(Payload, frozen=True, tag=Kind.TRADE_NOT_CLEARED.value):
 
 
 MarketRecord = (
-    InstrumentListed | ParticipantListed | TradeExecuted | AuctionTradeExecuted | TradeNotCleared | BudgetReport
+    InstrumentListed | ParticipantListed | TradeExecuted | AuctionTradeExecuted | TradeBusted | TradeCorrected | TradeNotCleared | BudgetReport
 )
 
 decode_market_record: Callable[[bytes], MarketRecord] = msgspec.msgpack.Decoder(MarketRecord).decode

@@ -14,12 +14,12 @@ from exchange.records.clearing.functions import FunctionChanged, FunctionRun, Va
 from exchange.records.clearing.operations import LedgerRefdata, Leg, Operation, Reversal
 from exchange.records.clearing.statuses import AlertReason, Status
 from exchange.records.clearing.streams import TRADES_PREFIX
-from exchange.records.clearing.trades import MarketRecord, TradeExecuted
+from exchange.records.clearing.trades import MarketRecord, TradeCorrected, TradeExecuted
 from exchange.records.codec import Options, Payload
 from exchange.records.kinds import Kind
 from exchange.records.platform.epochs import RecordsLost
 
-_ENTRIES_BEFORE_FEES = 4
+ENTRIES_BEFORE_FEES = 4
 MAX_ENTRIES = 256
 MAX_TRANSACTION_BYTES = 128 * 1024
 """A venue with clearing must have a `record_bytes` of at least this size."""
@@ -141,7 +141,8 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
     nanoseconds UTC. `operation` is None if the input was not decoded.
 
     A trade's first four entries are the buyer's base, the seller's base, the buyer's quote and the seller's quote.
-    Any further entries with a non-zero amount are fees.
+    Any further entries with a non-zero amount are fees. A bust reverses them in the same order. A correction has the
+    four reversed entries, the four new ones, the reversed fees and then the new fees.
     """
 
     id: int
@@ -157,7 +158,7 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
 
     @property
     def trade_id(self) -> str | None:
-        """The SecondaryExecID(527) of a trade, or None for any other operation."""
+        """The SecondaryExecID(527) of a trade, bust or correction, or None for any other operation."""
         if not isinstance(self.operation, TradeExecuted):
             return None
         return f"{self.source.removeprefix(TRADES_PREFIX)}-{self.operation.cause}-T{self.operation.number}"
@@ -165,10 +166,11 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
     def is_fee(self, index: int) -> bool:
         """Return whether `entries[index]` is a trade fee."""
         is_trade = isinstance(self.operation, TradeExecuted)
-        return is_trade and index >= _ENTRIES_BEFORE_FEES and self.entries[index].amount != 0
+        first_fee = ENTRIES_BEFORE_FEES * (2 if isinstance(self.operation, TradeCorrected) else 1)
+        return is_trade and index >= first_fee and self.entries[index].amount != 0
 
     def reversal(self) -> Reversal:
-        """Return the operation that reverses this transaction. It has no legs for a trade, which is irreversible."""
+        """Return the operation that reverses this transaction. It has no legs for a trade, which needs a bust."""
         entries = () if isinstance(self.operation, TradeExecuted) else self.entries
         return Reversal(self.id, tuple(Leg(each.account, each.asset, each.amount) for each in entries if each.amount))
 

@@ -23,6 +23,9 @@ Units = tuple[int, int, int, int]
 STALL_TIMEOUT_MS = "stall_timeout_ms"
 """The name of the LimitSet that bounds how long an order may wait for a stalled partition."""
 
+REMEMBERED_TRADES = "remembered_trades"
+"""The name of the LimitSet that sizes the window of trades which can be busted or corrected."""
+
 TICK_INTERVAL_MS = "tick_interval_ms"
 """The name of the LimitSet that tells decoders how much time one clock tick stands for."""
 

@@ -7,12 +7,13 @@ and report an order's final status to a late cancel.
 
 from collections.abc import Iterable, Iterator, Mapping, Reversible
 from itertools import compress, islice, repeat
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 import msgspec
 
 from exchange.decoding.snapshot import Part
-from exchange.records.trading.order_entry import NO_ORDER
+from exchange.records.trading.order_entry import NO_ORDER, OrdStatus
+from exchange.records.trading.trade_tape import Notional
 from exchange.symbol_partition.book.order_book import Order
 
 REMEMBERED_ORDERS = 100_000
@@ -25,6 +26,14 @@ PAGE = 512
 """ClOrdIDs per snapshot page. Changing it changes the snapshot format."""
 
 _Entry = TypeVar("_Entry")
+
+
+class AmendedTotals(NamedTuple):
+    """The state of a terminal order after a bust or correction. It overrides that of the order's terminal record."""
+
+    cum_qty: int
+    notional: Notional
+    ord_status: OrdStatus
 
 
 class Page(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -49,7 +58,7 @@ class Generation:
     `number` counts the participant's generations.
     """
 
-    __slots__ = ("_paged_count", "adopted", "number", "pages", "positions", "terminal_records")
+    __slots__ = ("_paged_count", "adopted", "amended", "number", "pages", "positions", "terminal_records")
 
     def __init__(self, number: int) -> None:
         self.number = number
@@ -57,6 +66,8 @@ class Generation:
         """ClOrdID to order position, NO_ORDER for a rejected order or request and for a mass cancel."""
         self.terminal_records: dict[int, bytes] = {}
         """Maps order position to the encoded tape record that made the order terminal."""
+        self.amended: dict[int, AmendedTotals] = {}
+        """By order position, for orders in `terminal_records`. Pages are immutable, so these are saved separately."""
         self.pages: list[bytes] = []
         """The encoded snapshot pages, which hold all but the newest entries of both maps."""
         self.adopted = 0
@@ -197,6 +208,16 @@ class ClOrdIds:
             if position is not None:
                 return position
         return NO_ORDER
+
+    def amend_terminal_order(self, order_position: int, totals: AmendedTotals) -> None:
+        """Override the totals of a terminal order for as long as it is remembered."""
+        for generation in (self.younger, self.older):
+            if order_position in generation.terminal_records:
+                generation.amended[order_position] = totals
+
+    def find_amended_totals(self, order_position: int) -> AmendedTotals | None:
+        """Return the totals of a remembered terminal order if they were amended after it ended."""
+        return self.younger.amended.get(order_position) or self.older.amended.get(order_position)
 
     def find_terminal_record(self, order_position: int) -> bytes | None:
         """Return the tape record that made a remembered order terminal, or None."""

@@ -29,6 +29,7 @@ from exchange.symbol_partition.matching.cl_ord_ids import REMEMBERED_ORDERS, ClO
 from exchange.symbol_partition.matching.connection_tracker import ConnectionTracker
 from exchange.symbol_partition.matching.expiries import Expiries
 from exchange.symbol_partition.matching.rejects import Reject
+from exchange.symbol_partition.matching.trade_history import TradeHistory
 from exchange.symbol_partition.matching.trading_day import TradingDay
 
 MILLISECOND = 1_000_000
@@ -62,6 +63,7 @@ class Market:
         self.expire_times = Expiries(self.participants, "expire_time")
         self.expire_dates = Expiries(self.participants, "expire_date")
         self.accounts = Accounts()
+        self.trades = TradeHistory()
         self.day = TradingDay(None, None)
         self.connections = ConnectionTracker()
         self.remembered_orders = REMEMBERED_ORDERS

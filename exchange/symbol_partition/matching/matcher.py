@@ -22,7 +22,7 @@ from exchange.records.trading import (
 )
 from exchange.records.trading.connection_state import GATEWAY_STREAMS, decode_gateway_alive
 from exchange.records.trading.moved_orders import ClOrdIdsMoved
-from exchange.records.trading.operator_commands import KillSwitchSet, decode_operator_command
+from exchange.records.trading.operator_commands import AmendTrade, KillSwitchSet, decode_operator_command
 from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidOrder,
@@ -36,11 +36,12 @@ from exchange.records.trading.order_entry import (
     StatusRequest,
 )
 from exchange.records.trading.order_stream import decode_order_stream
-from exchange.records.trading.reference_data import InstrumentDelisted, Listing, decode_reference_data
+from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, Listing, decode_reference_data
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.matching.activity import Activity
 from exchange.symbol_partition.matching.budgets import Budgets
 from exchange.symbol_partition.matching.executor import Executor
+from exchange.symbol_partition.matching.handlers.amendments import AmendmentHandler
 from exchange.symbol_partition.matching.handlers.connections import ConnectionStateHandler
 from exchange.symbol_partition.matching.handlers.credit import CreditHandler
 from exchange.symbol_partition.matching.handlers.listings import ListingHandler
@@ -72,7 +73,7 @@ class Matcher:
         self._partition = partition
         self._to_heartbeats = (partition, heartbeat.STREAM)
         self._market = market = Market()
-        self._tape = tape = TapeWriter(partition, market.instruments)
+        self._tape = tape = TapeWriter(partition, market.instruments, market.trades.window)
         self._executor = executor = Executor(market, tape)
         self._credit = CreditHandler(market, tape)
         self._orders = OrderHandler(market, tape, executor, self._credit)
@@ -81,6 +82,7 @@ class Matcher:
         self._poss_dups = PossDupHandler(market, self._orders, self._status)
         self._connections = ConnectionStateHandler(market, tape, executor)
         self._operator = OperatorHandler(market, tape, executor)
+        self._amendments = AmendmentHandler(partition, market, tape)
         self._listings = ListingHandler(market, tape, executor)
         # A cache keyed by stream name. It is derived data, so snapshots omit it.
         self._sources: dict[str, OrderSource] = {}
@@ -200,6 +202,8 @@ class Matcher:
             record = decode_reference_data(payload)
             if isinstance(record, Listing | InstrumentDelisted):
                 self._listings.on_record(record)
+            elif isinstance(record, LimitSet) and record.name == reference_data.REMEMBERED_TRADES:
+                self._market.trades.set_limit(record.value, self._tape.cause)
             self._market.apply_reference_data(record, now)
             self._credit.on_reference_data(record)
         elif stream == moved_orders.STREAM:
@@ -207,7 +211,10 @@ class Matcher:
         elif stream == CREDIT:
             self._credit.on_instruction(payload)
         elif stream == operator_commands.STREAM:
-            if command := decode_operator_command(payload):
+            command = decode_operator_command(payload)
+            if isinstance(command, AmendTrade):
+                self._amendments.on_command(command)
+            elif command:
                 self._operator.on_command(command)
             else:
                 self._tape.write_input_rejected(stream)

@@ -15,6 +15,7 @@ from exchange.records.trading.trade_tape import (
     OrderReplaced,
     OrderReport,
     Trade,
+    TradeAmended,
     TradeHalf,
     decode_tape,
 )
@@ -59,7 +60,23 @@ def resolve_order(ids: ClOrdIds | None, cl_ord_id: str, order_position: int | No
     if order is not None:
         return ResolvedOrder(order)
     payload = ids.find_terminal_record(order_position)
-    return None if payload is None else _resolve_terminal_order(payload, order_position, cl_ord_id)
+    if payload is None:
+        return None
+    target = _resolve_terminal_order(payload, order_position, cl_ord_id)
+    if totals := ids.find_amended_totals(order_position):
+        order = target.order
+        order.leaves, order.notional = order.attributes.quantity - totals.cum_qty, int(totals.notional)
+        return ResolvedOrder(order, totals.ord_status, target.terminal_units)
+    return target
+
+
+def resolve_last_report(record: Trade | TradeAmended, order_position: int) -> ResolvedOrder:
+    """Rebuild a terminal order from its last trade or amendment. If it was live then, it counts as canceled."""
+    is_maker = record.maker.order_position == order_position
+    half, status = record.maker if is_maker else record.taker, OrdStatus.FILLED
+    if isinstance(record, TradeAmended):
+        status = record.maker_status if is_maker else record.taker_status
+    return ResolvedOrder(_rebuild_order(half), OrdStatus.CANCELED if half.leaves_qty else status, record.units)
 
 
 def list_cl_ord_ids(ids: ClOrdIds, symbol: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
@@ -81,9 +98,8 @@ def is_moved_order(ids: ClOrdIds, cl_ord_id: str) -> bool:
 
 def _resolve_terminal_order(payload: bytes, order_position: int, cl_ord_id: str) -> ResolvedOrder:
     match record := decode_tape(payload):
-        case Trade(maker=maker, taker=taker):
-            half = maker if maker.order_position == order_position else taker
-            return ResolvedOrder(_rebuild_order(half), OrdStatus.FILLED, record.units)
+        case Trade():
+            return resolve_last_report(record, order_position)
         case OrderCanceled(requester=requester):
             order = _rebuild_order(record)
             # A client that asks by the cancel's ClOrdID expects that ID in the reply, as in the report of the cancel.

@@ -16,9 +16,10 @@ from exchange.records.trading.trade_tape import Notional, TradingPhase, pack_not
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.budgets import Budget, Budgets
-from exchange.symbol_partition.matching.cl_ord_ids import ClOrdIds, GenerationSnapshot
+from exchange.symbol_partition.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
 from exchange.symbol_partition.matching.connection_tracker import ConnectionTracker
 from exchange.symbol_partition.matching.market import Market
+from exchange.symbol_partition.matching.trade_history import TradeHistorySnapshot
 from exchange.symbol_partition.matching.trading_day import TradingDay
 
 _STATE = "state"
@@ -77,6 +78,9 @@ class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=T
     """The number of adopted ClOrdIDs in the younger generation, for each participant that has any."""
     kill_switches: list[KillSwitchSet] = []
     limits: list[ParticipantLimitsSet] = []
+    trades: TradeHistorySnapshot | None = None
+    amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]] = {}
+    """Those of the older and of the younger generation, for each participant that has any."""
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -85,6 +89,7 @@ def snapshot_market(market: Market) -> Iterator[Part]:
     for participant, ids in market.participants.items():
         yield from ids.older.parts(participant)
         yield from ids.younger.parts(participant)
+    yield from market.trades.window.parts()
 
 
 def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
@@ -106,6 +111,9 @@ def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
         ids.older.restore(participant, older, parts)
         ids.younger.restore(participant, younger, parts)
         ids.younger.adopted = state.adopted_ids.get(participant, 0)
+        ids.older.amended, ids.younger.amended = state.amended_orders.get(participant, ({}, {}))
+    if state.trades is not None:
+        market.trades.restore(state.trades, parts)
     for participant, saved in state.budgets.items():
         budgets = market.budgets[participant] = Budgets()
         budgets.by_asset = {asset: Budget(asset, scale, int(amount)) for asset, scale, amount in saved}
@@ -125,6 +133,12 @@ def _encode_state(market: Market) -> bytes:
         adopted_ids={name: ids.younger.adopted for name, ids in market.participants.items() if ids.younger.adopted},
         kill_switches=list(market.kill_switches.values()),
         limits=list(market.limits.values()),
+        trades=market.trades.state(),
+        amended_orders={
+            name: (ids.older.amended, ids.younger.amended)
+            for name, ids in market.participants.items()
+            if ids.older.amended or ids.younger.amended
+        },
         budgets={
             participant: [(each.asset, each.scale, pack_amount(each.amount)) for each in budgets.by_asset.values()]
             for participant, budgets in market.budgets.items()

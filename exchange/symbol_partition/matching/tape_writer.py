@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec import structs
 
+from exchange.decoding.trade_window import TradeWindow
 from exchange.records.clearing.credit import BUDGETS, BudgetReport
 from exchange.records.codec import encode
 from exchange.records.record import Destination
@@ -55,6 +56,7 @@ from exchange.records.trading.trade_tape import (
     StatusUnknown,
     TapeRecord,
     Trade,
+    TradeAmended,
     TradeHalf,
     pack_notional,
 )
@@ -77,7 +79,8 @@ class TapeWriter:
     order carries the order's. A method that can report a terminal order returns the payload, for the ClOrdID history.
     """
 
-    def __init__(self, partition: str, instruments: Mapping[str, Instrument]) -> None:
+    def __init__(self, partition: str, instruments: Mapping[str, Instrument], window: TradeWindow) -> None:
+        self._remember_trade = window.add
         self._destination = (partition, trade_tape.STREAM)
         self._to_budgets = (partition, BUDGETS)
         self._instruments = instruments
@@ -121,7 +124,9 @@ class TapeWriter:
             taker.attributes.quantity - taker.leaves, taker.leaves, pack_notional(taker.notional),
         )  # fmt: skip
         record = Trade(self.cause, self._ordinal, self.now, self._trades, units, price, lots, maker_half, taker_half)
-        return self._append(record, 2)
+        payload = self._append(record, 2)
+        self._remember_trade(payload)
+        return payload
 
     def write_canceled(self, order: Order, reason: CancelReason, requester: Requester | None = None) -> bytes:
         """Write an OrderCanceled. A mass cancel calls this for every order, so it inlines `_order_fields`."""
@@ -262,6 +267,10 @@ class TapeWriter:
             instrument.price_band, instrument.base_asset, instrument.quote_asset,
         )  # fmt: skip
         self._append(record)
+
+    def write_trade_amended(self, record: TradeAmended) -> None:
+        """Write a TradeAmended, which is the only output of its cause."""
+        self._append(record, 2)
 
     def write_kill_switch(self, command: KillSwitchSet, orders: int) -> None:
         """Write the KillSwitchChanged that follows the cancels of `orders` orders."""

@@ -23,6 +23,7 @@ _TABLE: Final = """
 17 ExecID STRING
 18 ExecInst MULTIPLEVALUESTRING 0 1 2 3 4 5 6 7 8 9 A B C D E F G H I J K L M N O P Q R S T U V W X Y Z a b c d e f g h
   i j k l m n o p q r s t u v w x y z
+19 ExecRefID STRING
 20 ExecTransType CHAR
 21 HandlInst CHAR 1 2 3
 22 SecurityIDSource STRING 1 2 3 4 5 6 7 8 9 A B C D E F G H I J K L M N P Q R S T U V W X Y
@@ -222,6 +223,7 @@ _TABLE: Final = """
 569 TradeRequestType INT 0 1 2 3 4
 570 PreviouslyReported BOOLEAN
 571 TradeReportID STRING
+572 TradeReportRefID STRING
 573 MatchStatus CHAR 0 1 2 3
 580 NoDates NUMINGROUP
 581 AccountType INT 1 2 3 4 6 7 8 9 10 11 12 13

@@ -6,12 +6,13 @@ from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.trade_tape import decode_tape
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
+from exchange.symbol_partition.matching.trade_history import TradeHistory
 from tests.exchange.symbol_partition.tape import UNITS, make_order
 
 
 def test_maker_that_fills_twice_around_a_cancel() -> None:
     instrument = Instrument("ALFA", UNITS, 100, None)
-    tape = TapeWriter("sym-1", {"ALFA": instrument})
+    tape = TapeWriter("sym-1", {"ALFA": instrument}, TradeHistory().window)
     asks, taker = instrument.book.asks, make_order("T", 7, 10)
     asks.add(make_order("M", 7, 10))
     fills = [*asks.match(7, 3), *asks.match(7, 7)]
@@ -27,7 +28,7 @@ def test_maker_that_fills_twice_around_a_cancel() -> None:
 
 def test_volume_is_counted_in_the_units_of_each_trade() -> None:
     instrument = Instrument("ALFA", UNITS, 100, None)
-    tape = TapeWriter("sym-1", {"ALFA": instrument})
+    tape = TapeWriter("sym-1", {"ALFA": instrument}, TradeHistory().window)
     asks = instrument.book.asks
     asks.add(make_order("M", 7, 10))
     for lots, units in ((3, (1, 2, 100, 0)), (7, (1, 2, 5, 4))):

@@ -1,0 +1,88 @@
+"""The entries of the latest trades, so that a bust reverses exactly what was booked, whatever the fees are now."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+import msgspec
+
+from exchange.decoding.snapshot import Part
+from exchange.decoding.trade_window import TradeKey, TradeWindow, WindowSnapshot
+from exchange.records.clearing.amounts import Amount
+from exchange.records.clearing.trades import TradeBusted, TradeCorrected, TradeExecuted
+from exchange.records.clearing.transactions import ENTRIES_BEFORE_FEES, Entry, Transaction
+from exchange.records.codec import encode
+
+BookedEntry = tuple[str, str, Amount]
+"""An account, an asset and the amount added."""
+
+_PART = "booked-trades"
+_decode_trade = msgspec.msgpack.Decoder(tuple[TradeKey, list[BookedEntry]]).decode
+_decode_state = msgspec.msgpack.Decoder(
+    tuple[int, dict[str, WindowSnapshot], list[tuple[tuple[str, TradeKey], list[BookedEntry]]]]
+).decode
+
+
+class BookedTrades:
+    """One window per `trades` stream, of the same size as the matcher's. Nothing is kept until a limit is set."""
+
+    def __init__(self) -> None:
+        self._limit = 0
+        self._windows: dict[str, TradeWindow] = {}
+        self._amended: dict[tuple[str, TradeKey], list[BookedEntry]] = {}
+        """The entries that stand after a correction, or none after a bust, by stream and trade."""
+
+    def set_limit(self, limit: int) -> None:
+        """Set `remembered_trades`."""
+        self._limit = limit
+        for window in self._windows.values():
+            window.set_limit(limit)
+
+    def find(self, stream: str, trade: TradeExecuted) -> list[BookedEntry]:
+        """Return the four entries of a trade and then its fees, or none if it is unknown, too old or busted."""
+        key = trade.cause, trade.number
+        payload = self._windows[stream].find(key) if stream in self._windows else None
+        return [] if payload is None else self._amended.get((stream, key), _decode_trade(payload)[1])
+
+    def apply(self, transaction: Transaction) -> None:
+        """Remember the transaction that has booked a trade, bust or correction."""
+        trade = transaction.operation
+        assert isinstance(trade, TradeExecuted)
+        stream, key, entries = transaction.source, (trade.cause, trade.number), transaction.entries
+        if type(trade) is not TradeBusted and type(trade) is not TradeCorrected:
+            if self._limit:
+                (self._windows.get(stream) or self._open_window(stream)).add(encode((key, _strip_balances(entries))))
+            return
+        first_new_fee = ENTRIES_BEFORE_FEES + len(self.find(stream, trade))
+        standing = entries[ENTRIES_BEFORE_FEES : 2 * ENTRIES_BEFORE_FEES] + entries[first_new_fee:]
+        self._amended[stream, key] = [] if type(trade) is TradeBusted else _strip_balances(standing)
+        forgotten = self._windows[stream].last_forgotten
+        if forgotten is not None:
+            for old in [each for each in self._amended if each[0] == stream and each[1] <= forgotten]:
+                del self._amended[old]
+
+    def snapshot(self) -> Iterator[Part]:
+        """Yield the parts of a snapshot."""
+        if self._limit:
+            yield Part(_PART, False, self._encode_state)
+        for window in self._windows.values():
+            yield from window.parts()
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Restore from a snapshot. Raises ValueError if it has another format."""
+        if _PART in parts:
+            self._limit, windows, amended = _decode_state(parts[_PART])
+            self._amended = dict(amended)
+            for stream, state in windows.items():
+                self._open_window(stream).restore(state, parts)
+
+    def _encode_state(self) -> bytes:
+        windows = {stream: window.state() for stream, window in self._windows.items()}
+        return encode((self._limit, windows, list(self._amended.items())))
+
+    def _open_window(self, stream: str) -> TradeWindow:
+        window = self._windows[stream] = TradeWindow(stream, lambda payload: _decode_trade(payload)[0])
+        window.set_limit(self._limit)
+        return window
+
+
+def _strip_balances(entries: Sequence[Entry]) -> list[BookedEntry]:
+    return [(entry.account, entry.asset, entry.amount) for entry in entries]

@@ -1,0 +1,121 @@
+"""A bounded window of a symbol partition's latest trades, which the matcher and the ledger keep for busts.
+
+An entry is an opaque payload that is decoded only during a lookup. Full pages are immutable snapshot parts, so a
+snapshot writes each entry once.
+"""
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Mapping
+
+import msgspec
+
+from exchange.decoding.snapshot import Part
+
+REMEMBERED_TRADES = 100_000
+"""The default of the limit `remembered_trades`."""
+
+PAGE = 512
+"""Entries per snapshot page. Changing it changes the snapshot format."""
+
+TradeKey = tuple[int, int]
+"""A trade's cause and number. Keys ascend in the order of the trades."""
+
+_decode_page = msgspec.msgpack.Decoder(list[bytes]).decode
+
+
+class WindowSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """A TradeWindow without the content of its closed pages."""
+
+    limit: int
+    floor: int
+    first_page: int
+    closed_pages: int
+    unpaged: list[bytes]
+
+
+class TradeWindow:
+    """The last `limit` entries, in the order of their keys. With a limit of 0 nothing is stored.
+
+    Entries are indexed from 0. The newest entry that has left the window is still stored, to tell an old key from an
+    unknown one.
+    """
+
+    __slots__ = ("_first_page", "_floor", "_name", "_pages", "_read_key", "_unpaged", "limit")
+
+    def __init__(self, name: str, read_key: Callable[[bytes], TradeKey]) -> None:
+        self._name = name
+        self._read_key = read_key
+        self.limit = 0
+        self._floor = 0
+        """The index at which the window started when the limit last changed."""
+        self._first_page = 0
+        self._pages: list[bytes] = []
+        self._unpaged: list[bytes] = []
+
+    def add(self, entry: bytes) -> None:
+        """Append an entry whose key is the highest."""
+        if self.limit:
+            unpaged = self._unpaged
+            unpaged.append(entry)
+            if len(unpaged) == PAGE:
+                page = msgspec.msgpack.encode(unpaged)
+                self._pages.append(bytes(memoryview(page)))  # the copy drops the encoder's spare capacity
+                unpaged.clear()
+                self._drop_pages()
+
+    def set_limit(self, limit: int) -> None:
+        """Change the size. A higher limit brings no entry back."""
+        self._floor, self.limit = self._start, limit
+        self._drop_pages()
+
+    @property
+    def last_forgotten(self) -> TradeKey | None:
+        """The key of the newest entry that has left the window, if any."""
+        return self._key_at(self._start - 1) if self._start else None
+
+    def find(self, key: TradeKey) -> bytes | None:
+        """Return the entry with a key, or None if it is not in the window."""
+        index = bisect_left(range(self._end), key, self._start, key=self._key_at)
+        return self._entry_at(index) if index < self._end and self._key_at(index) == key else None
+
+    def search(self, fragment: bytes) -> Iterator[bytes]:
+        """Yield the stored entries that contain some bytes, newest first. Some may have left the window."""
+        yield from (entry for entry in reversed(self._unpaged) if fragment in entry)
+        for page in reversed(self._pages):
+            if fragment in page:
+                yield from (entry for entry in reversed(_decode_page(page)) if fragment in entry)
+
+    def state(self) -> WindowSnapshot:
+        """Return the snapshot state that is not in a page."""
+        return WindowSnapshot(self.limit, self._floor, self._first_page, len(self._pages), self._unpaged)
+
+    def parts(self) -> Iterator[Part]:
+        """Yield one snapshot part per closed page."""
+        for number, page in enumerate(self._pages, self._first_page):
+            yield Part(f"{self._name}/{number}", True, page.__bytes__)
+
+    def restore(self, state: WindowSnapshot, parts: Mapping[str, bytes]) -> None:
+        """Restore from the results of `state` and `parts`."""
+        self.limit, self._floor, self._first_page = state.limit, state.floor, state.first_page
+        self._pages = [parts[f"{self._name}/{state.first_page + page}"] for page in range(state.closed_pages)]
+        self._unpaged = state.unpaged
+
+    @property
+    def _start(self) -> int:
+        return max(self._floor, self._end - self.limit)
+
+    @property
+    def _end(self) -> int:
+        return (self._first_page + len(self._pages)) * PAGE + len(self._unpaged)
+
+    def _drop_pages(self) -> None:
+        first_needed = max(self._first_page, (self._start - 1) // PAGE)
+        del self._pages[: first_needed - self._first_page]
+        self._first_page = first_needed
+
+    def _entry_at(self, index: int) -> bytes:
+        page, offset = divmod(index - self._first_page * PAGE, PAGE)
+        return (_decode_page(self._pages[page]) if page < len(self._pages) else self._unpaged)[offset]
+
+    def _key_at(self, index: int) -> TradeKey:
+        return self._read_key(self._entry_at(index))
