@@ -52,6 +52,14 @@ def test_matching_totals_prove_a_hole_empty(version: str) -> None:
     assert (venue.outcome, venue.requests, venue.state.current_at) == ((["gap_fill"], ["proved_empty"]), [], NOW)
 
 
+def test_fix_4_2_bust_is_not_counted_as_a_fill() -> None:
+    venue = Ordinal("FIX.4.2")
+    venue.send("8", "17=sym-1-2-1|20=1|19=sym-1-1-1|150=1|60=20260105-11:00:00.000|")
+    totals = f"from 1 reports 2 fills 1 digest {(crc32(b'sym-1-1-1') + crc32(b'sym-1-2-1')) % 2**32:08x} tick_age_ms 0"
+    venue.send("B", f"148=BEACON|33=1|58=sym-1/ACME position 2 day 20260105 {totals}|")
+    assert venue.outcome == ([], [])
+
+
 def test_silently_omitted_fill_is_replayed_from_the_last_match() -> None:
     venue = Ordinal()
     venue.now += 60 * SECOND

@@ -8,10 +8,12 @@ import pytest
 import quickfix
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from msgspec.structs import astuple
 
 from exchange.records.codec import encode
 from exchange.records.positions import StreamEnd
-from exchange.records.trading.user_feed import Liquidity, NotDelivered
+from exchange.records.trading.order_entry import OrdStatus
+from exchange.records.trading.user_feed import FillAmended, Liquidity, NotDelivered
 from exchange.symbol_partition.drop_copy_scope import Scope
 from gateway.drop_copy.trade_replay import RECORDS_PER_READ, TradeReplay, create_trade_replay
 from gateway.fix.codec.fields import Fields, FieldViolation
@@ -244,3 +246,43 @@ def test_responses_are_valid_in_the_stock_quickfix_dictionary(dictionary: quickf
     for message in run_replay(query, removed=1)[0]:
         validate_stock(dictionary, *message)
         check(Version.FIX_5_0_SP2, *translate(Version.FIX_5_0_SP2, *message))
+
+
+def test_trade_id_selects_the_trade_and_its_later_amendments(dictionary: quickfix.DataDictionary) -> None:
+    order, trade = astuple(NEXT)[3:10], (99, 1, NEXT.transact_time)
+    later, taker = NEXT_DAY.transact_time, Liquidity.REMOVED
+    correction = FillAmended(
+        300, 1, later, *order, 5, 0, 4500, *trade, 99, 1, 1050, 10, 900, 5, taker, OrdStatus.CANCELED
+    )
+    bust = FillAmended(400, 1, later, *order, 0, 0, 0, *trade, 300, 1, 900, 5, 900, 0, taker, OrdStatus.CANCELED)
+    streams = {"sym-1/ACME": list(map(encode, [*FEED, correction, bust]))}
+    (_, _, *amendments), _ = run_replay("569=1|880=sym-1-99-T1|", streams=streams)
+    assert [re.findall(r"\|((?:487|150|572|880|17|39|32|31|75|6)=[^|]*)", text(body)) for _, body in amendments] == [
+        [
+            "487=2",
+            "150=G",
+            "572=sym-1-99-1",
+            "880=sym-1-99-T1",
+            "17=sym-1-300-1",
+            "39=4",
+            "32=5",
+            "31=9.00",
+            "75=20260105",
+            "6=9.00",
+        ],
+        [
+            "487=1",
+            "150=H",
+            "572=sym-1-300-1",
+            "880=sym-1-99-T1",
+            "17=sym-1-400-1",
+            "39=4",
+            "32=5",
+            "31=9.00",
+            "75=20260105",
+            "6=0",
+        ],
+    ]
+    for message in amendments:
+        validate_stock(message, dictionary)
+    assert len(run_replay("569=1|17=sym-1-300-1|", streams=streams)[0]) == 2

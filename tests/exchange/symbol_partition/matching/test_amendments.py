@@ -1,0 +1,145 @@
+"""Busts and corrections in the matcher, and its window of trades."""
+
+from typing import Any
+
+import pytest
+
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.reference_data import InstrumentChanged, InstrumentDelisted, LimitSet
+from exchange.records.trading.trade_tape import CommandRejected, Trade
+from tests.exchange.symbol_partition.tape import BUY, SELL, SymbolPartition
+
+
+class Partition(SymbolPartition):
+    """Restarts before each amendment, so that every test also covers snapshots."""
+
+    def __init__(self, window: int | None = 10, remembered_orders: int | None = None) -> None:
+        super().__init__(remembered_orders=remembered_orders)
+        if window is not None:
+            self.put("refdata", LimitSet("remembered_trades", window))
+
+    def sell(self, quantity: int, price: int = 100) -> Trade:
+        return self.order("BOLT-1", f"S{self.next_position}", SELL, quantity, price)[1]
+
+    def trade(self) -> Trade:
+        self.order("ACME-1", f"B{self.next_position}", BUY, 10, 100)
+        return self.sell(10)
+
+    def amend(self, trade: Trade, price: str | None = None, quantity: str | None = None, number: int = 1) -> Any:
+        self.restart()
+        (record,) = self.put("operator", AmendTrade(trade.cause, number, price, quantity, "jane", "error"))
+        self.restart()
+        return record
+
+    def bust(self, trade: Trade, number: int = 1) -> Any:
+        return self.amend(trade, quantity="0", number=number)
+
+
+def maker_state(amended: Any) -> tuple[str, int, int, int, int]:
+    """Return OrdStatus, OrderQty, CumQty, LeavesQty and the notional."""
+    half = amended.maker
+    return amended.maker_status.name, half.attributes.quantity, half.cum_qty, half.leaves_qty, half.notional
+
+
+def reject(record: CommandRejected) -> str:
+    return f"{record.reject_reason.name}: {record.detail}"
+
+
+def test_live_order_loses_quantity_and_keeps_its_priority() -> None:
+    partition = Partition()
+    partition.order("ACME-1", "A", BUY, 10, 100)
+    partition.order("CRUX-1", "C", BUY, 10, 100)
+    first, second = partition.sell(3), partition.sell(2)
+    assert maker_state(partition.amend(first, "0.90", "1")) == ("PARTLY_FILLED", 8, 3, 5, 290)
+    assert maker_state(partition.bust(second)) == ("PARTLY_FILLED", 6, 1, 5, 90)
+    assert maker_state(partition.bust(first)) == ("NEW", 5, 0, 5, 0)
+    assert partition.book() == ([("A", 100, 5), ("C", 100, 10)], [])
+    last = partition.sell(5).maker
+    assert (last.cl_ord_id, last.cum_qty, last.leaves_qty, last.notional) == ("A", 5, 0, 500)
+
+
+def test_status_of_a_terminal_order_follows_its_amendments() -> None:
+    partition = Partition()
+    partition.order("ACME-1", "A", BUY, 10, 100)
+    trade = partition.sell(4)
+    partition.cancel("ACME-1", "X", "A", BUY)
+    amended = partition.amend(trade, "1.01")
+    assert (amended.maker.cl_ord_id, amended.taker_status.name) == ("A", "FILLED")
+    partition.amend(trade, quantity="3")
+    for session, cl_ord_id, side in (("ACME-1", "X", BUY), ("BOLT-1", trade.taker.cl_ord_id, SELL)):
+        status = partition.status(session, cl_ord_id, side)
+        assert (status.cl_ord_id, status.ord_status.name) == (cl_ord_id, "CANCELED")
+        assert (status.cum_qty, status.leaves_qty, status.notional) == (3, 0, 303)
+
+
+def test_forgotten_order_keeps_the_totals_of_all_its_fills_and_amendments() -> None:
+    partition = Partition(window=4, remembered_orders=1)
+    partition.order("ACME-1", "A", BUY, 10, 100)
+    first, second, third = partition.sell(1), partition.sell(2), partition.sell(7)
+    for number in range(3):
+        partition.cancel("ACME-1", f"X{number}", "NONE", BUY)
+    assert partition.status("ACME-1", "A", BUY).reject_reason.name == "UNKNOWN_ORDER"
+    assert maker_state(partition.amend(second, "2")) == ("FILLED", 10, 10, 0, 1200)
+    assert maker_state(partition.bust(first)) == ("CANCELED", 10, 9, 0, 1100)
+    partition.trade()
+    partition.trade()
+    partition.bust(partition.trade())  # the first two trades have left the window, but their amendments still count
+    assert maker_state(partition.bust(third)) == ("CANCELED", 10, 2, 0, 400)
+
+
+def test_self_trade_is_amended_on_both_sides() -> None:
+    partition = Partition()
+    partition.order("BOLT-2", "B", BUY, 10, 100)
+    amended = partition.bust(partition.sell(4))
+    assert maker_state(amended) == ("NEW", 6, 0, 6, 0)
+    assert (amended.taker_status.name, amended.taker.cum_qty) == ("CANCELED", 0)
+
+
+def test_correction_uses_the_units_of_the_trade_after_a_change_and_a_delisting() -> None:
+    partition = Partition()
+    trade = partition.trade()
+    partition.put("refdata", InstrumentChanged("ALFA", (5, 1, 100, 0), 1_000))
+    partition.put("refdata", InstrumentDelisted("ALFA"))
+    amended = partition.amend(trade, "1.030", "7")
+    assert (amended.units, amended.price, amended.quantity) == ((1, 2, 1, 0), 103, 7)
+
+
+@pytest.mark.parametrize(
+    ("price", "quantity", "expected"),
+    [
+        ("1.005", None, "PRICE_OFF_TICK: price 1.005 is not a multiple of the trade's tick size"),
+        ("0", None, "PRICE_MALFORMED: price 0 is not allowed"),
+        ("9" * 20, None, "PRICE_MALFORMED: price 99999999999999999999 is not allowed"),
+        ("1", "0", "PRICE_MALFORMED: price 1 is not allowed"),
+        (None, "1.5", "QUANTITY_OFF_LOT: quantity 1.5 is not a multiple of the trade's lot size"),
+        (None, "11", "QUANTITY_TOO_LARGE: quantity 11 exceeds the trade's; a correction can only lower it"),
+        ("1.00", "10", "NOTHING_TO_DO: sym-1-7-T1 has this price and quantity already"),
+    ],
+)
+def test_invalid_correction_is_rejected(price: str | None, quantity: str | None, expected: str) -> None:
+    partition = Partition()
+    assert reject(partition.amend(partition.trade(), price, quantity)) == expected
+
+
+def test_unknown_old_and_busted_trades_have_their_own_errors() -> None:
+    partition = Partition(window=None)
+    early = partition.trade()
+    assert reject(partition.bust(early)) == "TRADE_TOO_OLD: sym-1-6-T1 precedes the window of remembered_trades"
+    partition.put("refdata", LimitSet("remembered_trades", 2))
+    assert partition.bust(early).reject_reason.name == "TRADE_TOO_OLD"
+    trade = partition.trade()
+    assert reject(partition.bust(trade, number=2)) == "UNKNOWN_TRADE: no trade has the ID sym-1-11-T2"
+    assert partition.bust(trade).quantity == 0
+    assert reject(partition.amend(trade, "2")) == "TRADE_BUSTED: sym-1-11-T1 is busted already"
+
+
+def test_window_is_exact_across_pages_and_changes_of_its_limit() -> None:
+    partition = Partition(window=600)
+    trades = [partition.trade() for _ in range(1_600)]
+    assert [part.name for part in partition.matcher.snapshot() if "trades" in part.name] == ["trades/1", "trades/2"]
+    assert partition.bust(trades[999]).reject_reason.name == "TRADE_TOO_OLD"
+    assert partition.bust(trades[1_000]).trade_cause == trades[1_000].cause
+    for limit in (64, 1_000):
+        partition.put("refdata", LimitSet("remembered_trades", limit))
+    assert partition.bust(trades[1_535]).reject_reason.name == "TRADE_TOO_OLD"
+    assert partition.bust(trades[1_536]).trade_cause == trades[1_536].cause
