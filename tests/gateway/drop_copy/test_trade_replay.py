@@ -284,5 +284,5 @@ def test_trade_id_selects_the_trade_and_its_later_amendments(dictionary: quickfi
         ],
     ]
     for message in amendments:
-        validate_stock(message, dictionary)
+        validate_stock(dictionary, *message)
     assert len(run_replay("569=1|17=sym-1-300-1|", streams=streams)[0]) == 2
