@@ -14,7 +14,6 @@ from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Side
 from exchange.records.trading.reference_data import Units
 from exchange.records.trading.trade_tape import (
-    AuctionTrade,
     CancelRejected,
     OrderAccepted,
     OrderCanceled,

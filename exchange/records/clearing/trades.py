@@ -72,7 +72,14 @@ class TradeNotCleared(Payload, frozen=True, tag=Kind.TRADE_NOT_CLEARED.value):
 
 
 MarketRecord = (
-    InstrumentListed | ParticipantListed | TradeExecuted | AuctionTradeExecuted | TradeBusted | TradeCorrected | TradeNotCleared | BudgetReport
+    InstrumentListed
+    | ParticipantListed
+    | TradeExecuted
+    | AuctionTradeExecuted
+    | TradeBusted
+    | TradeCorrected
+    | TradeNotCleared
+    | BudgetReport
 )
 
 decode_market_record: Callable[[bytes], MarketRecord] = msgspec.msgpack.Decoder(MarketRecord).decode
