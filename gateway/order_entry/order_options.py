@@ -95,9 +95,9 @@ class AmountParser:
         text = fields[b"110"]
         if ZERO.fullmatch(text):
             return 0
-        if fields[b"40"] == b"2" and fields.get(b"59", b"0") in (b"0", b"1"):
+        if fields[b"40"] in (b"2", b"4", b"K") and fields.get(b"59", b"0") in (b"0", b"1", b"6"):
             # Smaller orders could not trade with a resting minimum, so the book could become crossed.
-            raise _build_unsupported(b"MinQty(110)=%b on a Day or GTC limit order; omit it or send an IOC order", text)
+            raise _build_unsupported(b"MinQty(110)=%b on an order that can rest; omit it or send an IOC order", text)
         with suppress(InvalidRequestError):
             if self._lots[text] <= self._lots[fields.get(b"38", text)]:
                 return self._lots[text]

@@ -39,7 +39,6 @@ from exchange.records.trading.reference_data import (
     InstrumentRelisted,
     ParticipantAdded,
     RefdataRecord,
-    ReferenceData,
     SessionAdded,
     SessionDisabled,
     SessionEnabled,
@@ -264,7 +263,9 @@ class AdminClient:
         participant = _parse_table(ParticipantTable, table, f"participant[{name}]")
         _check_names(replace(self._venue, instruments=(), participants=(participant,), sessions=()))
         entry = ParticipantAdded(name, participant.user_partition, *self._who_and_why, participant.options)
-        missing: dict[str, list[ReferenceData]] = {}
+        has_limits = participant.max_notional is not None or participant.max_open_orders is not None
+        limits = [participant.to_limits(*self._who_and_why)] if has_limits else []
+        missing: dict[str, list[RefdataRecord]] = {}
         for partition, entries in (await self._lock_refdata()).records.items():
             existing = [found for found in entries if isinstance(found, ParticipantAdded) and found.participant == name]
             if any(found.user_partition != participant.user_partition for found in existing):
@@ -275,7 +276,7 @@ class AdminClient:
                 text = f"was added {setting} credit checks; that cannot change, so add a participant with a new name"
                 raise UsageError(f"participant[{name}]: {text}")
             if not existing:
-                missing[partition] = [entry]
+                missing[partition] = [*limits, entry]
         if not missing:
             raise UsageError(f"participant[{name}]: already exists; choose a new name")
         return f"{name} added: {await self._publish(missing)}"

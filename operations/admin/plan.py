@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from exchange.records.decimal_text import decimal_text
 from exchange.records.trading.clock import BASE_TICK_MS
 from exchange.records.trading.reference_data import (
     CONFIG,
@@ -24,6 +25,7 @@ from exchange.records.trading.reference_data import (
     LimitSet,
     Listing,
     ParticipantAdded,
+    ParticipantLimitsSet,
     RefdataRecord,
     ResetScheduleSet,
     ScheduleSet,
@@ -123,6 +125,7 @@ class _Planner:
         self._plan_day_end(now)
         self._plan_schedule(now)  # before the instruments, which would otherwise start in continuous trading
         self._plan_instruments()
+        self._plan_participant_limits()  # first, so that a new participant is never without its limits
         self._plan_participants()
         self._plan_accounts()
         for partition, records in self._published.records.items():
@@ -272,6 +275,20 @@ class _Planner:
             existing = {record.participant for record in records if isinstance(record, ParticipantAdded)}
             self._plan.records[partition] += (entry for name, entry in entries.items() if name not in existing)
 
+    def _plan_participant_limits(self) -> None:
+        # A participant that is not in the config keeps its limits, also in a new partition.
+        limits = {record.participant: record for record in self._published.find(ParticipantLimitsSet)}
+        limits |= {table.name: table.to_limits(*self._changed_by) for table in self._venue.participants}
+        for partition, records in self._published.records.items():
+            published = {record.participant: record for record in records if isinstance(record, ParticipantLimitsSet)}
+            existing = {record.participant for record in records if isinstance(record, ParticipantAdded)}
+            for name, new in limits.items():
+                old = published.get(name, ParticipantLimitsSet(name, None, None))
+                changes = _compare(f"participant[{name}]", _limit_values(old), _limit_values(new))
+                self._plan.records[partition] += [new] if changes else []
+                for change in changes.values() if name in existing else ():
+                    self._note(self._plan.other_changes, partition, change)
+
     def _plan_accounts(self) -> None:
         owners = {table.name: table.participant for table in self._venue.accounts}
         published = {record.account: record.participant for record in self._published.find(AccountAdded)}
@@ -343,6 +360,11 @@ def _instrument_values(partition: str | None, listing: Listing) -> dict[str, str
 
 def _participant_values(record: ParticipantAdded) -> dict[str, str]:
     return {"user_partition": _format(record.user_partition), "credit_check": _format(record.options.credit_check)}
+
+
+def _limit_values(record: ParticipantLimitsSet) -> dict[str, str]:
+    notional = None if record.max_notional is None else decimal_text(*record.max_notional).decode()
+    return {"max_notional": _format(notional), "max_open_orders": _format(record.max_open_orders)}
 
 
 def _session_values(home: str, record: SessionAdded | SessionConfigured) -> dict[str, str]:

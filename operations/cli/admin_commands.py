@@ -163,6 +163,8 @@ def add_participant(
     name: Annotated[str, typer.Argument(metavar="NAME", help="Such as DUNE.")],
     user_partition: Annotated[str, typer.Option(help="Where its reports are sequenced.")] = DEFAULT_USER_PARTITION,
     credit_check: Annotated[bool, typer.Option("--credit-check", help="Limit its orders to its ledger funds.")] = False,
+    max_notional: Annotated[str | None, typer.Option(help="Largest value of an order, in its quote asset.")] = None,
+    max_open_orders: Annotated[int | None, typer.Option(help="Most open orders in each symbol partition.")] = None,
     data: Data = None,
     port_base: PortBase = None,
     by: By = None,
@@ -172,7 +174,10 @@ def add_participant(
 
     Example: ordinal admin config/demo.toml participant add DUNE --user-partition user-2
     """
-    table = {"name": name, "user_partition": user_partition, "credit_check": credit_check}
+    table = {
+        "name": name, "user_partition": user_partition, "credit_check": credit_check, "max_notional": max_notional,
+        "max_open_orders": max_open_orders,
+    }  # fmt: skip
     _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.add_participant(table))
 
 

@@ -18,6 +18,7 @@ from exchange.records.trading.reference_data import (
     NO_OPTIONS,
     InstrumentAdded,
     InstrumentOptions,
+    ParticipantLimitsSet,
     ParticipantOptions,
     SessionOptions,
     Units,
@@ -258,12 +259,27 @@ class AssetTable(Table):
     scale: int = Field(ge=0, le=MAX_SCALE, description=f"the number of decimal places, 0 to {MAX_SCALE}")
 
 
+def _check_notional(text: str) -> str:
+    if not 0 < mantissa_and_decimals(text)[0] < 10**18:
+        raise ValueError("out of range")
+    return text
+
+
 class ParticipantTable(Table):
     """`[[participant]]`."""
 
     name: Name
     user_partition: str = Field(default=DEFAULT_USER_PARTITION, description="the name of a user partition of this file")
     credit_check: bool = Field(default=False, description="true or false")
+    max_notional: Annotated[Quantity, AfterValidator(_check_notional)] | None = Field(
+        default=None, description='an amount above 0 of up to 18 digits: an integer, or text in quotes such as "0.5"'
+    )
+    max_open_orders: int | None = Field(default=None, ge=1, le=10**9, description="1 to 1000000000")
+
+    def to_limits(self, who: str = CONFIG, why: str = "") -> ParticipantLimitsSet:
+        """Build the reference data record that sets this participant's limits."""
+        notional = None if self.max_notional is None else mantissa_and_decimals(self.max_notional)
+        return ParticipantLimitsSet(self.name, notional, self.max_open_orders, who, why)
 
     @property
     def options(self) -> ParticipantOptions:

@@ -15,6 +15,7 @@ from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.messages.order_rejects import CODES, REJECT_MAPPINGS
 from operations.fix_tools.rejects_page import render_rejects_page
 from tests.gateway.fix.wire import ORDER, Venue, at, code_of, framed, from_client, from_venue, soh, text
+from tests.gateway.order_entry.test_order_types import ORDER_TYPE_REJECTS
 from tests.gateway.sans_io_venue import SansIoVenue
 
 TIME = "60=20260105-09:00:00|"
@@ -401,6 +402,7 @@ def test_every_reject_reason_is_tested() -> None:
         "INSTRUMENT_DELISTED", "UNITS_CHANGED", "ORDER_MOVED",  # tests/gateway/order_entry/test_instrument_changes.py
         "LATE_ORDER",  # tests/processes/test_stalls.py
         "PRICE_BOUND_REQUIRED", "INSUFFICIENT_CREDIT",  # tests/processes/test_credit.py
+        *(code for *_, code in ORDER_TYPE_REJECTS),
     }  # fmt: skip
     shown = {reject_reason.name for reject_reason, *_ in LOGONS} | {
         code_of(reject_text) for *_, reject_text in (*LOGOUTS, *DISCONNECTS, *REJECTS)

@@ -23,6 +23,7 @@ from exchange.records.trading.reference_data import (
     InstrumentRelisted,
     LimitSet,
     ParticipantAdded,
+    ParticipantLimitsSet,
     ParticipantOptions,
     RefdataRecord,
     ReferenceData,
@@ -244,6 +245,43 @@ def test_price_band_changes_without_a_halt(tmp_path: Path) -> None:
     changed = InstrumentChanged("EPSI", (5, 2, 1, 0), 1_000, "ana", "ticket 7", InstrumentOptions(300))
     assert (plan.records["sym-1"], plan.interruptions) == ([changed], [])
     assert [*map(str, plan.market_changes)] == ['instrument[EPSI].price_band: "2.5" -> "3"']
+
+
+def test_price_settings_are_published_in_ticks_of_the_new_size(tmp_path: Path) -> None:
+    text = EPSI_TEXT + 'price_protection = "0.50"\nreference_price = "20"\nvolatility_auction_s = 30\n'
+    plan = plan_reload(load_venue(write_demo(tmp_path, append=text)), published(EPSI))
+    assert plan.listings["EPSI"].options == InstrumentOptions(250, None, None, 10, 400, 30)
+    assert [*map(str, plan.market_changes)] == [
+        'instrument[EPSI].price_protection: none -> "0.50"',
+        'instrument[EPSI].reference_price: none -> "20.00"',
+        "instrument[EPSI].volatility_auction_s: none -> 30",
+    ]
+    venue = load_venue(write_demo(tmp_path, append=text.replace("0.05", "0.25")))
+    plan = plan_reload(venue, published(EPSI, *plan.records["sym-1"]))
+    assert plan.listings["EPSI"].options == InstrumentOptions(250, None, None, 2, 80, 30)
+    assert [*map(str, plan.market_changes)] == ['instrument[EPSI].tick: "0.05" -> "0.25"']
+
+
+def test_participant_limits_are_published_changed_and_removed(tmp_path: Path) -> None:
+    def venue_with(keys: str) -> Venue:
+        return load_venue(write_demo(tmp_path, append=DUNE_TEXT + keys))
+
+    venue = venue_with('max_notional = "2500.5"\nmax_open_orders = 3\n')
+    records: list[RefdataRecord] = [ParticipantLimitsSet("DUNE", (25_005, 1), 3), ParticipantAdded("DUNE", "user-2")]
+    assert plan_start(venue, published()).records == {"sym-1": records, "sym-2": records}
+    data = published(*records, sym_2=records)
+    assert plan_start(venue, data).records == NOTHING
+    plan = plan_reload(venue_with("max_notional = 100\n"), data)
+    assert plan.records == {name: [ParticipantLimitsSet("DUNE", (100, 0), None, "ana", "ticket 7")] for name in NOTHING}
+    assert [*map(str, plan.other_changes)] == [
+        'participant[DUNE].max_notional: "2500.5" -> "100"',
+        "participant[DUNE].max_open_orders: 3 -> none",
+    ]
+
+
+def test_limits_of_a_participant_added_by_command_reach_every_partition() -> None:
+    limits = ParticipantLimitsSet("DUNE", None, 3, "ana", "joined")
+    assert plan_start(demo_venue(), published(limits, DUNE)).records == {"sym-1": [], "sym-2": [limits, DUNE]}
 
 
 def test_reload_changes_the_day_end_in_every_partition(tmp_path: Path) -> None:

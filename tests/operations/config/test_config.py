@@ -386,18 +386,45 @@ def test_session_options_have_defaults_and_can_be_set(tmp_path: Path) -> None:
         "scope_accounts": (), "scope_sessions": (), "scope_projections": (), "feed_heartbeat_s": 0,
         "dialect": "strict", "addresses": (), "versions": (), "time_decimals": None, "ignored_tags": (),
         "sequence_reset": True, "reset_notice_s": 0, "password_change": False, "stale_after_s": 30,
-        "orders_at_logon": False, "default_account": None,
+        "orders_at_logon": False, "default_account": None, "self_trade_prevention": None,
     }  # fmt: skip
     keys = (
         "committed = 1\ncancel_on_disconnect = true\ndisconnect_grace_s = 5\ncancel_good_till_cancel = true\n"
         'cancel_on_logout = true\nmass_cancel = "participant"\nthrottle = true\nstale_after_s = 0\n'
-        "orders_at_logon = true\n"
+        'orders_at_logon = true\nself_trade_prevention = "decrement"\n'
     )
     order_entry = load_venue(write_demo(tmp_path, ('comp_id = "ACME-1"', f'comp_id = "ACME-1"\n{keys}'))).sessions[0]
     expected_options = SessionOptions(
-        1, True, 5, True, True, "participant", True, stale_after_s=0, orders_at_logon=True
+        1,
+        True,
+        5,
+        True,
+        True,
+        "participant",
+        True,
+        stale_after_s=0,
+        orders_at_logon=True,
+        self_trade_prevention="decrement",
     )
     assert order_entry.options == expected_options
+
+
+@pytest.mark.parametrize(
+    ("after", "line", "error"),
+    [
+        ('symbol = "ALFA"', 'price_protection = "0.005"', "allowed: a positive multiple of the tick size 0.01"),
+        ('symbol = "ALFA"', 'reference_price = "0"', "allowed: a positive multiple of the tick size 0.01"),
+        ('symbol = "ALFA"', "volatility_auction_s = 5", "unused without price_band"),
+        ('name = "ACME"', "max_notional = 0", "0 is not allowed; allowed: an amount above 0"),
+        ('name = "ACME"', "max_notional = 0.5", "0.5 is not allowed; allowed: an amount above 0"),
+        ('name = "ACME"', "max_open_orders = 0", "0 is not allowed; allowed: 1 to 1000000000"),
+        ('comp_id = "ACME-1"', 'self_trade_prevention = "on"', 'allowed: "cancel_newest", "cancel_oldest"'),
+    ],
+)
+def test_invalid_trading_rule_is_rejected(tmp_path: Path, after: str, line: str, error: str) -> None:
+    (text,) = config_errors(tmp_path, (after, f"{after}\n{line}"))
+    assert f"].{line.split()[0]}: " in text
+    assert error in text
 
 
 def test_drop_copy_scope_defaults_to_its_participant(tmp_path: Path) -> None:
