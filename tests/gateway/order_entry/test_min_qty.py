@@ -56,7 +56,7 @@ def test_an_invalid_minimum_is_rejected(value: str) -> None:
 @pytest.mark.parametrize(("msg_type", "extra"), [("D", ""), ("D", "59=1|"), ("G", "")])
 def test_a_minimum_is_rejected_on_an_order_that_can_rest(msg_type: str, extra: str) -> None:
     reply = Client(Version.FIX_4_4).send(msg_type, f"{extra}110=1|")
-    assert reply.endswith("(MinQty(110)=1 on a Day or GTC limit order; omit it or send an IOC order)|")
+    assert reply.endswith("(MinQty(110)=1 on an order that can rest; omit it or send an IOC order)|")
 
 
 @pytest.mark.parametrize("version", Version)
