@@ -353,6 +353,19 @@ async def test_changed_settings_apply_from_the_next_logon() -> None:
 
 
 @on_uvloop
+async def test_default_self_trade_prevention_applies_to_orders_without_their_own() -> None:
+    async with venue() as running:
+        options = SessionOptions(self_trade_prevention="cancel_oldest")
+        await publish(running, SessionConfigured("ACME-1", "ACME", "order_entry", options=options))
+        acme = await running.logged_on()
+        await acme.order("A1", "buy 1 ALFA 1.00")
+        await acme.order("A2", "sell 1 ALFA 1.00")
+        await acme.send("D", "11=A3|55=ALFA|54=1|60=20260105-09:00:00|38=1|40=1|2964=1|")
+        reports = await acme.frames(5)
+        assert (values(reports, 11), values(reports, 150)) == (["A1", "A2", "A1", "A3", "A3"], [*"00404"])
+
+
+@on_uvloop
 async def test_removed_session_stays_removed_although_the_config_of_a_gateway_has_it() -> None:
     async with venue() as running:
         configured = SessionConfigured("ACME-1", "ACME", "order_entry")

@@ -67,6 +67,7 @@ def test_stop_limit_order_is_replaced_triggered_and_filled(market: Market) -> No
 def test_stop_order_is_replaced_without_a_price(market: Market) -> None:
     market.send("CL1", f"{BUY}38=3|40=3|99=10|")
     assert market.send("CL1", f"41=X1|{BUY}38=2|40=3|44=0|", "150 38 44 99", "G") == ["150=5 38=2 99=10.00"]
+    assert market.send("CL1", f"41=X2|{BUY}40=3|110=2|", "150 110", "G") == ["150=5 110=2"]
 
 
 @pytest.mark.parametrize("peak", ["111=2|", "1138=2|", "111=2|1138=2.0|"])

@@ -10,10 +10,19 @@ from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.registry import AnyRecord
 from exchange.records.trading.operator_commands import InstrumentHalted
-from exchange.records.trading.order_entry import OrderAttributes, OrderType, PossDupRequest, Side, TimeInForce
+from exchange.records.trading.order_entry import (
+    OrderAttributes,
+    OrderOptions,
+    OrderType,
+    PossDupRequest,
+    SelfTradeMode,
+    Side,
+    TimeInForce,
+)
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import OrderRejected, OrderStatus, Trade, TradeHalf
 from operations.history.record_text import payload_text, record_to_json, record_to_line
+from operations.inspection.trace import TraceEntry
 from tests.records import amend, new_order
 
 TIME = Nanoseconds(1_700_000_000_123_456_789)
@@ -31,6 +40,19 @@ ORDER_TEXT = (
 )
 HALF = TradeHalf("ACME", "ACME-1", b"", 5, "C1", NEW_ORDER.attributes, 100, 0, 1_005_000)
 TRADE = Trade(7, 1, TIME, 1, (1, 2, 1, 0), 10_050, 100, HALF, HALF)
+
+
+def test_order_options_are_shown_only_if_set() -> None:
+    options = OrderOptions(stop_price=10_000, expire_time=TIME, self_trade_mode=SelfTradeMode.DECREMENT)
+    assert payload_text(encode(amend(NEW_ORDER, options=options))).endswith(
+        " options={stop_price=10000 expire_time=2023-11-14T22:13:20.123456Z self_trade_mode=DECREMENT}}"
+    )
+
+
+def test_trace_shows_order_options_in_the_units_of_the_instrument() -> None:
+    order = amend(NEW_ORDER, options=OrderOptions(stop_price=10_000, max_floor=5, post_only=True))
+    texts = TraceEntry("sym-1", ORDER, "new_order", None, None, order).describe((1, 2, 1, 1))
+    assert [*texts.items()][-3:] == [("stop_price", "100.00"), ("max_floor", "0.5"), ("post_only", "True")]
 
 
 def test_json_has_times_in_integer_nanoseconds() -> None:
