@@ -43,8 +43,6 @@ class RejectReason(IntEnum):
     """TimeInForce(59) is not supported or, in a replace, is not valid for a resting order."""
     UNSUPPORTED_TERM = 16
     """The order has an unsupported attribute, such as a stop price or a display quantity."""
-    INVALID_EXPIRY = 80
-    """A GTD order has no ExpireTime(126) or ExpireDate(432), has both, or has expired; or another order has one."""
     PRICE_MISSING = 6
     """A limit order without Price(44)."""
     PRICE_MALFORMED = 7
@@ -59,6 +57,8 @@ class RejectReason(IntEnum):
     """OrderQty(38) is not a multiple of the instrument's lot."""
     QUANTITY_TOO_LARGE = 12
     """OrderQty(38) exceeds the instrument's maximum order size."""
+    INVALID_EXPIRY = 80
+    """A GTD order has no ExpireTime(126) or ExpireDate(432), has both, or has expired; or another order has one."""
     INVALID_STOP_PRICE = 81
     """StopPx(99) is missing from a stop or stop-limit order, or present in another order."""
     INVALID_MAX_FLOOR = 82
@@ -94,7 +94,7 @@ class RejectReason(IntEnum):
     TOO_MANY_OPEN_ORDERS = 89
     """The participant has its maximum number of open orders in this partition."""
     PRICE_BOUND_REQUIRED = 32
-    """A credit-checked participant sent a market order, and no price band is in effect to bound its price."""
+    """A credit-checked participant sent a market or stop order, and no price band or protection bounds its price."""
     INSUFFICIENT_CREDIT = 33
     """The order needs more than the unused part of the participant's budget in this partition."""
     TRADE_TOO_OLD = 120

@@ -60,7 +60,8 @@ class Executor:
         instrument = self._market.instruments[attributes.symbol]
         limit, time_in_force = attributes.price, attributes.time_in_force
         if attributes.order_type != LIMIT:
-            if limit is None and not order.price:  # a triggered stop order has its bound already
+            is_triggered = attributes.order_type == MARKET and attributes.options and attributes.options.stop_price
+            if limit is None and not is_triggered:  # a triggered stop keeps the bound at which it reserved credit
                 order.price = find_price_bound(attributes, instrument, order.participant in self._market.budgets) or 0
             limit = order.price or None
             if attributes.order_type in STOP_TYPES:
@@ -196,9 +197,10 @@ class Executor:
             self._remove(order, self._tape.write_expired(order))
 
     def end_day(self) -> None:
-        """Expire all orders except GTC and GTD orders, then restate those."""
+        """Expire the orders that end with the day, then restate the orders that carry over."""
+        past_dates = self._market.pop_past_dates(self._tape.now)
         for order in list(self._market.resting_orders()):
-            if order.attributes.time_in_force not in OVERNIGHT:
+            if order.attributes.time_in_force not in OVERNIGHT or order.position in past_dates:
                 self._remove(order, self._tape.write_expired(order))
         for order in self._market.resting_orders():
             self._tape.write_restated(order)

@@ -129,11 +129,15 @@ class Market:
             self.expire_dates.add(order, options.expire_date)
 
     def pop_expired_orders(self, now: int) -> list[Order]:
-        """Return the GTD orders that expire with a clock tick at `now`, by OrderID."""
+        """Return the GTD orders that expire at the start of a clock tick at `now`, by OrderID."""
         due = self.expire_times.pop_due(now)
-        if self.expire_dates:
-            due |= self.expire_dates.pop_due(self.day.find_date(now) - 1)
+        if self.day.next_end is None or now < self.day.next_end:  # otherwise they may still trade in the close
+            due |= self.pop_past_dates(now)
         return sorted(due.values(), key=_ORDER_ID)
+
+    def pop_past_dates(self, now: int) -> dict[int, Order]:
+        """Return the GTD orders whose ExpireDate precedes the trading day at `now`, by position."""
+        return self.expire_dates.pop_due(self.day.find_date(now) - 1) if self.expire_dates else {}
 
     def resting_orders(self) -> Iterator[Order]:
         """Yield all live orders, by instrument and then in the order of `Instrument.orders`."""
