@@ -360,7 +360,7 @@ async def test_default_self_trade_prevention_applies_to_orders_without_their_own
         acme = await running.logged_on()
         await acme.order("A1", "buy 1 ALFA 1.00")
         await acme.order("A2", "sell 1 ALFA 1.00")
-        await acme.send("D", "11=A3|55=ALFA|54=1|60=20260105-09:00:00|38=1|40=1|2964=1|")
+        await acme.send(acme.frame("D", "11=A3|55=ALFA|54=1|60=20260105-09:00:00|38=1|40=1|2964=1|"))
         reports = await acme.frames(5)
         assert (values(reports, 11), values(reports, 150)) == (["A1", "A2", "A1", "A3", "A3"], [*"00404"])
 
