@@ -2,8 +2,6 @@
 
 from dataclasses import dataclass
 
-from exchange.decoding.trade_window import REMEMBERED_TRADES
-
 
 @dataclass(frozen=True, slots=True)
 class LedgerLimits:
@@ -21,8 +19,6 @@ class LedgerLimits:
     """Maximum number of holds that one clock tick releases. The rest follow on later ticks."""
     remembered_reversals: int = 100_000
     """Number of reversed ids kept. Beyond it the lowest is dropped, and no transaction up to it can be reversed."""
-    remembered_trades: int = REMEMBERED_TRADES
-    """Number of latest trades whose entries are kept for a bust, per symbol partition. The matcher has the same key."""
     ledger_functions: int = 256
     """Maximum number of function names, including removed ones. Registering another is rejected."""
     function_values: int = 1_000_000

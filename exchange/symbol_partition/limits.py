@@ -13,7 +13,7 @@ class MatcherLimits:
     remembered_orders: int = REMEMBERED_ORDERS
     """Minimum number of used ClOrdIDs kept for duplicate detection, per participant and symbol partition."""
     remembered_trades: int = REMEMBERED_TRADES
-    """Number of latest trades that can be busted or corrected, per symbol partition."""
+    """Number of latest trades that can be busted or corrected, per symbol partition. The ledger gets it too."""
     stall_timeout_ms: int = 3_000
     """Maximum lag of a symbol partition. Beyond it, new orders and replaces are rejected."""
     tick_interval_ms: int = 1_000

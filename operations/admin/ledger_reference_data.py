@@ -17,7 +17,7 @@ from exchange.records.clearing.operations import DefineAsset, LedgerRefdata, dec
 from exchange.records.codec import encode, try_decode
 from exchange.records.partitions import CLEARING
 from exchange.records.positions import Position
-from exchange.records.trading.reference_data import STREAM, LimitSet, Listing
+from exchange.records.trading.reference_data import REMEMBERED_TRADES, STREAM, LimitSet, Listing
 from operations.admin.operator_peer import OperatorPeer
 from operations.config.assets import resolve_scales
 from operations.config.venue import Venue
@@ -42,6 +42,8 @@ def missing_limits(venue: Venue, published: Sequence[LedgerRefdata]) -> list[Lim
         return []
     in_force = {record.name: record.value for record in published if isinstance(record, LimitSet)}
     configured = asdict(venue.limits.select(LedgerLimits))
+    if venue.symbol_partitions:
+        configured[REMEMBERED_TRADES] = venue.limits.values[REMEMBERED_TRADES]
     return [LimitSet(name, value) for name, value in configured.items() if in_force.get(name) != value]
 
 

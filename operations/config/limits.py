@@ -36,7 +36,7 @@ GROUPS = (
     LedgerServiceLimits(),
     LedgerApiLimits(),
 )
-"""Every group of limits, with its defaults. Each field is a key. Groups that share a key must agree on its default."""
+"""Every group of limits, with its defaults. Each field is a key, so field names must be unique across groups."""
 
 DEFAULTS: dict[str, int] = {key: default for group in GROUPS for key, default in asdict(group).items()}
 """The default of each `[limits]` key."""

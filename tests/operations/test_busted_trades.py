@@ -83,4 +83,4 @@ async def test_every_component_follows_a_correction_and_a_bust(tmp_path: Path) -
 
 
 def read_body(frame: str) -> str:
-    return frame[frame.index("|37=") : frame.rindex("|10=")]
+    return frame[frame.index("|37=") :]

@@ -39,11 +39,12 @@ class Ledger:
         self._overrides: dict[str, int] = {}
 
     def set_limit(self, name: str, value: int) -> None:
-        """Set a field of LedgerLimits."""
-        self._overrides[name] = value
-        self.limits = replace(self.limits, **self._overrides)
+        """Set a field of LedgerLimits, or the matcher's limit `remembered_trades`."""
         if name == REMEMBERED_TRADES:
             self.trades.set_limit(value)
+        else:
+            self._overrides[name] = value
+            self.limits = replace(self.limits, **self._overrides)
 
     def apply(self, transaction: Transaction) -> None:
         """Apply the next transaction, whatever its status."""

@@ -35,8 +35,9 @@ from exchange.records.clearing.operations import (
 from exchange.records.clearing.statuses import Status
 from exchange.records.clearing.transactions import AccountOpened, AssetDefined, TransactionReversed
 from exchange.records.positions import skip_lost
+from exchange.records.trading.reference_data import REMEMBERED_TRADES
 
-_LIMIT_NAMES = tuple(field.name for field in fields(LedgerLimits))
+_LIMIT_NAMES = (*(field.name for field in fields(LedgerLimits)), REMEMBERED_TRADES)
 
 
 def execute_operation(builder: TransactionBuilder, operation: Operation, since: Savepoint = START) -> None:

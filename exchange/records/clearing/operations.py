@@ -135,7 +135,7 @@ class Submission(Payload, frozen=True, tag=Kind.SUBMISSION.value):
 
 
 LedgerRefdata = DefineAsset | LimitSet
-"""The records of the `refdata` stream. A LimitSet names a field of LedgerLimits."""
+"""The records of the `refdata` stream. A LimitSet names a field of LedgerLimits, or `remembered_trades`."""
 
 decode_submission: Callable[[bytes], Submission] = msgspec.msgpack.Decoder(Submission).decode
 """Decode and validate a submission. Raises one of DECODE_ERRORS if it is malformed."""

@@ -31,7 +31,7 @@ from exchange.records.trading.trade_tape import (
     Requester,
     StatusUnknown,
 )
-from exchange.records.trading.user_feed import FeedHeartbeat, Fill, Liquidity, decode_user_feed
+from exchange.records.trading.user_feed import FeedHeartbeat, Fill, FillAmended, Liquidity, decode_user_feed
 from gateway.fix.codec.outbound_frames import FrameEncoder
 from gateway.messages import value_texts
 from gateway.messages.execution_report import render
@@ -56,6 +56,8 @@ TOO_LARGE = amend(
 )
 FILL = Fill(57, 1, *ORDER_41, 4, 6, 3_957, 989, 3, Liquidity.ADDED, 2)
 LAST_FILL = amend(FILL, cum_qty=10, leaves_qty=0, notional=9_900, last_px=990, last_qty=6, liquidity=Liquidity.REMOVED)
+CORRECTED = FillAmended(70, 0, *ORDER_41, 4, 6, 3_960, 57, 2, TIME, 57, 1, 989, 3, 990, 3, Liquidity.ADDED, 1)
+BUSTED = amend(CORRECTED, cum_qty=0, leaves_qty=0, notional=0, quantity=0, ord_status=4)
 CANCELED = OrderCanceled(60, 0, *ORDER_41, 4, 0, 3_957, BY_CL1, CancelReason.REQUESTED)
 BY_ANOTHER = amend(CANCELED, requester=BY_CL2)
 UNSOLICITED = amend(CANCELED, requester=None, cum_qty=0, notional=0)
@@ -90,6 +92,13 @@ def report(record: Report, session: str = "CL1") -> tuple[str, str]:
 
 
 BODIES = [
+    *((amend(record, liquidity=liquidity), "CL1", "8",
+       f"37=sym-1-41|17=sym-1-70-0|{event}|11=A1|{ORDER}{totals}|{AT}19=sym-1-57-1|527=sym-1-57-T2|32=3|31=9.90|"
+       f"{liquidity_field}|75=20260105|")
+      for record, event, totals in [
+          (CORRECTED, "150=G|39=1", "151=6|14=4|6=9.9"), (BUSTED, "150=H|39=4", "151=0|14=0|6=0"),
+      ]
+      for liquidity, liquidity_field in [(Liquidity.ADDED, "851=1"), (Liquidity.AUCTION, "58=LIQUIDITY_AUCTION")]),
     (ACCEPTED, "CL1", "8", f"37=sym-1-41|17=sym-1-41-0|150=0|39=0|11=A1|{ORDER}151=10|14=0|6=0|{AT}"),
     (MARKET, "CL1", "8",
      f"37=sym-1-41|17=sym-1-41-0|150=0|39=0|11=A1|55=ABC|54=1|40=1|59=3|38=10|151=10|14=0|6=0|{AT}"),

@@ -88,8 +88,10 @@ class AmendmentHandler:
 def _convert_terms(command: AmendTrade, units: Units, old_price: int, old_quantity: int) -> tuple[int, int] | Reject:
     """Return the new price in ticks and quantity in lots, or why the command's are invalid."""
     tick, tick_decimals, lot, lot_decimals = units
-    price = old_price if command.price is None else Fraction(command.price) * 10**tick_decimals / tick
-    quantity = old_quantity if command.quantity is None else Fraction(command.quantity) * 10**lot_decimals / lot
+    price = old_price if command.price is None else Fraction(command.price) * Fraction(10**tick_decimals, tick)
+    quantity = (
+        old_quantity if command.quantity is None else Fraction(command.quantity) * Fraction(10**lot_decimals, lot)
+    )
     if price % 1:
         return Reject(RejectReason.PRICE_OFF_TICK, f"price {command.price} is not a multiple of the trade's tick size")
     if command.price is not None and not (quantity and 0 < price <= MAX_INT):
