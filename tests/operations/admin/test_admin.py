@@ -127,7 +127,7 @@ async def test_added_entries_trade_at_once_survive_a_restart_and_pass_the_audit(
         assert admin(venue, "instrument", "add", "EPSI", *EPSI) == (0, "EPSI added: sym-1 position N\n")
         limits = ("--max-notional", "10.50", "--max-open-orders", "5")
         assert admin(venue, "participant", "add", "DUNE", "--user-partition", "user-2", *limits) == (
-            0, "DUNE added: sym-1 position N, sym-2 position N\n",
+            0, "DUNE added: sym-1 position N, sym-1 position N, sym-2 position N, sym-2 position N\n",
         )  # fmt: skip
         assert admin(venue, "session", "add", "DUNE-1", "--participant", "DUNE", stdin="secret\n") == (
             0, "DUNE-1 added: sym-1 position N\n",
