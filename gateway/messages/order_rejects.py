@@ -117,12 +117,6 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "the request has a field that the venue does not support",
         "Omit the named tag. The venue does not ignore it, because that would change the meaning of the order.",
     ),
-    RejectReason.INVALID_EXPIRY: RejectMapping(
-        OTHER,
-        OTHER,
-        "ExpireTime(126) or ExpireDate(432) is not valid for this order",
-        "With 59=6, send exactly one of them, not in the past. Otherwise omit both.",
-    ),
     RejectReason.PRICE_MISSING: RejectMapping(OTHER, None, "a limit order needs Price(44)", "Send Price(44)."),
     RejectReason.PRICE_MALFORMED: RejectMapping(
         OTHER,
@@ -145,6 +139,12 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     ),
     RejectReason.QUANTITY_TOO_LARGE: RejectMapping(
         3, OTHER, "OrderQty(38) exceeds the maximum size", "Split the order."
+    ),
+    RejectReason.INVALID_EXPIRY: RejectMapping(
+        OTHER,
+        OTHER,
+        "ExpireTime(126) or ExpireDate(432) is not valid for this order",
+        "With 59=6, send exactly one of them, not in the past. Otherwise omit both.",
     ),
     RejectReason.INVALID_STOP_PRICE: RejectMapping(
         OTHER,

@@ -64,7 +64,7 @@ from gateway.order_entry.field_parsers import (
     SupportedValues,
     UnitParser,
 )
-from gateway.order_entry.order_options import AmountParser, lacks_options, parse_instructions
+from gateway.order_entry.order_options import ValueParser, lacks_options, parse_instructions
 
 SINGLE_REQUEST_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)
@@ -134,7 +134,7 @@ class _Listing:
         self.is_revised = self.symbol in listings.delisted or not isinstance(latest, InstrumentAdded)
         self.ticks = UnitParser(tick_mantissa, tick_decimals, PRICE_REJECTIONS)
         self.lots = UnitParser(lot_mantissa, lot_decimals, QUANTITY_REJECTIONS)
-        self.amounts = AmountParser(latest.units, self.lots)
+        self.option_values = ValueParser(latest.units, self.lots)
         pair = _CURRENCY_PAIR.fullmatch(symbol)
         self.base_currency = pair[1] if pair else b""
         """EUR for the symbol EUR/USD; empty if the symbol is not a currency pair."""
@@ -311,7 +311,7 @@ class RequestConverter:
             instructions = None if is_plain else parse_instructions(fields)
             price = listing.ticks[fields.get(b"44")] if order_type in _PRICED_TYPES else None
             quantity = listing.lots[fields.get(b"38")]
-            options = None if is_plain else listing.amounts.add_to(instructions, fields)
+            options = None if is_plain else listing.option_values.add_to(instructions, fields)
         except InvalidRequestError as error:
             partition = home_partition
             if error.reject_reason in UNIT_REJECTS and self._listings[symbol].is_revised:
@@ -405,7 +405,7 @@ def _build_change_request(
     instructions = None if is_plain else parse_instructions(fields)
     price = listing.ticks[fields[b"44"]] if is_priced and b"44" in fields else None
     quantity = listing.lots[fields[b"38"]] if b"38" in fields else None
-    options = None if is_plain else listing.amounts.add_to(instructions, fields)
+    options = None if is_plain else listing.option_values.add_to(instructions, fields)
     values = *shared, _get_text(fields, b"1"), side, order_type, time_in_force, quantity, price, options
     if listing.has_original_units and partition == listing.partition:  # OrderID(37) can name another partition
         return ReplaceOrder(*values)

@@ -1,7 +1,7 @@
 """Parses the optional attributes of orders and replaces. Sans-I/O.
 
 The matcher decides whether they suit the order type, the time in force and the trading phase. Parsing has two steps,
-because an invalid instruction takes precedence over an invalid price or quantity, and an invalid amount does not.
+because an unsupported instruction takes precedence over an invalid price or quantity, and the other errors do not.
 """
 
 from contextlib import suppress
@@ -45,36 +45,27 @@ def list_default_fields(options: SessionOptions) -> list[tuple[bytes, bytes]]:
 
 
 def parse_instructions(fields: Fields) -> OrderOptions | None:
-    """Parse the options that do not depend on the instrument; None if there are none. Raises InvalidRequestError."""
-    get = fields.get
-    return _parse_instructions(get(b"18"), get(b"2964"), get(b"2362"), get(b"126"), get(b"432"))
+    """Parse ExecInst and self-trade prevention; None if neither is given. Raises InvalidRequestError."""
+    return _parse_instructions(fields.get(b"18"), fields.get(b"2964"), fields.get(b"2362"))
 
 
 @lru_cache(maxsize=1_024)
-def _parse_instructions(
-    exec_inst: bytes | None, mode: bytes | None, owner: bytes | None, time: bytes | None, date: bytes | None
-) -> OrderOptions | None:
+def _parse_instructions(exec_inst: bytes | None, mode: bytes | None, owner: bytes | None) -> OrderOptions | None:
     exec_insts = [] if exec_inst is None else exec_inst.split(b" ")
     if exec_inst is not None and not _EXEC_INSTS.issuperset(exec_insts):
         raise _build_unsupported(b"ExecInst(18)=%b; omit it or send 1, 5 or 6", exec_inst)
     if mode is not None and mode not in _SELF_TRADE_MODES:
         raise _build_unsupported(b"SelfMatchPreventionInstruction(2964)=%b; send 1, 2, 3 or 100", mode)
-    if time is not None and not 0 < parse_timestamp(time) <= MAX_INT:
-        raise InvalidRequestError(RejectReason.INVALID_EXPIRY, time, b"send a future time before the year 2262")
-    if date is not None and parse_timestamp(date + b"-00:00:00") < 0:
-        raise InvalidRequestError(RejectReason.INVALID_EXPIRY, date, b"send a current or future date as YYYYMMDD")
     options = OrderOptions(
         post_only=_POST_ONLY in exec_insts,
-        expire_time=0 if time is None else parse_timestamp(time),
-        expire_date=0 if date is None else int(date),
         self_trade_mode=None if mode is None else _SELF_TRADE_MODES[mode],
         self_trade_id=None if owner is None else owner.decode("latin-1"),
     )
     return None if options == _NO_OPTIONS else options
 
 
-class AmountParser:
-    """Parses the options that are prices or quantities of one instrument. `lots` parses its OrderQty(38)."""
+class ValueParser:
+    """Parses the options that are prices, quantities or expiries, for one instrument. `lots` parses its OrderQty(38)."""
 
     def __init__(self, units: Units, lots: UnitParser) -> None:
         tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = units
@@ -83,13 +74,22 @@ class AmountParser:
         self._max_floors = UnitParser(lot_mantissa, lot_decimals, MAX_FLOOR_REJECTIONS)
 
     def add_to(self, options: OrderOptions | None, fields: Fields) -> OrderOptions | None:
-        """Add MinQty, StopPx and MaxFloor to the options of a valid order or replace. Raises InvalidRequestError."""
+        """Add these to the instructions of an otherwise valid order or replace. Raises InvalidRequestError."""
         min_qty = self._parse_min_qty(fields) if b"110" in fields else 0
+        time = _parse_expire_time(fields[b"126"]) if b"126" in fields else 0
+        date = _parse_expire_date(fields[b"432"]) if b"432" in fields else 0
         stop_price = self._parse_stop_price(fields) if b"99" in fields else 0
         max_floor = self._parse_max_floor(fields) if b"111" in fields or b"1138" in fields else 0
-        if not (min_qty or stop_price or max_floor):
+        if not (min_qty or time or date or stop_price or max_floor):
             return options
-        return replace(options or _NO_OPTIONS, min_qty=min_qty, stop_price=stop_price, max_floor=max_floor)
+        return replace(
+            options or _NO_OPTIONS,
+            min_qty=min_qty,
+            expire_time=time,
+            expire_date=date,
+            stop_price=stop_price,
+            max_floor=max_floor,
+        )
 
     def _parse_min_qty(self, fields: Fields) -> int:
         text = fields[b"110"]
@@ -115,6 +115,19 @@ class AmountParser:
             explanation = b"DisplayQty(1138) differs; send one of them"
             raise InvalidRequestError(RejectReason.INVALID_MAX_FLOOR, fields[b"111"], explanation)
         return max_floor
+
+
+def _parse_expire_time(text: bytes) -> int:
+    time = parse_timestamp(text)
+    if not 0 < time <= MAX_INT:
+        raise InvalidRequestError(RejectReason.INVALID_EXPIRY, text, b"send a future time before the year 2262")
+    return time
+
+
+def _parse_expire_date(text: bytes) -> int:
+    if parse_timestamp(text + b"-00:00:00") < 0:
+        raise InvalidRequestError(RejectReason.INVALID_EXPIRY, text, b"send a current or future date as YYYYMMDD")
+    return int(text)
 
 
 def _build_unsupported(template: bytes, value: bytes) -> InvalidRequestError:

@@ -42,7 +42,7 @@ class RejectReason(IntEnum):
     UNSUPPORTED_TIME_IN_FORCE = 5
     """TimeInForce(59) is not supported or, in a replace, is not valid for a resting order."""
     UNSUPPORTED_TERM = 16
-    """The order has an unsupported attribute, such as a stop price or a display quantity."""
+    """The order has an unsupported attribute, such as a peg or a start time."""
     PRICE_MISSING = 6
     """A limit order without Price(44)."""
     PRICE_MALFORMED = 7
