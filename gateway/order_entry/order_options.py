@@ -65,7 +65,7 @@ def _parse_instructions(exec_inst: bytes | None, mode: bytes | None, owner: byte
 
 
 class ValueParser:
-    """Parses the options that are prices, quantities or expiries, for one instrument. `lots` parses its OrderQty(38)."""
+    """Parses MinQty, the expiry, StopPx and MaxFloor for one instrument. `lots` parses its OrderQty(38)."""
 
     def __init__(self, units: Units, lots: UnitParser) -> None:
         tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = units
