@@ -187,7 +187,7 @@ def test_status_has_processes_partitions_decoders_sessions_and_health(venue: Run
     status = json.loads(ordinal("status", CONFIG, "--data", str(venue.data), "--json").stdout)
     assert sorted(status) == [
         "clocks", "decoders", "halted", "health", "history", "installed_versions", "kill_switches", "ledgers",
-        "partitions", "processes", "rejected_logons", "sessions",
+        "partitions", "phases", "processes", "rejected_logons", "sessions",
     ]  # fmt: skip
     assert status["history"] == [{"sequencer": "sequencer", "history": "keep", "free_point": 0, "segments": 0}]
     assert {decoder["name"]: decoder["version"] for decoder in status["decoders"]} == status["installed_versions"]
@@ -246,7 +246,7 @@ def test_tail_shows_the_requested_records(venue: RunningVenue) -> None:
         *["instrument_added"] * 2,
         *["participant_added"] * 3,
         *["drop_copy_scope_set"] * 2,
-        "limit_set",
+        *["limit_set"] * 2,
         *["session_configured"] * 5,
     ]
     live = ordinal("tail", CONFIG, "sym-1", "--data", data, "--level", "sequenced", "--to", "7", "--json")
@@ -259,10 +259,10 @@ def test_tail_last_shows_the_latest_records(venue: RunningVenue) -> None:
         return [json.loads(line)["position"] for line in done.stdout.splitlines()]
 
     refdata = positions("--stream", "refdata")
-    assert len(refdata) == 15
+    assert len(refdata) == 16
     assert positions("--stream", "refdata", "--last", "3") == refdata[-3:]
-    assert positions("--stream", "refdata", "--last", "16") == refdata
-    assert positions("--stream", "refdata", "--last", "15", "--from", str(refdata[5])) == refdata[5:]
+    assert positions("--stream", "refdata", "--last", "17") == refdata
+    assert positions("--stream", "refdata", "--last", "16", "--from", str(refdata[5])) == refdata[5:]
     assert positions("--last", "3", "--to", "9") == [6, 7, 8]
     assert positions("--last", "3", "--to", "9", "--follow") == [6, 7, 8]
     log = venue.data / "log"
