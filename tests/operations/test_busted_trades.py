@@ -33,7 +33,7 @@ async def test_every_component_follows_a_correction_and_a_bust(tmp_path: Path) -
 
         code, printed = admin(venue, "correct", first, "--price", "10.25", "--quantity", "30")
         assert (code, printed.partition(":")[0]) == (0, f"{first} corrected")
-        back_office.start()  # it recovers the earlier reports, and receives the bust live
+        back_office.start()  # it must obtain the earlier reports too
         back_office.wait_until_healthy()
         assert admin(venue, "bust", second, "--why", "off-market")[0] == 0
         reports = await acme.until("|150=H|")

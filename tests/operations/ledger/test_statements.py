@@ -7,10 +7,13 @@ from datetime import UTC, date, datetime
 from pathlib import Path
 
 import pytest
+from msgspec.structs import astuple
 
 from exchange.clearing.service.errors import HistoryUnavailableError, NotFoundError
 from exchange.hosting.history import open_local_history
 from exchange.records.clearing.operations import DefineAsset, Deposit, PlaceHold, Submission
+from exchange.records.clearing.trades import TradeBusted
+from exchange.records.trading.reference_data import LimitSet
 from operations.ledger.statements import write_statement
 from tests.exchange.clearing.partition import TRADE
 from tests.exchange.clearing.service.harness import LedgerVenue, funded_venue, transfers
@@ -83,6 +86,18 @@ async def test_a_new_account_opens_at_zero_and_a_trade_has_its_fix_id(venue: Led
     assert "'@external,USD,closing,,-100.00,0.00" in rows
     with pytest.raises(NotFoundError):
         read_statement(venue, 1, "ACME")
+
+
+async def test_a_bust_has_the_id_of_its_trade(venue: LedgerVenue) -> None:
+    await venue.publish("refdata", LimitSet("remembered_trades", 10))
+    await venue.publish("trades/sym-1", TRADE)
+    await venue.publish("trades/sym-1", TradeBusted(*astuple(TRADE)))
+    await venue.service.submit(transfers(1))
+    assert read_statement(venue, 2, "ACME")[0][-3:] == [
+        "ACME,USD,entry,31.50,0.00,0.00,9,2100-01-02T00:00:00.000000Z,trade_busted,sym-1-7-T1",
+        "ACME,ALFA,closing,,0,0",
+        "ACME,USD,closing,,0.00,0.00",
+    ]
 
 
 async def test_unsettled_transactions_are_left_out(venue: LedgerVenue) -> None:

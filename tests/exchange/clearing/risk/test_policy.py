@@ -10,7 +10,8 @@ from exchange.records.clearing.operations import Chain, DefineAsset, Deposit, Op
 from exchange.records.clearing.statuses import AlertReason, Status
 from exchange.records.clearing.transactions import Transaction, decode_transaction
 from exchange.records.codec import Payload
-from exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, LimitSet
 from exchange.records.trading.trade_tape import OrderRejected, decode_tape
 from tests.exchange.clearing.functions.modules import load_example
 from tests.exchange.clearing.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
@@ -72,6 +73,21 @@ def test_proceeds_become_usable(venue: CreditVenue) -> None:
     venue.order("ACME", "BETA", BUY, 1, 300)
     assert is_accepted(venue, "BETA", SELL, 300)
     assert budgets(venue) == [650, 550]
+
+
+def test_budgets_follow_a_correction_and_a_bust(venue: CreditVenue) -> None:
+    for name in (*SYMBOL_PARTITIONS, "clearing"):
+        venue.put(name, "refdata", LimitSet("remembered_trades", 10))
+    venue.order("ACME", "BETA", SELL, 1, 100)
+    assert is_accepted(venue, "BETA", BUY, 100)
+    partition = INSTRUMENTS["BETA"][0]
+    cause = decode_tape(venue.logs[partition].streams["tape"][-1]).cause
+    for price, quantity, funds in (("4.00", None, 600), (None, "0", 1000)):
+        venue.put(partition, "operator", AmendTrade(cause, 1, price, quantity, "jane", "error"))
+        venue.run()
+        balances = venue.stages["transactor:clearing"].decoder.ledger.state.accounts["DUNE"].balances
+        assert (sum(budgets(venue)), balances["USD"]) == (funds, (funds, funds))
+    assert not is_accepted(venue, "BETA", SELL, 100)  # the budget for what it had bought was recalled
 
 
 @pytest.mark.parametrize(("price", "expected"), [(700, [200, 800]), (900, [100, 900])])
