@@ -1,0 +1,207 @@
+"""The reference matcher's continuous trading: order types, self-trade prevention, icebergs and stops."""
+
+from collections import Counter
+from typing import Any
+
+from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.order_entry import SelfTradeMode
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.trade_tape import OrderReduced, OrderTriggered, Trade
+from tests.exchange.symbol_partition.matching.oracle_books import (
+    AT_THE_CLOSE,
+    BUY,
+    FILL_OR_KILL,
+    IMMEDIATE_OR_CANCEL,
+    LIMIT,
+    MARKET,
+    SELL,
+    STOP,
+    STOP_LIMIT,
+    UNSOLICITED,
+    Place,
+    SlowInstrument,
+    SlowOrder,
+    sign,
+)
+from tests.exchange.symbol_partition.matching.oracle_limits import SlowLimits
+
+FILL_OR_KILL_LEVELS = 1_000
+MAX_CHECKED_ORDERS = 10_000
+MAX_REFILLS = 100
+MAX_TRIGGERED_STOPS = 1_000
+
+
+class SlowTrading(SlowLimits):
+    """Adds matching to the books."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.stops_executed = 0
+        """The number of stops that the current input has executed."""
+        self.reached: Counter[str] = Counter()
+        """How often each rule applied that leaves no record of its own on the tape."""
+
+    def opposite(self, order: SlowOrder) -> list[SlowOrder]:
+        return self.queue(order.symbol, SELL if order.side == BUY else BUY)
+
+    def place_order(self, order: SlowOrder) -> list[Any]:
+        """Process an accepted order, or one that a replace has cost its priority."""
+        instrument = self.instruments[order.symbol]
+        if order.order_type in (STOP, STOP_LIMIT):
+            self.move(order, Place.AWAITING_TRIGGER)
+            return []
+        if order.time_in_force == AT_THE_CLOSE and instrument.phase != TradingPhase.CLOSING_AUCTION:
+            self.move(order, Place.AWAITING_CLOSE)
+            return []
+        if instrument.phase != TradingPhase.CONTINUOUS:
+            return self.rest(order)
+        return self.execute(order) + self.execute_stops(instrument)
+
+    def rest(self, order: SlowOrder, traded: int = 0) -> list[Any]:
+        """Put an order at the back of its queue. `traded` is the quantity that it has just traded on entry."""
+        if order.price is None:
+            self.move(order, Place.AUCTION_QUEUE)
+            return []
+        self.move(order, Place.BOOK)
+        if peak := order.terms.max_floor:
+            order.peak = peak - traded % peak
+        is_continuous = self.instruments[order.symbol].phase == TradingPhase.CONTINUOUS
+        return [] if order.is_plain and is_continuous else [self.display(order)]
+
+    def price_bound(self, order: SlowOrder) -> int | None:
+        """Return the worst price at which an order without a limit price may trade."""
+        instrument, makers, bounds = self.instruments[order.symbol], self.opposite(order), []
+        if instrument.options.protection_ticks and makers:
+            start = order.terms.stop_price or makers[0].price
+            bounds.append(start - sign(order.side) * instrument.options.protection_ticks)
+        if order.participant in self.credit_checked and not order.terms.stop_price and instrument.band:
+            bounds.append(instrument.band[-1 if order.side == BUY else 0])
+        return max(bounds, key=lambda bound: sign(order.side) * bound, default=None)
+
+    def execute(self, order: SlowOrder) -> list[Any]:
+        """Match an incoming order, and rest or cancel its remainder."""
+        instrument, bound = self.instruments[order.symbol], self.price_bound(order)
+        band = instrument.band if instrument.options.volatility_auction_s else None
+        order.place, filled_before = Place.INCOMING, order.cum_qty
+        is_fill_or_kill = order.time_in_force == FILL_OR_KILL
+        minimum = order.leaves if is_fill_or_kill else order.terms.min_qty
+        if minimum and self.count_tradable(order, bound, band) < minimum:
+            reason = CancelReason.FILL_OR_KILL if is_fill_or_kill else CancelReason.MIN_QTY_NOT_MET
+            return [self.mark_canceled(order, UNSOLICITED, reason)]
+        tape = self.match(order, bound, band)
+        if order.leaves == 0:
+            if order.terminal_status is None:
+                self.use(order.participant, order.cl_ord_id, order.position)
+            return tape
+        if any(order.accepts_price(maker.price, bound) for maker in self.opposite(order)):
+            duration_s = instrument.options.volatility_auction_s
+            tape.append(self.publish_phase(instrument, TradingPhase.VOLATILITY_AUCTION, duration_s))
+        if order.order_type == MARKET:
+            self.reached["price bound"] += bool(self.opposite(order))
+            return [*tape, self.mark_canceled(order, UNSOLICITED, CancelReason.MARKET_REMAINDER)]
+        if order.time_in_force == IMMEDIATE_OR_CANCEL:
+            return [*tape, self.mark_canceled(order, UNSOLICITED, CancelReason.IMMEDIATE_REMAINDER)]
+        return tape + self.rest(order, order.cum_qty - filled_before)
+
+    def reachable(self, order: SlowOrder, bound: int | None, band: range | None) -> list[SlowOrder]:
+        """Return the opposite orders up to the first whose price the order may not trade at."""
+        makers = []
+        for maker in self.opposite(order):
+            if not order.accepts_price(maker.price, bound) or (band is not None and maker.price not in band):
+                break
+            makers.append(maker)
+        return makers
+
+    def count_tradable(self, order: SlowOrder, bound: int | None, band: range | None) -> int:
+        """Return the quantity that counts for FOK and MinQty."""
+        makers = self.reachable(order, bound, band)
+        prices = list(dict.fromkeys(maker.price for maker in makers))
+        self.reached["level bound"] += len(prices) > FILL_OR_KILL_LEVELS
+        makers = [maker for maker in makers if maker.price in prices[:FILL_OR_KILL_LEVELS]]
+        mode = prevention_of(order)
+        if mode is None:
+            return sum(maker.leaves for maker in makers)
+        self.reached["order bound"] += len(makers) > MAX_CHECKED_ORDERS
+        makers = makers[:MAX_CHECKED_ORDERS]
+        own = [maker for maker in makers if is_own(order, maker)]
+        if mode == SelfTradeMode.CANCEL_OLDEST or not own:
+            return sum(maker.leaves for maker in makers if maker not in own)
+        self.reached["minimum with prevention"] += 1
+        ahead = makers[: makers.index(own[0])]
+        return sum(maker.displayed if maker.price == own[0].price else maker.leaves for maker in ahead)
+
+    def match(self, taker: SlowOrder, bound: int | None, band: range | None) -> list[Any]:
+        tape: list[Any] = []
+        refills = 0
+        while taker.leaves and (makers := self.reachable(taker, bound, band)):
+            maker = makers[0]
+            if prevention_of(taker) and is_own(taker, maker):
+                tape += self.prevent(taker, maker)
+                continue
+            lots = min(taker.leaves, maker.displayed if refills < MAX_REFILLS else maker.leaves)
+            self.reached["refill bound"] += lots > maker.displayed
+            tape.append(self.fill(Trade, maker, taker, maker.price, lots))
+            self.trigger_stops(self.instruments[maker.symbol], maker.price)
+            maker.peak -= lots
+            if maker.leaves == 0:
+                self.use(maker.participant, maker.cl_ord_id, maker.position)
+            elif maker.terms.max_floor and maker.peak <= 0:
+                refills += 1
+                self.reached["refill"] += 1
+                tape += self.rest(maker)
+        return tape
+
+    def prevent(self, taker: SlowOrder, maker: SlowOrder) -> list[Any]:
+        mode, lots = prevention_of(taker), min(taker.leaves, maker.leaves)
+        self.reached[mode.name] += 1
+        affected = {SelfTradeMode.CANCEL_NEWEST: [taker], SelfTradeMode.CANCEL_OLDEST: [maker]}
+        tape: list[Any] = []
+        for order in affected.get(mode, [maker, taker]):
+            if mode != SelfTradeMode.DECREMENT or order.leaves == lots:
+                tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.SELF_TRADE))
+                continue
+            displayed = order.displayed
+            order.quantity -= lots
+            tape.append(OrderReduced(*self.report(order)))
+            if order is maker and not order.is_plain and order.displayed != displayed:
+                tape.append(self.display(order))
+        return tape
+
+    def trigger_stops(self, instrument: SlowInstrument, price: int) -> None:
+        stops = [
+            order
+            for order in self.live(instrument.symbol, Place.AWAITING_TRIGGER)
+            if has_reached(price, order.side, order.terms.stop_price)
+        ]
+        stops.sort(key=lambda order: (order.side != BUY, -sign(order.side) * order.terms.stop_price, order.priority))
+        for order in stops:
+            self.move(order, Place.TRIGGERED)
+
+    def execute_stops(self, instrument: SlowInstrument) -> list[Any]:
+        tape: list[Any] = []
+        while instrument.phase == TradingPhase.CONTINUOUS and (queued := self.live(instrument.symbol, Place.TRIGGERED)):
+            if self.stops_executed == MAX_TRIGGERED_STOPS:
+                self.reached["stop bound"] += 1
+                break
+            self.stops_executed += 1
+            order = min(queued, key=lambda order: order.priority)
+            order.order_type = MARKET if order.order_type == STOP else LIMIT
+            tape.append(OrderTriggered(*self.report(order)))
+            if order.price is not None and instrument.rejects_price(order.price):
+                tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.STOP_OUTSIDE_BAND))
+            else:
+                tape += self.execute(order)
+        return tape
+
+
+def has_reached(price: int, side: int, stop_price: int) -> bool:
+    return price >= stop_price if side == BUY else price <= stop_price
+
+
+def prevention_of(order: SlowOrder) -> SelfTradeMode | None:
+    has_id = order.terms.self_trade_id is not None
+    return order.terms.self_trade_mode or (SelfTradeMode.CANCEL_NEWEST if has_id else None)
+
+
+def is_own(taker: SlowOrder, maker: SlowOrder) -> bool:
+    return maker.participant == taker.participant and taker.terms.self_trade_id in (None, maker.terms.self_trade_id)
