@@ -1,11 +1,13 @@
 """A slow, simple reference matcher, written from docs/members/rules.md. It keeps all orders in one list.
 
 It recomputes by scanning instead of keeping indexes. It shares only the record classes and enumerations with the real
-matcher, and assumes well-formed input.
+matcher, and assumes well-formed input. This module has the requests, the calendar and the sessions; the other rules
+are in the modules `oracle_*`.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any
 
@@ -15,7 +17,9 @@ from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
 from exchange.records.trading.moved_orders import ClOrdIdsMoved
 from exchange.records.trading.operator_commands import (
+    AmendTrade,
     CancelOnBehalf,
+    PhaseSet,
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
@@ -47,10 +51,15 @@ from exchange.records.trading.reference_data import (
     LimitSet,
     Listing,
     ParticipantAdded,
+    ParticipantLimitsSet,
+    ScheduleSet,
     Units,
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
+    AuctionIndicated,
+    OrderDisplayed,
+    TradeAmended,
     CancelRejected,
     CommandRejected,
     ConnectionStateReported,
@@ -75,95 +84,31 @@ from exchange.records.trading.trade_tape import (
     TradingPhase,
 )
 from exchange.records.trading.zone_offsets import ZoneOffsets
+from tests.exchange.symbol_partition.matching.oracle_amendments import SlowAmendments
+from tests.exchange.symbol_partition.matching.oracle_auctions import SlowAuctions
+from tests.exchange.symbol_partition.matching.oracle_books import (ANY_TEXT, AT_THE_CLOSE, AT_THE_OPENING, AUCTIONS, BUY, DAY, EXPIRED, FILL_OR_KILL, GOOD_TILL_CANCEL, GOOD_TILL_DATE, IMMEDIATE_OR_CANCEL, LIMIT, MARKET, MARKET_TO_LIMIT, NO_TERMS, SECOND, SELL, STOP, STOP_LIMIT, UNSOLICITED, Place, SlowInstrument, SlowOrder, UsedIds, book_of, first_time_at, sign)
+from tests.exchange.symbol_partition.matching.oracle_acceptance import validate_change, validate_phase, validate_replace_terms, validate_terms
+from tests.exchange.symbol_partition.matching.oracle_trading import has_reached
 
-BUY, SELL = 1, 2
-MARKET, LIMIT = 1, 2
-DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL = 0, 1, 3, 4
-NEW, PARTLY_FILLED, FILLED, CANCELED, EXPIRED = 0, 1, 2, 4, 12
-SECOND = 1_000_000_000
-UNSOLICITED = None
 ELSEWHERE = -2
 """The position of an order that was entered in another partition."""
-FILL_OR_KILL_LEVELS = 1_000
 GATEWAY_TIMEOUT_TICKS = 30
 MAX_TRACKED_CONNECTIONS = 16
 ADMISSION_REJECTS = (RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED)
-
-
-@dataclass
-class SlowInstrument:
-    symbol: str
-    units: Units
-    max_order_qty: int
-    price_band: int | None
-    first_units: Units
-    delisted: bool = False
-    halted: bool = False
-    last_price: int | None = None
-
-    def is_outside_band(self, price: int) -> bool:
-        if self.price_band is None or self.last_price is None:
-            return False
-        return abs(price - self.last_price) > max(1, self.last_price * self.price_band // 10_000)
-
-
-@dataclass
-class SlowOrder:
-    """An order and its fills. `priority` is the position of the input that set its time priority."""
-
-    participant: str
-    session: str
-    route: bytes
-    position: int
-    cl_ord_id: str
-    account: str | None
-    symbol: str
-    side: int
-    order_type: int
-    time_in_force: int
-    quantity: int
-    price: int | None
-    options: OrderOptions | None
-    priority: int
-    units: Units
-    fills: list[tuple[int, int]] = field(default_factory=list)
-    terminal_status: int | None = None
-    cancel_id: str | None = None
-
-    @property
-    def cum_qty(self) -> int:
-        return sum(lots for _, lots in self.fills)
-
-    @property
-    def notional(self) -> int | str:
-        total = sum(price * lots for price, lots in self.fills)
-        return total if total < 2**64 else str(total)
-
-    @property
-    def leaves(self) -> int:
-        return self.quantity - self.cum_qty if self.terminal_status is None else 0
-
-    @property
-    def state(self) -> int:
-        if self.terminal_status is not None:
-            return self.terminal_status
-        if self.leaves == 0:
-            return FILLED
-        return PARTLY_FILLED if self.fills else NEW
-
-    def accepts_price(self, price: int) -> bool:
-        """Return whether the order may trade at `price`."""
-        if self.price is None:
-            return True
-        return price <= self.price if self.side == BUY else price >= self.price
-
-    def identity(self) -> tuple[Any, ...]:
-        """Return the fields from participant to attributes, which all reports on an order share."""
-        attributes = OrderAttributes(*(getattr(self, name) for name in OrderAttributes.__struct_fields__))
-        return self.participant, self.session, self.route, self.position, self.cl_ord_id, attributes
-
-    def half(self) -> TradeHalf:
-        return TradeHalf(*self.identity(), self.cum_qty, self.leaves, self.notional)
+UNIT_REJECTS = (
+    RejectReason.PRICE_OFF_TICK,
+    RejectReason.QUANTITY_OFF_LOT,
+    RejectReason.INVALID_STOP_PRICE,
+    RejectReason.INVALID_MAX_FLOOR,
+)
+FREELY_WORDED = (
+    RejectReason.UNSUPPORTED_ORDER_TYPE,
+    RejectReason.UNSUPPORTED_TIME_IN_FORCE,
+    RejectReason.UNSUPPORTED_TERM,
+    RejectReason.PRICE_BOUND_REQUIRED,
+    *(reason for reason in RejectReason if RejectReason.INVALID_EXPIRY <= reason <= RejectReason.TOO_MANY_OPEN_ORDERS),
+)
+"""The rejects whose detail the rules do not specify."""
 
 
 @dataclass
@@ -179,30 +124,11 @@ class SlowConnection:
     is_over: bool = False
 
 
-@dataclass
-class UsedIds:
-    """A participant's remembered ids, each with the position of the order that had it, if any."""
-
-    older: list[tuple[str, int | None]] = field(default_factory=list)
-    younger: list[tuple[str, int | None]] = field(default_factory=list)
-
-    moved: list[tuple[str, int | None]] = field(default_factory=list)
-    """The entries that came from another partition. They keep no order in memory."""
-    moved_in: int = 0
-    """The number of those in `younger`."""
-
-    def all(self) -> list[tuple[str, int | None]]:
-        return self.older + self.younger
-
-
-class SlowMatcher:
+class SlowMatcher(SlowAuctions, SlowAmendments):
     """The reference matcher for one symbol partition."""
 
     def __init__(self) -> None:
-        self.instruments: dict[str, SlowInstrument] = {}
-        self.used: dict[str, UsedIds] = {}
-        self.orders: list[SlowOrder] = []
-        self.remembered_orders = 100_000
+        super().__init__()
         self.kill_switches: list[tuple[KillScope, str]] = []
         self.sender = "", ""
         """The participant and session of the current request."""
@@ -211,8 +137,7 @@ class SlowMatcher:
         """The date that was in progress at the last change of the calendar, and its end."""
         self.day_end: int | None = None
         self.days_ended_until = 0
-        self.day_is_over = False
-        self.position = self.event_time = self.now = 0
+        self.overdue_day_end: int | None = None
         self.stall_timeout_ms: int | None = None
         self.ticks = self.ticks_before_epoch = 0
         self.tick_interval_ms = 100
@@ -230,8 +155,19 @@ class SlowMatcher:
     def apply(self, position: int, event_time: int, now: int, stream: str, request: Any) -> list[Any]:
         """Apply one input and return its tape records."""
         self.position, self.event_time, self.now = position, event_time, now
+        self.trade_number = self.stops_executed = 0
+        tape = assign_ordinals(self.dispatch(stream, request))
+        self.ordinals |= {(position, record.number): record.ordinal for record in tape if isinstance(record, Trade)}
+        return tape
+
+    def dispatch(self, stream: str, request: Any) -> list[Any]:
+        if stream == "credit":
+            self.on_instruction(request)
+            return []
+        if isinstance(request, ScheduleSet):
+            return self.set_schedule(request.schedule)
         if isinstance(request, Listing | InstrumentDelisted):
-            return assign_ordinals(self.on_listing(request))
+            return self.on_listing(request)
         if isinstance(request, ClOrdIdsMoved):
             self.on_moved_ids(request)
             return []
@@ -239,7 +175,7 @@ class SlowMatcher:
             self.on_reference_data(request)
             return []
         if stream == "clock":
-            return assign_ordinals(self.tick() + self.cancel_disconnected())
+            return self.tick()
         if stream == "operator":
             return self.apply_command(request)
         if stream == "epochs":
@@ -252,25 +188,25 @@ class SlowMatcher:
         self.sender = participant, session
         match request:
             case NewOrder() | ReplaceOrder() if self.is_late(participant, request):
-                detail = f"delay {(now - event_time) // 10**6} ms, limit {self.stall_timeout_ms} ms"
+                detail = f"delay {(self.now - self.event_time) // 10**6} ms, limit {self.stall_timeout_ms} ms"
                 reject = self.reject_order if isinstance(request, NewOrder) else self.reject_request
                 return [reject(participant, session, request, RejectReason.LATE_ORDER, detail)]
             case NewOrder():
-                return assign_ordinals(self.enter(participant, session, request))
+                return self.enter(participant, session, request)
             case CancelOrder():
                 return self.cancel(participant, session, request)
             case ReplaceOrder():
-                return assign_ordinals(self.replace(participant, session, request))
+                return self.replace(participant, session, request)
             case StatusRequest():
                 return [self.report_status(participant, session, request)]
             case MassCancel() | MassStatusRequest():
-                return assign_ordinals(self.on_mass_request(participant, session, request))
+                return self.on_mass_request(participant, session, request)
             case ScopedStatusRequest():
                 return self.on_scoped_request(participant, stream, request)
             case PossDupRequest():
                 return self.on_poss_dup(participant, session, stream, request)
             case SessionConnected() | SessionDisconnected() | DisconnectCompleted():
-                return assign_ordinals(self.on_connection_record(participant, session, request))
+                return self.on_connection_record(participant, session, request)
             case InvalidOrder():
                 reject_reason, detail = self.choose_reject_reason(participant, request)
                 return [self.reject_order(participant, session, request, reject_reason, detail)]
@@ -285,14 +221,6 @@ class SlowMatcher:
         is_new = participant in self.used and not self.is_duplicate(participant, request.cl_ord_id)
         return is_new and self.now - self.event_time > self.stall_timeout_ms * 10**6
 
-    def head(self) -> tuple[int, int, int]:
-        """Return the leading fields of a tape record. `assign_ordinals` sets the ordinal later."""
-        return self.position, 0, self.now
-
-    def report(self, order: SlowOrder) -> tuple[Any, ...]:
-        """Return the leading fields of an OrderReport."""
-        return *self.head(), *order.identity(), order.units, order.cum_qty, order.leaves, order.notional
-
     # Reference data, ticks, the operator
 
     def on_listing(self, record: Listing | InstrumentDelisted) -> list[Any]:
@@ -302,28 +230,30 @@ class SlowMatcher:
             reason = RejectReason.INSTRUMENT_DELISTED if old else RejectReason.UNKNOWN_SYMBOL
             return [self.reject_command(reason, symbol)]
         if isinstance(record, InstrumentDelisted):
-            old.delisted, old.halted = True, False
             tape = self.cancel_all(symbol, CancelReason.INSTRUMENT_MOVED if record.moved_to else CancelReason.DELISTED)
-            return [*tape, InstrumentStateChanged(*self.head(), symbol, TradingPhase.DELISTED)]
+            return [*tape, self.publish_phase(old, TradingPhase.DELISTED)]
         if is_listed and not isinstance(record, InstrumentChanged):
             reject = self.reject_command(RejectReason.NOTHING_TO_DO, f"{symbol} is listed already")
             return [] if isinstance(record, InstrumentAdded) else [reject]
-        settings = record.units, record.max_order_qty, record.options.price_band_bps
-        new = self.instruments[symbol] = SlowInstrument(symbol, *settings, old.first_units if old else record.units)
+        first_units = old.first_units if old else record.units
+        new = SlowInstrument(symbol, record.units, record.max_order_qty, record.options, first_units, TradingPhase.HALTED)
+        tape = []
         if old is None and isinstance(record, InstrumentAdded):
-            return []
-        tape, new.halted = [], True
+            self.instruments[symbol] = new
+            published = self.publish_phase(new, self.scheduled_phase)
+            return [] if new.phase == TradingPhase.CONTINUOUS else [published]
         if is_listed and old.units == new.units:
-            new.halted, new.last_price = old.halted, None if old.price_band is None else old.last_price
+            new = replace(old, max_order_qty=record.max_order_qty, options=record.options)
+            new.band_center = old.band_center if old.band else None
         elif is_listed:
-            tape = [] if old.halted else [InstrumentStateChanged(*self.head(), symbol, TradingPhase.HALTED)]
+            tape = [] if old.halted else [self.publish_phase(old, TradingPhase.HALTED)]
             tape += self.cancel_all(symbol, CancelReason.INSTRUMENT_CHANGED)
-        phase = TradingPhase.HALTED if new.halted else TradingPhase.CONTINUOUS
-        return [*tape, ListingChanged(*self.head(), symbol, phase, *settings, symbol, "USD")]
+        self.instruments[symbol] = new
+        settings = record.units, record.max_order_qty, record.options.price_band_bps
+        return [*tape, ListingChanged(*self.head(), symbol, new.phase, *settings, symbol, "USD")]
 
     def cancel_all(self, symbol: str, reason: CancelReason) -> list[Any]:
-        orders = self.queue(symbol, BUY) + self.queue(symbol, SELL)
-        return [self.mark_canceled(order, UNSOLICITED, reason) for order in orders]
+        return [self.mark_canceled(order, UNSOLICITED, reason) for order in self.all_live(symbol)]
 
     def on_moved_ids(self, record: ClOrdIdsMoved) -> None:
         used = self.used[record.participant]
@@ -341,6 +271,12 @@ class SlowMatcher:
         match added:
             case ParticipantAdded() if added.participant not in self.used:
                 self.used[added.participant] = UsedIds()
+                if added.options.credit_check:
+                    self.credit_checked.add(added.participant)
+            case ParticipantLimitsSet():
+                self.limits[added.participant] = added
+            case LimitSet(name="remembered_trades"):
+                self.set_trade_window(added.value)
             case AccountAdded() if all(account != added.account for account, _ in self.accounts):
                 self.accounts.append((added.account, added.participant))
             case LimitSet(name="remembered_orders"):
@@ -350,11 +286,11 @@ class SlowMatcher:
             case LimitSet(name="tick_interval_ms", value=100 | 200 | 500 | 1000):
                 self.tick_interval_ms = added.value
             case DayEndSet():
-                self.day_is_over = self.is_day_over()  # an end of day that has already passed still applies
+                self.overdue_day_end = self.day_ended_at()  # an end of day that has already passed still applies
                 self.day_end, self.days_ended_until = added.time_of_day, self.now
                 self.zone, self.carried = ZoneOffsets("UTC"), None
             case CalendarSet():
-                self.day_is_over = self.is_day_over()
+                self.overdue_day_end = self.day_ended_at()
                 today, old_end = self.today()
                 self.day_end, self.zone, self.days_ended_until = added.time_of_day, added.zone, self.now
                 new_end = self.end_of(today)
@@ -362,48 +298,63 @@ class SlowMatcher:
 
     def end_of(self, date: int) -> int:
         """Return the first time at which the local clocks have reached a date's day end."""
-        local = date * 86_400 + (self.day_end or 86_400)
-        periods = [(0, self.zone.first_offset), *self.zone.transitions]
+        return first_time_at(self.zone, date * 86_400 + (self.day_end or 86_400))
 
-        def clock(time: int) -> int:
-            return time + [offset for since, offset in periods if since <= time][-1]
-
-        candidates = [time for since, offset in periods for time in (since, local - offset)]
-        return min(time for time in candidates if clock(time) >= local) * SECOND
-
-    def list_day_ends(self) -> list[tuple[int, int]]:
-        """Return the dates around the current time, each with its end."""
-        dates = range(self.now // (86_400 * SECOND) - 3, self.now // (86_400 * SECOND) + 4)
+    def list_day_ends(self, time: int) -> list[tuple[int, int]]:
+        """Return the dates around a time, each with its end."""
+        dates = range(time // (86_400 * SECOND) - 3, time // (86_400 * SECOND) + 4)
         ends = [(date, self.end_of(date)) for date in dates]
         if self.carried is None:
             return ends
         return [self.carried, *(each for each in ends if each[1] > self.carried[1])]
 
     def today(self) -> tuple[int, int]:
-        return next((date, end) for date, end in self.list_day_ends() if end > self.now)
+        return next((date, end) for date, end in self.list_day_ends(self.now) if end > self.now)
+
+    def day_ended_at(self) -> int | None:
+        """Return the first end of day that has passed since the last expiry, or since `day_end` was set."""
+        if self.overdue_day_end is not None or self.day_end is None:
+            return self.overdue_day_end
+        end = next(end for _, end in self.list_day_ends(self.days_ended_until) if end > self.days_ended_until)
+        return end if end <= self.now else None
 
     def is_day_over(self) -> bool:
-        """Return whether an end of day has passed since the last expiry, or since `day_end` was set."""
-        if self.day_is_over or self.day_end is None:
-            return self.day_is_over
-        return any(self.days_ended_until < end <= self.now for _, end in self.list_day_ends())
+        return self.day_ended_at() is not None
+
+    def trade_date(self) -> int:
+        """Return the current trading day as the number YYYYMMDD."""
+        day = self.today()[0]
+        return int(f"{datetime(1970, 1, 1) + timedelta(day):%Y%m%d}")
 
     def tick(self) -> list[Any]:
-        if not self.is_day_over():
-            return []
-        self.day_is_over, self.days_ended_until = False, self.now
-        tape = []
-        for symbol in self.instruments:
-            for side in (BUY, SELL):
-                for order in self.queue(symbol, side):
-                    if order.time_in_force == DAY:
-                        order.terminal_status = EXPIRED
-                        self.use(order.participant, order.cl_ord_id, order.position)
-                        tape.append(OrderExpired(*self.report(order)))
-        carried_over = [
-            order for symbol in self.instruments for side in (BUY, SELL) for order in self.queue(symbol, side)
+        timed = [order for order in self.orders if order.leaves and 0 < order.terms.expire_time <= self.now]
+        tape = [self.expire(order) for order in sorted(timed, key=lambda order: order.terms.expire_time)]
+        due_at = self.phases_due_at()
+        if due_at is not None and self.is_day_over() and self.day_ended_at() < due_at:
+            tape += self.end_day()
+        tape += self.advance_phases()
+        if self.is_day_over():
+            tape += self.end_day()
+        tape += self.cancel_disconnected()
+        for instrument in self.instruments.values():
+            tape += self.execute_stops(instrument)
+        return tape + self.publish_indications()
+
+    def expire(self, order: SlowOrder) -> OrderExpired:
+        order.terminal_status = EXPIRED
+        self.use(order.participant, order.cl_ord_id, order.position)
+        return OrderExpired(*self.report(order))
+
+    def end_day(self) -> list[Any]:
+        self.overdue_day_end, self.days_ended_until = None, self.now
+        orders = [order for symbol in self.instruments for order in self.all_live(symbol)]
+        tape = [
+            self.expire(order)
+            for order in orders
+            if order.time_in_force in (DAY, AT_THE_OPENING, AT_THE_CLOSE)
+            or 0 < order.terms.expire_date < self.trade_date()
         ]
-        return tape + [OrderRestated(*self.report(order)) for order in carried_over]
+        return tape + [OrderRestated(*self.report(order)) for order in orders if order.leaves]
 
     def find_kill_switch(self, participant: str, session: str) -> str | None:
         """Describe the oldest active switch that covers a session."""
@@ -419,12 +370,16 @@ class SlowMatcher:
         (self.kill_switches.append if command.active else self.kill_switches.remove)(switch)
         orders = [order for order in self.live_in_order() if self.find_kill_switch(order.participant, order.session)]
         tape = [self.mark_canceled(order, UNSOLICITED, CancelReason.KILL_SWITCH) for order in orders]
-        return assign_ordinals([*tape, KillSwitchChanged(*self.head(), *switch, command.active, len(orders))])
+        return [*tape, KillSwitchChanged(*self.head(), *switch, command.active, len(orders))]
 
     def apply_command(self, command: Any) -> list[Any]:
         match command:
             case KillSwitchSet():
                 return self.set_kill_switch(command)
+            case PhaseSet():
+                return self.set_phase(command)
+            case AmendTrade():
+                return self.amend_trade(command)
             case InstrumentHalted() | InstrumentResumed():
                 instrument = self.instruments.get(command.symbol)
                 halted = isinstance(command, InstrumentHalted)
@@ -435,15 +390,9 @@ class SlowMatcher:
                 if instrument.halted == halted:
                     state = "is halted already" if halted else "is not halted"
                     return [self.reject_command(RejectReason.NOTHING_TO_DO, f"{command.symbol} {state}")]
-                instrument.halted = halted
-                if not halted:
-                    instrument.last_price = None
-                head = self.head()
-                return [
-                    InstrumentStateChanged(
-                        *head, command.symbol, TradingPhase.HALTED if halted else TradingPhase.CONTINUOUS
-                    )
-                ]
+                if halted:
+                    return [self.publish_phase(instrument, TradingPhase.HALTED)]
+                return self.change_phase(instrument, self.scheduled_phase)
             case CancelOnBehalf():
                 matches = [order for order in self.orders if order.position == command.order_position]
                 if not matches or not self.is_remembered(matches[0]):
@@ -453,22 +402,7 @@ class SlowMatcher:
                 return [self.mark_canceled(matches[0], UNSOLICITED, CancelReason.OPERATOR)]
         return []  # SessionReset is handled by gateways
 
-    def reject_command(self, reject_reason: RejectReason, detail: str) -> CommandRejected:
-        return CommandRejected(*self.head(), reject_reason, detail)
-
     # ClOrdIDs and order lookup
-
-    def use(self, participant: str, cl_ord_id: str, order_position: int | None = None) -> None:
-        """Remember a ClOrdID. Each full generation of N evicts the previous one."""
-        used = self.used[participant]
-        used.younger.append((cl_ord_id, order_position))
-        if len(used.younger) - used.moved_in >= self.remembered_orders:
-            used.older, used.younger, used.moved_in = used.younger, [], 0
-
-    def is_remembered(self, order: SlowOrder) -> bool:
-        used = self.used[order.participant]
-        own = [entry for entry in used.all() if not any(entry is moved for moved in used.moved)]
-        return order.leaves > 0 or (order.cl_ord_id, order.position) in own
 
     def is_duplicate(self, participant: str, cl_ord_id: str) -> bool:
         live = [order.cl_ord_id for order in self.orders if order.participant == participant and order.leaves > 0]
@@ -488,75 +422,32 @@ class SlowMatcher:
 
     # Orders
 
-    def queue(self, symbol: str, side: int) -> list[SlowOrder]:
-        """Return the live orders in price-time priority."""
-        resting = [order for order in self.orders if book_of(order) == (symbol, side) and order.leaves > 0]
-        return sorted(resting, key=lambda order: (sign(side) * (order.price or 0), order.priority))
+    def draft_order(self, request: NewOrder) -> SlowOrder:
+        """Return the order that a request for a known instrument would create."""
+        units = self.instruments[request.attributes.symbol].units
+        attributes = structs.asdict(request.attributes)
+        order = SlowOrder(*self.sender, request.route, self.position, request.cl_ord_id, **attributes, units=units)
+        if order.order_type in (MARKET, STOP):
+            order.price = None
+        elif order.order_type == MARKET_TO_LIMIT:
+            order.price = next((maker.price for maker in self.opposite(order)), None)
+        self.protect_stop(order)
+        return order
+
+    def protect_stop(self, order: SlowOrder) -> None:
+        protection = self.instruments[order.symbol].options.protection_ticks
+        if order.order_type == STOP:
+            order.stop_bound = protection and max(1, order.terms.stop_price - sign(order.side) * protection)
 
     def enter(self, participant: str, session: str, request: NewOrder) -> list[Any]:
         reject_reason = next(self.validate_order(participant, request), None)
         if reject_reason is not None:
-            return [
-                self.reject_order(
-                    participant, session, request, reject_reason, self.detail(participant, request, reject_reason)
-                )
-            ]
-        attributes = structs.asdict(request.attributes) | {"units": self.instruments[request.attributes.symbol].units}
-        order = SlowOrder(
-            participant, session, request.route, self.position, request.cl_ord_id, **attributes, priority=self.position
-        )
-        if order.order_type == MARKET:
-            order.price = None
-        tape: list[Any] = [OrderAccepted(*self.report(order), request.sequence_index, request.msg_seq_num)]
-        makers = self.queue(order.symbol, SELL if order.side == BUY else BUY)
-        near = list(dict.fromkeys(maker.price for maker in makers))[:FILL_OR_KILL_LEVELS]
-        available = sum(
-            maker.leaves for maker in makers if maker.price in near and order.accepts_price(maker.price or 0)
-        )
-        minimum = order.options.min_qty if order.options else 0
-        if available >= (order.quantity if order.time_in_force == FILL_OR_KILL else minimum):
-            tape += self.trade(order)
+            detail = self.detail(participant, request, reject_reason)
+            return [self.reject_order(participant, session, request, reject_reason, detail)]
+        order = self.draft_order(request)
         self.orders.append(order)
-        if order.leaves == 0:
-            self.use(participant, order.cl_ord_id, order.position)
-        elif order.time_in_force == FILL_OR_KILL:
-            tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.FILL_OR_KILL))
-        elif available < minimum:
-            tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.MIN_QTY_NOT_MET))
-        elif order.order_type == MARKET:
-            tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.MARKET_REMAINDER))
-        elif order.time_in_force == IMMEDIATE_OR_CANCEL:
-            tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.IMMEDIATE_REMAINDER))
-        return tape
-
-    def trade(self, taker: SlowOrder) -> list[Any]:
-        """Match the taker against the best opposite order until it is filled or no longer crosses."""
-        instrument = self.instruments[taker.symbol]
-        tape: list[Any] = []
-        while taker.leaves > 0:
-            makers = self.queue(taker.symbol, SELL if taker.side == BUY else BUY)
-            if not makers or not taker.accepts_price(makers[0].price or 0):
-                break
-            maker = makers[0]
-            price = maker.price or 0
-            lots = min(maker.leaves, taker.leaves)
-            maker.fills.append((price, lots))
-            taker.fills.append((price, lots))
-            instrument.last_price = price
-            if maker.leaves == 0:
-                self.use(maker.participant, maker.cl_ord_id, maker.position)
-            tape.append(
-                Trade(
-                    *self.head(), len(tape) + 1, instrument.units, price, lots, maker.half(),
-                    taker.half(),
-                )
-            )  # fmt: skip
-        return tape
-
-    def mark_canceled(self, order: SlowOrder, requester: Requester | None, reason: CancelReason) -> OrderCanceled:
-        order.terminal_status = CANCELED
-        self.use(order.participant, order.cl_ord_id, order.position)
-        return OrderCanceled(*self.report(order), requester, reason)
+        accepted = OrderAccepted(*self.report(order), request.sequence_index, request.msg_seq_num)
+        return [accepted, *self.place_order(order)]
 
     # Cancel, replace and status requests
 
@@ -577,48 +468,52 @@ class SlowMatcher:
         requester = Requester(session, request.sequence_index, request.msg_seq_num, request.cl_ord_id)
         return [self.mark_canceled(order, requester, CancelReason.REQUESTED)]
 
+    def draft_replacement(self, order: SlowOrder, request: ReplaceOrder) -> SlowOrder:
+        """Return a copy of the order with the changes of a replace."""
+        names = ("time_in_force", "quantity", "price")
+        new = replace(order, **{name: getattr(request, name) for name in names if getattr(request, name) is not None})
+        given = {name: value for name, value in structs.asdict(request.options or NO_TERMS).items() if value}
+        terms = order.terms
+        if new.time_in_force != GOOD_TILL_DATE or given.keys() & {"expire_time", "expire_date"}:
+            terms = structs.replace(terms, expire_time=0, expire_date=0)
+        terms = structs.replace(terms, **given)
+        new.options = None if terms == NO_TERMS else terms
+        new.side, new.quantity = request.side, max(new.quantity, order.cum_qty)
+        if order.price is None:
+            new.price = None
+        if self.loses_priority(order, new):
+            self.protect_stop(new)
+        return new
+
     def replace(self, participant: str, session: str, request: ReplaceOrder) -> list[Any]:
-        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
-        as_sent = request
-        if order is not None and order.leaves and order.symbol == request.symbol:
-            omitted = [name for name in ("price", "quantity") if getattr(request, name) is None]
-            request = structs.replace(request, **{name: getattr(order, name) for name in omitted})
-        reasons = self.validate_request(participant, request)
-        # An order keeps its quantity even if the largest order has since been lowered.
-        exempt = RejectReason.QUANTITY_TOO_LARGE if as_sent.quantity is None else None
-        reject_reason = next((reason for reason in reasons if reason is not exempt), None)
+        reject_reason = next(self.validate_request(participant, request), None)
         if reject_reason is not None:
-            return [
-                self.reject_request(
-                    participant, session, request, reject_reason, self.detail(participant, as_sent, reject_reason)
-                )
-            ]
-        assert order is not None
-        loses_priority = self.loses_priority(order, request)
-        former_id = order.cl_ord_id
-        self.use(participant, former_id, order.position)
-        order.cl_ord_id = request.cl_ord_id
-        order.quantity = max(request.quantity, order.cum_qty)
-        order.price = request.price
-        order.side = request.side
-        order.options = request.options or order.options
+            detail = self.detail(participant, request, reject_reason)
+            return [self.reject_request(participant, session, request, reject_reason, detail)]
+        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+        old, new = replace(order), self.draft_replacement(order, request)
+        loses_priority = self.loses_priority(order, new)
+        self.use(participant, old.cl_ord_id, order.position)
+        vars(order).update(vars(new), cl_ord_id=request.cl_ord_id)
         if session == order.session:
             order.route = request.route
         requester = Requester(session, request.sequence_index, request.msg_seq_num, request.cl_ord_id)
-        if request.time_in_force is not None:
-            order.time_in_force = request.time_in_force
-        tape: list[Any] = [OrderReplaced(*self.report(order), requester, former_id, not loses_priority)]
-        if loses_priority:
-            order.priority = self.position
-            tape += self.trade(order)
+        tape: list[Any] = [OrderReplaced(*self.report(order), requester, old.cl_ord_id, not loses_priority)]
         if order.leaves == 0:
             self.use(participant, order.cl_ord_id, order.position)
+        elif loses_priority:
+            tape += self.place_order(order)
+        elif order.place == Place.BOOK:
+            order.peak = min(old.displayed, order.terms.max_floor)
+            tape += self.rest_display(order)
         return tape
 
-    def loses_priority(self, order: SlowOrder, request: ReplaceOrder) -> bool:
-        if request.quantity <= order.cum_qty:
+    def loses_priority(self, order: SlowOrder, new: SlowOrder) -> bool:
+        if new.leaves == 0:
             return False
-        return request.price != order.price or request.quantity > order.quantity
+        shows_more = 0 < order.terms.max_floor < new.terms.max_floor
+        is_repriced = (new.price, new.terms.stop_price) != (order.price, order.terms.stop_price)
+        return is_repriced or shows_more or new.quantity > order.quantity
 
     def report_status(self, participant: str, session: str, request: StatusRequest) -> OrderStatus | StatusUnknown:
         order = self.find_order(participant, request.cl_ord_id, request.order_position)
@@ -652,7 +547,7 @@ class SlowMatcher:
             or order.session in request.sessions
             or order.account in request.accounts
         ]
-        response = self.apply(self.position, self.event_time, self.now, stream, request.request)
+        response = self.dispatch(stream, request.request)
         self.orders = all_orders
         if getattr(response[0], "reject_reason", None) is RejectReason.ORDER_MOVED:  # it may be out of scope
             return [structs.replace(response[0], reject_reason=RejectReason.UNKNOWN_ORDER)]
@@ -671,12 +566,12 @@ class SlowMatcher:
             return [self.report_status(participant, session, query)]
         is_admission_reject = getattr(request, "reject_reason", None) in ADMISSION_REJECTS
         if is_admission_reject or participant not in self.used or is_known or self.is_late(participant, request):
-            return self.apply(self.position, self.event_time, self.now, stream, request)
+            return self.dispatch(stream, request)
         if self.is_stale(participant, session, poss_dup):
             if is_order:
                 return [self.reject_order(participant, session, request, RejectReason.STALE_ORDER, "")]
             return [self.reject_request(participant, session, request, RejectReason.STALE_ORDER, "")]
-        return self.apply(self.position, self.event_time, self.now, stream, request)
+        return self.dispatch(stream, request)
 
     def is_stale(self, participant: str, session: str, poss_dup: PossDupRequest) -> bool:
         if poss_dup.orig_sending_time is None:
@@ -696,14 +591,12 @@ class SlowMatcher:
 
     def live_in_order(self) -> list[SlowOrder]:
         """Return the live orders by instrument, bids before asks, best price first, then by order position."""
-        return [
-            order
-            for symbol in self.instruments
-            for side in (BUY, SELL)
-            for order in sorted(
-                self.queue(symbol, side), key=lambda order: (sign(side) * (order.price or 0), order.position)
-            )
-        ]
+        orders = []
+        for symbol in self.instruments:
+            for side in (BUY, SELL):
+                orders += sorted(self.queue(symbol, side), key=lambda order: (sign(side) * order.price, order.position))
+            orders += self.outside_book(symbol)
+        return orders
 
     def on_mass_request(self, participant: str, session: str, request: MassCancel | MassStatusRequest) -> list[Any]:
         reject_reason, detail = next(self.validate_mass_request(participant, request), (None, ""))
@@ -830,7 +723,7 @@ class SlowMatcher:
                     (order.participant, order.session) == (participant, session)
                     and len(later) <= MAX_TRACKED_CONNECTIONS
                     and all(order.position < position for position in later)
-                    and (good_till_cancel or order.time_in_force != GOOD_TILL_CANCEL)
+                    and (good_till_cancel or order.time_in_force not in (GOOD_TILL_CANCEL, GOOD_TILL_DATE))
                 ):
                     tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.CANCEL_ON_DISCONNECT))
         for participant, session, fencing_token, good_till_cancel in disconnects:
@@ -857,16 +750,6 @@ class SlowMatcher:
         if self.is_duplicate(participant, cl_ord_id):
             yield RejectReason.DUPLICATE_CL_ORD_ID
 
-    def validate_price_and_quantity(
-        self, instrument: SlowInstrument, order_type: int, price: int | None, quantity: int | None
-    ) -> Iterator[RejectReason]:
-        if order_type == LIMIT and price is not None and not 0 < price < 2**63:
-            yield RejectReason.PRICE_MALFORMED
-        if quantity is not None and quantity < 1:
-            yield RejectReason.QUANTITY_MALFORMED
-        if quantity is not None and quantity > instrument.max_order_qty:
-            yield RejectReason.QUANTITY_TOO_LARGE
-
     def validate_listing(self, request: NewOrder | ReplaceOrder, symbol: str) -> Iterator[RejectReason]:
         instrument = self.instruments[symbol]
         if instrument.delisted:
@@ -882,20 +765,31 @@ class SlowMatcher:
         if order.symbol not in self.instruments:
             yield RejectReason.UNKNOWN_SYMBOL
         yield from self.validate_listing(request, order.symbol)
-        if order.order_type not in (MARKET, LIMIT):
-            yield RejectReason.UNSUPPORTED_ORDER_TYPE
-        if order.time_in_force not in (DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL):
-            yield RejectReason.UNSUPPORTED_TIME_IN_FORCE
         instrument = self.instruments[order.symbol]
-        if order.order_type == LIMIT and order.price is None:
-            yield RejectReason.PRICE_MISSING
-        yield from self.validate_price_and_quantity(instrument, order.order_type, order.price, order.quantity)
+        yield from validate_terms(order, instrument.max_order_qty, self.now, self.trade_date)
         if self.is_account_unknown(participant, order.account):
             yield RejectReason.UNKNOWN_ACCOUNT
-        if instrument.halted:
-            yield RejectReason.INSTRUMENT_HALTED
-        if order.order_type == LIMIT and instrument.is_outside_band(order.price or 0):
-            yield RejectReason.PRICE_OUTSIDE_BAND
+        draft = self.draft_order(request)
+        yield from validate_phase(draft, instrument.phase)
+        yield from self.validate_prices(draft)
+        yield from self.validate_limits(draft)
+        yield from self.validate_credit(draft)
+
+    def validate_prices(self, order: SlowOrder) -> Iterator[RejectReason]:
+        """Check an order that enters the market against the band, the last trade and the opposite side."""
+        instrument = self.instruments[order.symbol]
+        if instrument.phase != TradingPhase.CONTINUOUS:
+            return
+        if order.order_type in (STOP, STOP_LIMIT):
+            if instrument.last_price and has_reached(instrument.last_price, order.side, order.terms.stop_price):
+                yield RejectReason.STOP_PRICE_REACHED
+        elif order.price is not None and order.time_in_force != AT_THE_CLOSE:
+            if instrument.rejects_price(order.price):
+                yield RejectReason.PRICE_OUTSIDE_BAND
+            if order.terms.post_only and any(order.accepts_price(maker.price) for maker in self.opposite(order)):
+                yield RejectReason.POST_ONLY_WOULD_TRADE
+        elif order.order_type == MARKET_TO_LIMIT:
+            yield RejectReason.NO_OPPOSITE_ORDERS
 
     def is_account_unknown(self, participant: str, account: str | None) -> bool:
         owners = [owner for name, owner in self.accounts if name == account]
@@ -910,11 +804,7 @@ class SlowMatcher:
         if isinstance(request, ReplaceOrder) and request.symbol in self.instruments:
             instrument = self.instruments[request.symbol]
             yield from self.validate_listing(request, request.symbol)
-            if request.order_type != LIMIT:
-                yield RejectReason.UNSUPPORTED_ORDER_TYPE
-            if request.time_in_force not in (None, DAY, GOOD_TILL_CANCEL):
-                yield RejectReason.UNSUPPORTED_TIME_IN_FORCE
-            yield from self.validate_price_and_quantity(instrument, LIMIT, request.price, request.quantity)
+            yield from validate_replace_terms(request, instrument.max_order_qty)
         order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
         if order is None:
             yield RejectReason.UNKNOWN_ORDER
@@ -928,11 +818,14 @@ class SlowMatcher:
             yield RejectReason.ORDER_ENDED
         if request.order_position is None and request.orig_cl_ord_id != order.cl_ord_id:
             yield RejectReason.SUPERSEDED_CL_ORD_ID
-        if isinstance(request, ReplaceOrder) and self.loses_priority(order, request):
-            if instrument.halted:
-                yield RejectReason.INSTRUMENT_HALTED
-            if instrument.is_outside_band(request.price or 0):
-                yield RejectReason.PRICE_OUTSIDE_BAND
+        if isinstance(request, ReplaceOrder):
+            new = self.draft_replacement(order, request)
+            yield from validate_change(order, request, new, self.now, self.trade_date)
+            if self.loses_priority(order, new):
+                yield from validate_phase(new, instrument.phase)
+                yield from self.validate_prices(new)
+                yield from self.validate_limits(new, order)
+            yield from self.validate_credit(new, order)
 
     def choose_reject_reason(
         self, participant: str, request: InvalidOrder | InvalidCancel | InvalidReplace
@@ -945,13 +838,17 @@ class SlowMatcher:
             return RejectReason.DUPLICATE_CL_ORD_ID, ""
         if not isinstance(request, InvalidCancel) and (switch := self.find_kill_switch(*self.sender)):
             return RejectReason.KILL_SWITCH, switch
-        is_off_unit = request.reject_reason in (RejectReason.PRICE_OFF_TICK, RejectReason.QUANTITY_OFF_LOT)
+        is_off_unit = request.reject_reason in UNIT_REJECTS
         if is_off_unit and request.symbol in self.instruments and self.instruments[request.symbol].delisted:
             return RejectReason.INSTRUMENT_DELISTED, ""
         return RejectReason(request.reject_reason), request.detail
 
     def detail(self, participant: str, request: Any, reject_reason: RejectReason) -> str:
         request = getattr(request, "attributes", request)
+        if reject_reason in FREELY_WORDED:
+            return ANY_TEXT
+        if reject_reason == RejectReason.INSUFFICIENT_CREDIT:
+            return self.describe_shortfall()
         if reject_reason == RejectReason.UNITS_CHANGED:
             tick, tick_decimals, lot, lot_decimals = self.instruments[request.symbol].units
             return f"tick size {Decimal(tick).scaleb(-tick_decimals)}, lot size {Decimal(lot).scaleb(-lot_decimals)}"
@@ -973,9 +870,7 @@ class SlowMatcher:
         if reject_reason == RejectReason.QUANTITY_TOO_LARGE:
             value, high, unit = request.quantity, instrument.max_order_qty, instrument.units[2:]
         else:
-            last = instrument.last_price
-            width = max(1, last * instrument.price_band // 10_000)
-            low, high = max(low, last - width), min(high, last + width)
+            low, high = instrument.band[0], instrument.band[-1]
         texts = ["unchanged" if n is None else f"{Decimal(f'{n * unit[0]}e-{unit[1]}'):f}" for n in (value, low, high)]
         return "{}; allowed: {} to {}".format(*texts)
 
@@ -1015,21 +910,12 @@ class SlowMatcher:
         return ReplaceRejected(*self.head(), *response)
 
 
-def book_of(order: SlowOrder | CancelOrder | ReplaceOrder | StatusRequest) -> tuple[str, int]:
-    """Return the symbol and the side of its book: short sales (5 and 6) are sells."""
-    return order.symbol, SELL if order.side in (5, 6) else order.side
-
-
 def describe_switch(scope: KillScope, name: str) -> str:
     return {KillScope.SESSION: f"session {name}", KillScope.PARTICIPANT: f"participant {name}"}.get(scope, "the venue")
 
 
-def sign(side: int) -> int:
-    """Return the multiplier that sorts better prices first."""
-    return -1 if side == BUY else 1
-
-
 def assign_ordinals(tape: list[Any]) -> list[Any]:
     """Number the reports of one cause. A trade counts as two reports."""
-    reports = [2 if isinstance(record, Trade) else 1 for record in tape]
+    counts = (Trade | TradeAmended, 2), (OrderDisplayed | AuctionIndicated, 0), (object, 1)
+    reports = [next(count for kind, count in counts if isinstance(record, kind)) for record in tape]
     return [structs.replace(record, ordinal=sum(reports[:at])) for at, record in enumerate(tape)]

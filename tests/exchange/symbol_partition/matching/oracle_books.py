@@ -110,6 +110,8 @@ class SlowOrder:
     priority: int = 0
     place: Place = Place.INCOMING
     peak: int = 0
+    stop_bound: int | None = None
+    """The bound that price protection gave to a stop order when it was entered or replaced."""
     fills: list[tuple[int, int]] = field(default_factory=list)
     terminal_status: int | None = None
     cancel_id: str | None = None
