@@ -60,7 +60,7 @@ class EmptyPartition:
     def put(self, stream: str, request: Sequence[Any] | None) -> list[Any]:
         """Sequence one record (None for a clock tick) and return its decoded tape records."""
         outputs = self.put_bytes(stream, b"" if request is None else encode(request))
-        outputs = [output for output in outputs if output[0] != ("sym-1", "heartbeat")]
+        outputs = [output for output in outputs if output[0] not in (("sym-1", "heartbeat"), ("sym-1", "budgets"))]
         records = [decode_tape(payload) for _, payload in outputs]
         assert outputs == [(("sym-1", "tape"), encode(record)) for record in records]
         return records

@@ -7,7 +7,6 @@ Malformed input is not covered: the load has none.
 """
 
 from exchange.records.clearing.credit import CREDIT
-from exchange.records.codec import encode
 from exchange.records.platform.epochs import STREAM as EPOCHS
 from exchange.records.registry import decode_record
 from exchange.records.trading.connection_state import (
@@ -18,14 +17,13 @@ from exchange.records.trading.reference_data import decode_reference_data
 from exchange.symbol_partition.matching.matcher import Matcher
 from tests.exchange.symbol_partition.matching.oracle import SlowMatcher
 from tests.simulation.checkers.evidence import Evidence
-from tests.simulation.checkers.reference_credit import SlowCreditMatcher
 
 
 def check(evidence: Evidence) -> None:
     """Raise AssertionError at the first difference."""
     for partition in evidence.symbol_partitions():
-        slow = SlowCreditMatcher()
-        expected: list[bytes] = []
+        slow = SlowMatcher()
+        expected: list[object] = []
         for record in evidence.records[partition]:
             if record.stream == CREDIT:
                 slow.on_instruction(decode_record(record.payload))
@@ -40,8 +38,8 @@ def check(evidence: Evidence) -> None:
                 continue
             times = record.event_time, record.sequencing_time
             caused = slow.apply(record.position, *times, record.stream, request)
-            expected += map(encode, caused)
-        written = [record.payload for record, _ in evidence.tape(partition)]
+            expected += caused
+        written = [decode_record(record.payload) for record, _ in evidence.tape(partition)]
         for position, (one, other) in enumerate(zip(expected, written, strict=False)):
             assert one == other, f"{partition} tape {position}: written {other!r}, expected {one!r}"
         assert len(expected) == len(written), f"{partition}: tape of {len(written)}, expected {len(expected)}"

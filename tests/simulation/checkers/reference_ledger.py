@@ -14,7 +14,7 @@ from exchange.records.clearing.functions import CallFunction, RegisterFunction, 
 from exchange.records.clearing.trades import ParticipantListed
 from exchange.records.clearing.transactions import ExpireHold
 from exchange.records.trading.trade_tape import Trade
-from tests.exchange.symbol_partition.matching.oracle import BUY
+from tests.exchange.symbol_partition.matching.oracle_books import BUY
 from tests.simulation.hosting import QUOTE
 from tests.simulation.world import SECOND
 

@@ -85,7 +85,8 @@ class SlowLimits(SlowBooks):
         if limits and limits.max_notional is not None:
             makers = self.queue(order.symbol, SELL if order.side == BUY else BUY)
             price = order.price or order.terms.stop_price or (makers and makers[0].price) or instrument.reference_price
-            if value(order.units, price or 0, order.quantity) > Fraction(limits.max_notional):
+            mantissa, decimals = limits.max_notional
+            if value(order.units, price or 0, order.quantity) * 10**decimals > mantissa:
                 yield RejectReason.NOTIONAL_TOO_LARGE
         if limits and limits.max_open_orders is not None and replaced is None:
             is_immediate = order.order_type == MARKET or order.time_in_force in (IMMEDIATE_OR_CANCEL, FILL_OR_KILL)

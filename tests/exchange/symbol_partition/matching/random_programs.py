@@ -4,10 +4,14 @@ The same code generates long programs from a seed, and short shrinkable ones und
 """
 
 import random
+from datetime import date, timedelta
+from decimal import Decimal
 from typing import Any
 
 from msgspec import structs
 
+from exchange.records.clearing.credit import GrantBudget, RecallBudget
+from exchange.records.trading.phases import Schedule, TradingPhase
 from exchange.records.kinds import Kind
 from exchange.records.platform.epochs import EpochBegan
 from exchange.records.trading.connection_state import (
@@ -19,6 +23,9 @@ from exchange.records.trading.connection_state import (
 )
 from exchange.records.trading.moved_orders import ClOrdIdsMoved
 from exchange.records.trading.operator_commands import (
+    OPERATOR_PHASES,
+    AmendTrade,
+    PhaseSet,
     CancelOnBehalf,
     InstrumentHalted,
     InstrumentResumed,
@@ -38,6 +45,7 @@ from exchange.records.trading.order_entry import (
     OrderAttributes,
     OrderOptions,
     PossDupRequest,
+    SelfTradeMode,
     ReplaceOrder,
     Request,
     ScopedStatusRequest,
@@ -55,10 +63,14 @@ from exchange.records.trading.reference_data import (
     InstrumentRelisted,
     LimitSet,
     ParticipantAdded,
+    ParticipantLimitsSet,
+    ParticipantOptions,
+    ScheduleSet,
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.zone_offsets import ZoneOffsets
-from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher, SlowOrder
+from tests.exchange.symbol_partition.matching.oracle import SlowMatcher
+from tests.exchange.symbol_partition.matching.oracle_books import AT_THE_CLOSE, AT_THE_OPENING, GOOD_TILL_DATE, MARKET_TO_LIMIT, NO_TERMS, SECOND, STOP, STOP_LIMIT, SlowOrder
 from tests.exchange.symbol_partition.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SEQ_INDEX, UNITS
 from tests.records import in_units
 
@@ -69,6 +81,10 @@ SIDES = (BUY, BUY, BUY, *SELLS)
 ROUTES = (b"", b"57=DESK\x01", b"128=FIRM\x01")
 BANDS = (None, None, 150, 333, 500, 20_000)
 ALL_UNITS = (UNITS, (5, 1, 1, 0), (1, 2, 25, 2))
+SCALES = {"USD": 4, "ALFA": 2, "BETA": 2}
+"""The decimals of each asset: enough for exact amounts in all of ALL_UNITS."""
+TIMES_IN_FORCE = (DAY, DAY, DAY, GTC, GTC, GTC, IOC, FOK)
+FEATURES = ("stop", "iceberg", "prevention", "post-only", "market-to-limit", "expiry", "auction only", "minimum")
 A_DAY = 86_400 * SECOND
 
 Step = tuple[int, str, Any]
@@ -97,7 +113,15 @@ class RandomProgram:
             self.set_calendar: choice.choice((0, 2)),
             self.send_mass_request: choice.choice((0, 1, 4)),
             self.connect_or_disconnect: choice.choice((0, 0, 10, 30)),
+            self.set_phase: choice.choice((0, 0, 3, 6)),
+            self.set_schedule: choice.choice((0, 0, 1)),
+            self.tick_at_deadline: choice.choice((2, 6)),
+            self.amend_trade: choice.choice((0, 2, 10)),
+            self.set_limits: choice.choice((0, 0, 1)),
+            self.change_budget: choice.choice((0, 0, 4)),
         }
+        self.features = {feature: choice.choice((0, 0.1, 0.1, 0.4)) for feature in FEATURES}
+        """The share of the orders that use each feature."""
         if self.steps[self.connect_or_disconnect]:
             self.steps[self.tick] = 20
         self.fencing_token = self.instance_id = 1
@@ -107,14 +131,17 @@ class RandomProgram:
     def initial_steps(self) -> list[Step]:
         """Return the reference data needed for the first order. The rest is published later, or never."""
         records = [
-            InstrumentAdded("ALFA", UNITS, LARGEST_ORDER, options=InstrumentOptions(self.choice.choice(BANDS))),
+            InstrumentAdded("ALFA", UNITS, LARGEST_ORDER, options=self.draw_instrument_options()),
             ParticipantAdded("ACME", "user-1"),
-            ParticipantAdded("BOLT", "user-2"),
+            ParticipantAdded("BOLT", "user-2", options=ParticipantOptions(bool(self.steps[self.change_budget]))),
             LimitSet("remembered_orders", self.choice.choice((1, 2, 5, 30, 1000))),
             DayEndSet(self.choice.choice((0, 54_500, 86_399))),
         ]
         records += [ParticipantAdded("CRUX", "user-1")] * self.choice.randrange(2)
-        return [(0, "refdata", record) for record in records]
+        records += [LimitSet("remembered_trades", 20)] * self.choice.randrange(2)
+        grants = [GrantBudget("BOLT", asset, 60 * 10 ** SCALES[asset], SCALES[asset]) for asset in ("USD", "ALFA")]
+        steps = [(0, "credit", grant) for grant in grants if self.steps[self.change_budget]]
+        return [(0, "refdata", record) for record in records] + steps
 
     def step(self, position: int, now: int) -> Step:
         """Return the next input, to be sequenced at `position` and at `now` plus the step's delay."""
@@ -123,6 +150,8 @@ class RandomProgram:
             return 0, "operator", InstrumentResumed("ALFA", "jane", "")
         if self.slow.instruments["ALFA"].delisted and self.one_in(6):
             return 0, "refdata", self.draw_listing(self.choice.choice((InstrumentAdded, InstrumentRelisted)), "ALFA")
+        if self.slow.instruments["ALFA"].phase != TradingPhase.CONTINUOUS and self.one_in(12):
+            return self.leave_phase()
         if self.slow.kill_switches and self.one_in(8):
             return 0, "operator", KillSwitchSet(*self.choice.choice(self.slow.kill_switches), False, "jane", "")
         make = self.choice.choices(list(self.steps), list(self.steps.values()))[0]
@@ -170,25 +199,80 @@ class RandomProgram:
         session = self.choice.choice(SESSIONS)
         side = self.choice.choice(SIDES)
         symbol = self.choice.choice(("ALFA",) * 30 + ("BETA", "BETA", "NONE"))
-        order_type = MARKET if self.one_in(8) else LIMIT
-        time_in_force = self.choice.choice((DAY, DAY, DAY, GTC, GTC, GTC, IOC, FOK))
-        quantity: int = self.choice.randrange(1, 16)
-        price: int | None = self.price(side)
+        order_type, time_in_force, quantity, price, options = self.draw_terms(side)
         if self.one_in(15):
-            order_type = self.choice.randrange(4)
-            time_in_force = self.choice.randrange(6)
-            quantity = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
-            price = self.choice.choice((None, -1, 0, 1, 100, 2**63 - 1, 2**63))
+            order_type = self.choice.choice((*range(6), MARKET_TO_LIMIT))
+            time_in_force = self.choice.randrange(9)
+            if self.one_in(2):
+                quantity = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
+                price = self.choice.choice((None, -1, 0, 1, 100, 2**63 - 1, 2**63))
+        is_immediate = order_type == MARKET or time_in_force in (IOC, FOK)
+        if quantity > 0 and is_immediate and (self.one_in(5) or self.uses("minimum")):
+            options = structs.replace(options, min_qty=self.choice.randrange(1, quantity + 1))
         account = self.choice.choice((None, "HOUSE"))
-        has_minimum = quantity > 0 and (order_type == MARKET or time_in_force in (IOC, FOK)) and self.one_in(3)
-        options = OrderOptions(min_qty=self.choice.randrange(1, quantity + 1)) if has_minimum else None
-        return self.request_step(
-            session,
-            NewOrder(
-                SEQ_INDEX, self.position, b"", self.cl_ord_id(session),
-                OrderAttributes(account, symbol, side, order_type, time_in_force, quantity, price, options),
-            ),
-        )  # fmt: skip
+        terms = order_type, time_in_force, quantity, price, None if options == NO_TERMS else options
+        attributes = OrderAttributes(account, symbol, side, *terms)
+        return self.request_step(session, NewOrder(SEQ_INDEX, self.position, b"", self.cl_ord_id(session), attributes))
+
+    def uses(self, feature: str) -> bool:
+        return self.choice.randrange(10) < 10 * self.features[feature]
+
+    def draw_terms(self, side: int) -> tuple[int, int, int, int | None, OrderOptions]:
+        """Return an order type, time in force, quantity, price and options that mostly go together."""
+        order_type = MARKET if self.one_in(8) else LIMIT
+        time_in_force = self.choice.choice(TIMES_IN_FORCE)
+        price: int | None = self.price(side)
+        options: dict[str, Any] = {}
+        if self.uses("stop"):
+            order_type, options["stop_price"] = self.choice.choice((STOP, STOP_LIMIT)), self.stop_price(side)
+            price = self.price(self.choice.choice((BUY, SELL))) if order_type == STOP_LIMIT else None
+        elif self.uses("market-to-limit"):
+            order_type, price = MARKET_TO_LIMIT, None
+        if self.uses("expiry"):
+            time_in_force = GOOD_TILL_DATE
+            options |= self.draw_expiry()
+        elif self.uses("auction only"):
+            is_opening = self.slow.instruments["ALFA"].phase == TradingPhase.OPENING_AUCTION
+            time_in_force = AT_THE_OPENING if self.one_in(2 if is_opening else 10) else AT_THE_CLOSE
+        can_rest = order_type not in (MARKET, STOP) and time_in_force not in (IOC, FOK)
+        if self.uses("iceberg") and (can_rest or self.one_in(10)):
+            options["max_floor"] = self.choice.randrange(1, 5)
+        if self.uses("post-only") and ((can_rest and order_type == LIMIT) or self.one_in(10)):
+            options["post_only"] = True
+        if self.uses("prevention"):
+            options |= self.draw_prevention()
+        return order_type, time_in_force, self.choice.randrange(1, 16), price, OrderOptions(**options)
+
+    def stop_price(self, side: int) -> int:
+        """Return a stop price just beyond the last trade, or occasionally at it."""
+        distance = self.choice.choice((0, 1, 1, 1, 2, 3))
+        last_price = self.slow.instruments["ALFA"].last_price or self.first_price
+        return max(1, last_price + (distance if side == BUY else -distance))
+
+    def draw_expiry(self) -> dict[str, int]:
+        day = date(1970, 1, 1) + timedelta(self.slow.today()[0] + self.choice.choice((-1, 0, 0, 1, 2)))
+        time = self.now + self.choice.choice((0, 1, SECOND, SECOND, A_DAY, 3 * A_DAY))
+        by_time, by_date = {"expire_time": time - self.choice.choice((0, time % SECOND))}, {"expire_date": int(f"{day:%Y%m%d}")}
+        return self.choice.choices((by_time, by_date, by_time | by_date, {}), (12, 8, 1, 1))[0]
+
+    def draw_prevention(self) -> dict[str, Any]:
+        mode = self.choice.choice((None, *SelfTradeMode, SelfTradeMode.DECREMENT))
+        return {"self_trade_mode": mode, "self_trade_id": self.choice.choice((None, None, None, "RED", "RED", "BLUE"))}
+
+    def draw_changed_options(self, order: SlowOrder) -> OrderOptions | None:
+        """Return the options of a replace: usually none, or new values for those that the order has."""
+        options: dict[str, Any] = {}
+        if self.one_in(2 if order.terms.stop_price else 60):
+            options["stop_price"] = self.choice.choice((order.terms.stop_price, self.stop_price(order.side)))
+        if self.one_in(2 if order.terms.max_floor else 25):
+            options["max_floor"] = self.choice.randrange(1, 5)
+        if self.one_in(3 if order.time_in_force == GOOD_TILL_DATE else 40):
+            options |= self.draw_expiry()
+        if self.one_in(4) and self.uses("prevention"):
+            options |= self.draw_prevention()
+        if self.one_in(4) and self.uses("post-only"):
+            options["post_only"] = True
+        return None if OrderOptions(**options) == NO_TERMS else OrderOptions(**options)
 
     def pick_order(self, session: str) -> SlowOrder | None:
         """Pick one of the participant's orders, usually a live one."""
@@ -235,17 +319,25 @@ class RandomProgram:
         total = None if self.one_in(5) else max(1, self.choice.choice(totals))
         new_price = self.choice.choice((price, price, None, self.price(side), self.price(side)))
         order_type, time_in_force = LIMIT, self.choice.choice((None, None, DAY, GTC))
+        options = None if order is None else self.draw_changed_options(order)
+        if order is not None and not self.one_in(8):
+            order_type, new_price = order.order_type, None if order.price is None else new_price
+        if options and (options.expire_time or options.expire_date) and not self.one_in(4):
+            time_in_force = GOOD_TILL_DATE
+        elif order is not None and order.time_in_force not in (DAY, GTC) and not self.one_in(4):
+            time_in_force = self.choice.choice((None, order.time_in_force))
         account = None if order is None or self.one_in(2) else order.account
         if self.one_in(15):
             account = self.choice.choice(("HOUSE", ""))
         if self.one_in(15):
-            order_type, time_in_force = self.choice.choice((MARKET, LIMIT, 3)), self.choice.choice((DAY, IOC, FOK, 9))
+            order_type, time_in_force = self.choice.choice((MARKET, LIMIT, STOP, 5)), self.choice.randrange(9)
             new_price = self.choice.choice((None, 0, 100))
             total = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
         return self.request_step(
             session,
             ReplaceOrder(
-                SEQ_INDEX, self.position, b"", *ids, symbol, account, side, order_type, time_in_force, total, new_price
+                SEQ_INDEX, self.position, b"", *ids, symbol, account, side, order_type, time_in_force, total, new_price,
+                options,
             ),
         )  # fmt: skip
 
@@ -351,11 +443,82 @@ class RandomProgram:
         )
         return 0, "operator", self.choice.choices(commands, (6, 4, 1, 1))[0]
 
+    def set_phase(self) -> Step:
+        symbol = self.choice.choice(("ALFA",) * 6 + (None, None, "BETA", "NONE"))
+        phase = self.choice.choice(OPERATOR_PHASES)
+        duration_s = self.choice.choice((0, 1, 3600)) if phase.is_auction else 0
+        return 0, "operator", PhaseSet(symbol, phase, duration_s, "jane", "")
+
+    def leave_phase(self) -> Step:
+        """Return an input that is likely to end ALFA's auction or closed phase."""
+        if (self.slow.instruments["ALFA"].ends_at or self.slow.schedule) and not self.one_in(3):
+            return self.tick_at_deadline()
+        return 0, "operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", "")
+
+    def set_schedule(self) -> Step:
+        """Set a schedule with a holiday and a clock change in the next days, and a close that may be the day end."""
+        if self.one_in(5):
+            return 0, "refdata", ScheduleSet(None)
+        today, offset = self.now // A_DAY, self.choice.choice((0, 0, -5, 14)) * 3600
+        change = (today + self.choice.randrange(3)) * 86_400 + self.choice.choice((7200, 9000)) - offset
+        zone = ZoneOffsets("Zone", offset, ((change, offset + self.choice.choice((-3600, 0, 3600))),))
+        holiday = date(1970, 1, 1) + timedelta(today + self.choice.randrange(3))
+        schedule = Schedule(
+            self.choice.choice((None, 0, 7200, 7200)), self.choice.choice((9000, 30_000)),
+            self.choice.choice((None, 50_000, 50_000)), self.choice.choice((54_400, 54_500, 86_399)), zone,
+            self.choice.choice((tuple(range(5)), tuple(range(7)), (2, 6))), (int(f"{holiday:%Y%m%d}"),),
+        )  # fmt: skip
+        return 0, "refdata", ScheduleSet(schedule)
+
+    def tick_at_deadline(self) -> Step:
+        """Return a clock tick within a nanosecond of a transition, the end of an auction, or an ExpireTime."""
+        deadlines = [time for time, _ in self.slow.list_transitions() if time >= self.now][:1]
+        deadlines += [instrument.ends_at for instrument in self.slow.instruments.values() if instrument.ends_at]
+        deadlines += [order.terms.expire_time for order in self.slow.orders[-9:] if order.terms.expire_time][:1]
+        if not deadlines or self.one_in(3):
+            return 0, "clock", None
+        return max(0, self.choice.choice(deadlines) - self.now + self.choice.choice((-1, 0, 0, 1))), "clock", None
+
+    def amend_trade(self) -> Step:
+        """Return a bust or a correction, usually of a recent trade, or change the window."""
+        if self.one_in(15):
+            return 0, "refdata", LimitSet("remembered_trades", self.choice.choice((1, 3, 20, 1000)))
+        if not self.slow.trades or self.one_in(10):
+            return 0, "operator", AmendTrade(self.choice.randrange(self.position), 1, None, "0", "jane", "")
+        trade = self.choice.choice(self.slow.trades[-self.choice.choice((3, 25)) :])
+        tick, tick_decimals, lot, lot_decimals = trade.record.units
+        half = Decimal("0.5")
+        ticks = self.choice.choice((None,) * 6 + (trade.price, trade.price + 1, trade.price + 2, 1, 0, half, 2**63))
+        lots = self.choice.choice((None, None, None, 0, 0, 1, trade.lots // 2, trade.lots, trade.lots + 1, half))
+        price = None if ticks is None else f"{Decimal(ticks * tick).scaleb(-tick_decimals):f}"
+        quantity = None if lots is None else f"{Decimal(lots * lot).scaleb(-lot_decimals):f}"
+        return 0, "operator", AmendTrade(*trade.key, price, quantity, "jane", "")
+
+    def set_limits(self) -> Step:
+        max_notional = self.choice.choice((None, (10, 0), (1005, 2), (9, 1), (500, 0)))
+        participant = self.choice.choice(("ACME", "BOLT"))
+        return 0, "refdata", ParticipantLimitsSet(participant, max_notional, self.choice.choice((None, 1, 4, 10)))
+
+    def change_budget(self) -> Step:
+        asset = self.choice.choice(("USD", *self.slow.instruments))
+        amount = self.choice.choice((1, 20, 100)) * 10 ** SCALES[asset]
+        if self.one_in(4):
+            return 0, "credit", RecallBudget("BOLT", asset, amount, self.one_in(2))
+        return 0, "credit", GrantBudget("BOLT", asset, amount, SCALES[asset])
+
+    def draw_instrument_options(self) -> InstrumentOptions:
+        return InstrumentOptions(
+            self.choice.choice(BANDS),
+            protection_ticks=self.choice.choice((None, None, 1, 3, 15)),
+            reference_price=self.choice.choice((None, self.first_price, self.first_price + 3)),
+            volatility_auction_s=self.choice.choice((None, None, 2)),
+        )
+
     def draw_listing(self, kind: Any, symbol: str) -> Any:
         units = self.choice.choice(ALL_UNITS)
         if symbol in self.slow.instruments and self.one_in(2):
             units = self.slow.instruments[symbol].units
-        options = InstrumentOptions(self.choice.choice(BANDS))
+        options = self.draw_instrument_options()
         return kind(symbol, units, self.choice.choice((12, LARGEST_ORDER)), options=options)
 
     def change_listing(self) -> Step:
@@ -391,11 +554,11 @@ class RandomProgram:
         return max(0, until_day_end + self.choice.choice((-1, 0, 1))), "clock", None
 
     def until_day_end(self) -> int:
-        return next(end for _, end in self.slow.list_day_ends() if end >= self.now) - self.now
+        return next(end for _, end in self.slow.list_day_ends(self.now) if end >= self.now) - self.now
 
     def publish_reference_data(self) -> Step:
         records = (
-            InstrumentAdded("BETA", (5, 1, 1, 0), 12, options=InstrumentOptions(self.choice.choice(BANDS))),
+            InstrumentAdded("BETA", (5, 1, 1, 0), 12, options=self.draw_instrument_options()),
             InstrumentAdded("ALFA", (5, 1, 1, 0), 12),
             ParticipantAdded("CRUX", "user-1"),
             ParticipantAdded("ACME", "user-9"),

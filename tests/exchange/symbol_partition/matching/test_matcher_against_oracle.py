@@ -5,6 +5,7 @@
 
 import os
 import random
+from collections import Counter
 from collections.abc import Iterator
 
 import pytest
@@ -13,10 +14,12 @@ from hypothesis import strategies as st
 
 from exchange.records.kinds import Kind
 from exchange.records.trading.cancel_reasons import CancelReason
-from exchange.records.trading.trade_tape import OrderCanceled
+from exchange.records.trading.order_entry import SelfTradeMode
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.symbol_partition.book import order_book
 from exchange.symbol_partition.matching import connection_tracker
-from tests.exchange.symbol_partition.matching import oracle
+from tests.exchange.symbol_partition.matching import oracle, oracle_trading
 from tests.exchange.symbol_partition.matching.invariants import ReportChecker, check_book
 from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher
 from tests.exchange.symbol_partition.matching.random_programs import RandomProgram, Step
@@ -26,6 +29,28 @@ from tests.laws.programs import small_pages
 STEPS = int(os.environ.get("ORACLE_STEPS", "4000"))
 SEED = int(os.environ.get("ORACLE_SEED", "0"))
 PROGRAM_STEPS = 400
+BOUNDS = [
+    (module, name, getattr(module, name))
+    for module, name in (
+        (order_book, "FILL_OR_KILL_LEVELS"),
+    )
+]
+KINDS = (
+    *(kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind <= Kind.ORDER_RESTATED and kind != Kind.INPUT_REJECTED),
+    Kind.LISTING_CHANGED, Kind.KILL_SWITCH_CHANGED, Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED,
+    Kind.AUCTION_TRADE, Kind.AUCTION_INDICATED, Kind.TRADE_AMENDED,
+)  # fmt: skip
+REJECTS = (
+    *(reason for reason in RejectReason if RejectReason.INVALID_EXPIRY <= reason <= RejectReason.TOO_MANY_OPEN_ORDERS),
+    RejectReason.PRICE_BOUND_REQUIRED, RejectReason.INSUFFICIENT_CREDIT, RejectReason.TRADE_TOO_OLD,
+    RejectReason.UNKNOWN_TRADE, RejectReason.TRADE_BUSTED,
+)  # fmt: skip
+CANCELS = [reason for reason in CancelReason if reason != CancelReason.DATA_LOST]  # test_poss_dup.py covers a loss
+EXPECTED_OUTCOMES = (
+    *map(repr, (*KINDS, *REJECTS, *CANCELS, *TradingPhase)),
+    *(mode.name for mode in SelfTradeMode),
+    "refill", "minimum with prevention", "price bound", "level bound", "order bound", "refill bound", "stop bound",
+)  # fmt: skip
 
 
 class Comparison:
@@ -36,8 +61,8 @@ class Comparison:
         self.partition = EmptyPartition()
         self.slow = SlowMatcher()
         self.reports = ReportChecker()
-        self.kinds: set[Kind] = set()
-        self.reasons: set[int] = set()
+        self.outcomes: Counter[str] = Counter()
+        """The names of the record kinds, reasons and phases on the tape."""
 
     def run(self, steps: int) -> None:
         """Run one program, with occasional restarts from a snapshot."""
@@ -58,14 +83,21 @@ class Comparison:
         expected = self.slow.apply(self.partition.next_position, now - self.partition.delay, now, stream, request)
         tape = self.partition.put(stream, request)
         assert tape == expected, request
-        self.kinds.update(Kind(record.kind) for record in tape)
-        self.reasons.update(record.reason for record in tape if isinstance(record, OrderCanceled))
+        for record in tape:
+            values = (getattr(record, name, None) for name in ("reason", "reject_reason", "phase"))
+            self.outcomes.update(repr(value) for value in (Kind(record.kind), *values) if value is not None)
         self.reports.apply(tape)
         check_book(self.partition.matcher, self.reports)
         for symbol, instrument in self.partition.matcher.instruments.items():
             for side, resting in ((BUY, instrument.book.bids), (SELL, instrument.book.asks)):
                 queue = [order.position for order in self.slow.queue(symbol, side)]
                 assert [order.position for order in resting.orders()] == queue, "priority"
+            live = [order.position for order in self.slow.all_live(symbol)]
+            assert [order.position for order in instrument.orders()] == live
+        for participant, budgets in self.partition.matcher.budgets.items():
+            for asset, budget in budgets.by_asset.items():
+                unused = self.slow.unused(participant, asset) * 10 ** self.slow.scales.get(asset, 0)
+                assert budget.amount - budget.reserved == unused, asset
 
 
 @pytest.fixture(autouse=True, scope="module")
@@ -77,11 +109,12 @@ def use_small_pages() -> Iterator[None]:
 
 def test_long_programs_match_the_oracle(monkeypatch: pytest.MonkeyPatch) -> None:
     """Cover deep queues and long histories, which Hypothesis rarely generates."""
-    kinds: set[Kind] = set()
-    reasons: set[int] = set()
+    outcomes: Counter[str] = Counter()
     for seed in range(SEED, SEED + max(1, STEPS // PROGRAM_STEPS)):
-        for module in (order_book, oracle):  # random programs never reach the default limits
-            monkeypatch.setattr(module, "FILL_OR_KILL_LEVELS", 2 if seed % 2 else 1_000)
+        for module, name, default in BOUNDS:  # random programs never reach the default bounds
+            assert getattr(oracle_trading, name) == getattr(module, name)
+            for each in (module, oracle_trading):
+                monkeypatch.setattr(each, name, 2 if seed % 2 else default)
         for module in (connection_tracker, oracle):
             monkeypatch.setattr(module, "GATEWAY_TIMEOUT_TICKS", 5)
             monkeypatch.setattr(module, "MAX_TRACKED_CONNECTIONS", 2 if seed % 2 else 16)
@@ -91,11 +124,8 @@ def test_long_programs_match_the_oracle(monkeypatch: pytest.MonkeyPatch) -> None
         except AssertionError as error:
             error.add_note(f"ORACLE_SEED={seed}, position {comparison.partition.next_position - 1}")
             raise
-        kinds |= comparison.kinds
-        reasons |= comparison.reasons
-    everything = {kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind <= Kind.ORDER_RESTATED}
-    assert kinds == everything - {Kind.INPUT_REJECTED} | {Kind.LISTING_CHANGED, Kind.KILL_SWITCH_CHANGED}
-    assert reasons == set(CancelReason) - {CancelReason.DATA_LOST}  # test_poss_dup.py covers an accepted loss
+        outcomes += comparison.outcomes + comparison.slow.reached
+    assert [outcome for outcome in EXPECTED_OUTCOMES if not outcomes[outcome]] == []
 
 
 @given(st.randoms(use_true_random=False), st.integers(0, 50))

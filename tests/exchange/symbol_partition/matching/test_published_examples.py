@@ -165,7 +165,7 @@ AUCTIONS = {
 def test_auction_has_the_published_result(name: str) -> None:
     buys, sells, reference_price, price, volume, surplus, buys_get, sells_get = AUCTIONS[name]
     market = ExampleMarket(reference_price)
-    market.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, None, "jane", ""))
+    market.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
     for side, orders in (("buy", buys), ("sell", sells)):
         for number, terms in enumerate(orders.split()):
             market.enter(f"{side}{number} {side} {terms}")
@@ -175,7 +175,7 @@ def test_auction_has_the_published_result(name: str) -> None:
         if isinstance(record, AuctionIndicated)
     ]
     assert indicated == [(price, volume, surplus)] or (price is None and indicated == [])
-    tape = market.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, None, "jane", ""))
+    tape = market.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))
     trades = [record for record in tape if isinstance(record, AuctionTrade)]
     assert {trade.price for trade in trades} == {price} - {None}
     assert sum(trade.quantity for trade in trades) == volume
