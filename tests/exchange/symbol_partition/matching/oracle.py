@@ -19,11 +19,11 @@ from exchange.records.trading.moved_orders import ClOrdIdsMoved
 from exchange.records.trading.operator_commands import (
     AmendTrade,
     CancelOnBehalf,
-    PhaseSet,
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
     KillSwitchSet,
+    PhaseSet,
 )
 from exchange.records.trading.order_entry import (
     CancelOrder,
@@ -34,8 +34,6 @@ from exchange.records.trading.order_entry import (
     MassCancel,
     MassStatusRequest,
     NewOrder,
-    OrderAttributes,
-    OrderOptions,
     PossDupRequest,
     ReplaceOrder,
     ScopedStatusRequest,
@@ -53,23 +51,18 @@ from exchange.records.trading.reference_data import (
     ParticipantAdded,
     ParticipantLimitsSet,
     ScheduleSet,
-    Units,
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
     AuctionIndicated,
-    OrderDisplayed,
-    TradeAmended,
     CancelRejected,
-    CommandRejected,
     ConnectionStateReported,
-    InstrumentStateChanged,
     KillSwitchChanged,
     ListingChanged,
     MassCanceled,
     MassStatusReported,
     OrderAccepted,
-    OrderCanceled,
+    OrderDisplayed,
     OrderExpired,
     OrderListed,
     OrderRejected,
@@ -80,14 +73,43 @@ from exchange.records.trading.trade_tape import (
     Requester,
     StatusUnknown,
     Trade,
-    TradeHalf,
+    TradeAmended,
     TradingPhase,
 )
 from exchange.records.trading.zone_offsets import ZoneOffsets
+from tests.exchange.symbol_partition.matching.oracle_acceptance import (
+    validate_change,
+    validate_phase,
+    validate_replace_terms,
+    validate_terms,
+)
 from tests.exchange.symbol_partition.matching.oracle_amendments import SlowAmendments
 from tests.exchange.symbol_partition.matching.oracle_auctions import SlowAuctions
-from tests.exchange.symbol_partition.matching.oracle_books import (ANY_TEXT, AT_THE_CLOSE, AT_THE_OPENING, AUCTIONS, BUY, DAY, EXPIRED, FILL_OR_KILL, GOOD_TILL_CANCEL, GOOD_TILL_DATE, IMMEDIATE_OR_CANCEL, LIMIT, MARKET, MARKET_TO_LIMIT, NO_TERMS, SECOND, SELL, STOP, STOP_LIMIT, UNSOLICITED, Place, SlowInstrument, SlowOrder, UsedIds, book_of, first_time_at, sign)
-from tests.exchange.symbol_partition.matching.oracle_acceptance import validate_change, validate_phase, validate_replace_terms, validate_terms
+from tests.exchange.symbol_partition.matching.oracle_books import (
+    ANY_TEXT,
+    AT_THE_CLOSE,
+    AT_THE_OPENING,
+    BUY,
+    DAY,
+    EXPIRED,
+    GOOD_TILL_CANCEL,
+    GOOD_TILL_DATE,
+    MARKET,
+    MARKET_TO_LIMIT,
+    NO_TERMS,
+    SECOND,
+    SELL,
+    STOP,
+    STOP_LIMIT,
+    UNSOLICITED,
+    Place,
+    SlowInstrument,
+    SlowOrder,
+    UsedIds,
+    book_of,
+    first_time_at,
+    sign,
+)
 from tests.exchange.symbol_partition.matching.oracle_trading import has_reached
 
 ELSEWHERE = -2
@@ -236,7 +258,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             reject = self.reject_command(RejectReason.NOTHING_TO_DO, f"{symbol} is listed already")
             return [] if isinstance(record, InstrumentAdded) else [reject]
         first_units = old.first_units if old else record.units
-        new = SlowInstrument(symbol, record.units, record.max_order_qty, record.options, first_units, TradingPhase.HALTED)
+        new = SlowInstrument(
+            symbol, record.units, record.max_order_qty, record.options, first_units, TradingPhase.HALTED
+        )
         tape = []
         if old is None and isinstance(record, InstrumentAdded):
             self.instruments[symbol] = new
@@ -505,7 +529,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             tape += self.place_order(order)
         elif order.place == Place.BOOK:
             order.peak = min(old.displayed, order.terms.max_floor)
-            tape += self.rest_display(order)
+            if not order.is_plain:
+                tape.append(self.display(order))
         return tape
 
     def loses_priority(self, order: SlowOrder, new: SlowOrder) -> bool:

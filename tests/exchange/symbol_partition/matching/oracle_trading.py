@@ -26,9 +26,9 @@ from tests.exchange.symbol_partition.matching.oracle_books import (
 from tests.exchange.symbol_partition.matching.oracle_limits import SlowLimits
 
 FILL_OR_KILL_LEVELS = 1_000
-MAX_CHECKED_ORDERS = 10_000
+FILL_OR_KILL_ORDERS = 10_000
 MAX_REFILLS = 100
-MAX_TRIGGERED_STOPS = 1_000
+MAX_STOPS_PER_RECORD = 1_000
 
 
 class SlowTrading(SlowLimits):
@@ -121,8 +121,8 @@ class SlowTrading(SlowLimits):
         mode = prevention_of(order)
         if mode is None:
             return sum(maker.leaves for maker in makers)
-        self.reached["order bound"] += len(makers) > MAX_CHECKED_ORDERS
-        makers = makers[:MAX_CHECKED_ORDERS]
+        self.reached["order bound"] += len(makers) > FILL_OR_KILL_ORDERS
+        makers = makers[:FILL_OR_KILL_ORDERS]
         own = [maker for maker in makers if is_own(order, maker)]
         if mode == SelfTradeMode.CANCEL_OLDEST or not own:
             return sum(maker.leaves for maker in makers if maker not in own)
@@ -180,7 +180,7 @@ class SlowTrading(SlowLimits):
     def execute_stops(self, instrument: SlowInstrument) -> list[Any]:
         tape: list[Any] = []
         while instrument.phase == TradingPhase.CONTINUOUS and (queued := self.live(instrument.symbol, Place.TRIGGERED)):
-            if self.stops_executed == MAX_TRIGGERED_STOPS:
+            if self.stops_executed == MAX_STOPS_PER_RECORD:
                 self.reached["stop bound"] += 1
                 break
             self.stops_executed += 1

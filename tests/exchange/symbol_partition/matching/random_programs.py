@@ -11,7 +11,6 @@ from typing import Any
 from msgspec import structs
 
 from exchange.records.clearing.credit import GrantBudget, RecallBudget
-from exchange.records.trading.phases import Schedule, TradingPhase
 from exchange.records.kinds import Kind
 from exchange.records.platform.epochs import EpochBegan
 from exchange.records.trading.connection_state import (
@@ -25,12 +24,12 @@ from exchange.records.trading.moved_orders import ClOrdIdsMoved
 from exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
     AmendTrade,
-    PhaseSet,
     CancelOnBehalf,
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
     KillSwitchSet,
+    PhaseSet,
     SessionReset,
 )
 from exchange.records.trading.order_entry import (
@@ -45,13 +44,14 @@ from exchange.records.trading.order_entry import (
     OrderAttributes,
     OrderOptions,
     PossDupRequest,
-    SelfTradeMode,
     ReplaceOrder,
     Request,
     ScopedStatusRequest,
+    SelfTradeMode,
     StatusRequest,
     order_stream,
 )
+from exchange.records.trading.phases import Schedule, TradingPhase
 from exchange.records.trading.reference_data import (
     AccountAdded,
     CalendarSet,
@@ -70,7 +70,17 @@ from exchange.records.trading.reference_data import (
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.zone_offsets import ZoneOffsets
 from tests.exchange.symbol_partition.matching.oracle import SlowMatcher
-from tests.exchange.symbol_partition.matching.oracle_books import AT_THE_CLOSE, AT_THE_OPENING, GOOD_TILL_DATE, MARKET_TO_LIMIT, NO_TERMS, SECOND, STOP, STOP_LIMIT, SlowOrder
+from tests.exchange.symbol_partition.matching.oracle_books import (
+    AT_THE_CLOSE,
+    AT_THE_OPENING,
+    GOOD_TILL_DATE,
+    MARKET_TO_LIMIT,
+    NO_TERMS,
+    SECOND,
+    STOP,
+    STOP_LIMIT,
+    SlowOrder,
+)
 from tests.exchange.symbol_partition.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SEQ_INDEX, UNITS
 from tests.records import in_units
 
@@ -252,7 +262,10 @@ class RandomProgram:
     def draw_expiry(self) -> dict[str, int]:
         day = date(1970, 1, 1) + timedelta(self.slow.today()[0] + self.choice.choice((-1, 0, 0, 1, 2)))
         time = self.now + self.choice.choice((0, 1, SECOND, SECOND, A_DAY, 3 * A_DAY))
-        by_time, by_date = {"expire_time": time - self.choice.choice((0, time % SECOND))}, {"expire_date": int(f"{day:%Y%m%d}")}
+        by_time, by_date = (
+            {"expire_time": time - self.choice.choice((0, time % SECOND))},
+            {"expire_date": int(f"{day:%Y%m%d}")},
+        )
         return self.choice.choices((by_time, by_date, by_time | by_date, {}), (12, 8, 1, 1))[0]
 
     def draw_prevention(self) -> dict[str, Any]:

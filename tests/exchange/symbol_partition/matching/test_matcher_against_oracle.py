@@ -18,10 +18,11 @@ from exchange.records.trading.order_entry import SelfTradeMode
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.symbol_partition.book import order_book
-from exchange.symbol_partition.matching import connection_tracker
+from exchange.symbol_partition.matching import connection_tracker, executor, self_trade
 from tests.exchange.symbol_partition.matching import oracle, oracle_trading
 from tests.exchange.symbol_partition.matching.invariants import ReportChecker, check_book
-from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher
+from tests.exchange.symbol_partition.matching.oracle import SlowMatcher
+from tests.exchange.symbol_partition.matching.oracle_books import SECOND
 from tests.exchange.symbol_partition.matching.random_programs import RandomProgram, Step
 from tests.exchange.symbol_partition.tape import BUY, SELL, EmptyPartition
 from tests.laws.programs import small_pages
@@ -30,9 +31,13 @@ STEPS = int(os.environ.get("ORACLE_STEPS", "4000"))
 SEED = int(os.environ.get("ORACLE_SEED", "0"))
 PROGRAM_STEPS = 400
 BOUNDS = [
-    (module, name, getattr(module, name))
+    (module, name, getattr(module, name), getattr(oracle_trading, name))
     for module, name in (
         (order_book, "FILL_OR_KILL_LEVELS"),
+        (self_trade, "FILL_OR_KILL_LEVELS"),
+        (self_trade, "FILL_OR_KILL_ORDERS"),
+        (executor, "MAX_REFILLS"),
+        (executor, "MAX_STOPS_PER_RECORD"),
     )
 ]
 KINDS = (
@@ -111,10 +116,10 @@ def test_long_programs_match_the_oracle(monkeypatch: pytest.MonkeyPatch) -> None
     """Cover deep queues and long histories, which Hypothesis rarely generates."""
     outcomes: Counter[str] = Counter()
     for seed in range(SEED, SEED + max(1, STEPS // PROGRAM_STEPS)):
-        for module, name, default in BOUNDS:  # random programs never reach the default bounds
-            assert getattr(oracle_trading, name) == getattr(module, name)
+        for module, name, bound, specified in BOUNDS:  # random programs never reach the real bounds
+            assert bound == specified
             for each in (module, oracle_trading):
-                monkeypatch.setattr(each, name, 2 if seed % 2 else default)
+                monkeypatch.setattr(each, name, 2 if seed % 2 else bound)
         for module in (connection_tracker, oracle):
             monkeypatch.setattr(module, "GATEWAY_TIMEOUT_TICKS", 5)
             monkeypatch.setattr(module, "MAX_TRACKED_CONNECTIONS", 2 if seed % 2 else 16)
