@@ -34,6 +34,7 @@ from exchange.records.trading.order_entry import (
     MassCancel,
     MassStatusRequest,
     NewOrder,
+    OrderOptions,
     PossDupRequest,
     ReplaceOrder,
     ScopedStatusRequest,
@@ -78,7 +79,7 @@ from exchange.records.trading.trade_tape import (
 )
 from exchange.records.trading.zone_offsets import ZoneOffsets
 from tests.exchange.symbol_partition.matching.oracle_acceptance import (
-    validate_change,
+    validate_combination,
     validate_phase,
     validate_replace_terms,
     validate_terms,
@@ -87,10 +88,7 @@ from tests.exchange.symbol_partition.matching.oracle_amendments import SlowAmend
 from tests.exchange.symbol_partition.matching.oracle_auctions import SlowAuctions
 from tests.exchange.symbol_partition.matching.oracle_books import (
     ANY_TEXT,
-    AT_THE_CLOSE,
-    AT_THE_OPENING,
     BUY,
-    DAY,
     EXPIRED,
     GOOD_TILL_CANCEL,
     GOOD_TILL_DATE,
@@ -351,8 +349,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         return int(f"{datetime(1970, 1, 1) + timedelta(day):%Y%m%d}")
 
     def tick(self) -> list[Any]:
-        timed = [order for order in self.orders if order.leaves and 0 < order.terms.expire_time <= self.now]
-        tape = [self.expire(order) for order in sorted(timed, key=lambda order: order.terms.expire_time)]
+        tape = [self.expire(order) for order in self.orders if order.leaves and self.has_expired(order.terms)]
         due_at = self.phases_due_at()
         if due_at is not None and self.is_day_over() and self.day_ended_at() < due_at:
             tape += self.end_day()
@@ -364,6 +361,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             tape += self.execute_stops(instrument)
         return tape + self.publish_indications()
 
+    def has_expired(self, terms: OrderOptions) -> bool:
+        return 0 < terms.expire_time <= self.now or (terms.expire_date > 0 and terms.expire_date < self.trade_date())
+
     def expire(self, order: SlowOrder) -> OrderExpired:
         order.terminal_status = EXPIRED
         self.use(order.participant, order.cl_ord_id, order.position)
@@ -372,12 +372,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
     def end_day(self) -> list[Any]:
         self.overdue_day_end, self.days_ended_until = None, self.now
         orders = [order for symbol in self.instruments for order in self.all_live(symbol)]
-        tape = [
-            self.expire(order)
-            for order in orders
-            if order.time_in_force in (DAY, AT_THE_OPENING, AT_THE_CLOSE)
-            or 0 < order.terms.expire_date < self.trade_date()
-        ]
+        tape = [self.expire(order) for order in orders if order.time_in_force not in (GOOD_TILL_CANCEL, GOOD_TILL_DATE)]
         return tape + [OrderRestated(*self.report(order)) for order in orders if order.leaves]
 
     def find_kill_switch(self, participant: str, session: str) -> str | None:
@@ -471,7 +466,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         order = self.draft_order(request)
         self.orders.append(order)
         accepted = OrderAccepted(*self.report(order), request.sequence_index, request.msg_seq_num)
-        return [accepted, *self.place_order(order)]
+        return [accepted, *self.place_order(order), *self.execute_stops(self.instruments[order.symbol])]
 
     # Cancel, replace and status requests
 
@@ -531,7 +526,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             order.peak = min(old.displayed, order.terms.max_floor)
             if not order.is_plain:
                 tape.append(self.display(order))
-        return tape
+        return tape + self.execute_stops(self.instruments[order.symbol])
 
     def loses_priority(self, order: SlowOrder, new: SlowOrder) -> bool:
         if new.leaves == 0:
@@ -791,10 +786,11 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             yield RejectReason.UNKNOWN_SYMBOL
         yield from self.validate_listing(request, order.symbol)
         instrument = self.instruments[order.symbol]
-        yield from validate_terms(order, instrument.max_order_qty, self.now, self.trade_date)
+        yield from validate_terms(order, instrument.max_order_qty)
+        draft = self.draft_order(request)
+        yield from validate_combination(draft, draft.terms, self.now, self.trade_date)
         if self.is_account_unknown(participant, order.account):
             yield RejectReason.UNKNOWN_ACCOUNT
-        draft = self.draft_order(request)
         yield from validate_phase(draft, instrument.phase)
         yield from self.validate_prices(draft)
         yield from self.validate_limits(draft)
@@ -808,8 +804,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if order.order_type in (STOP, STOP_LIMIT):
             if instrument.last_price and has_reached(instrument.last_price, order.side, order.terms.stop_price):
                 yield RejectReason.STOP_PRICE_REACHED
-        elif order.price is not None and order.time_in_force != AT_THE_CLOSE:
-            if instrument.rejects_price(order.price):
+        elif order.price is not None:
+            took_its_price = order.order_type == MARKET_TO_LIMIT and order.place == Place.INCOMING
+            if instrument.rejects_price(order.price) and not took_its_price:
                 yield RejectReason.PRICE_OUTSIDE_BAND
             if order.terms.post_only and any(order.accepts_price(maker.price) for maker in self.opposite(order)):
                 yield RejectReason.POST_ONLY_WOULD_TRADE
@@ -826,11 +823,12 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         yield from self.validate_ids(participant, request.cl_ord_id)
         if isinstance(request, ReplaceOrder) and self.find_kill_switch(*self.sender):
             yield RejectReason.KILL_SWITCH
+        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
         if isinstance(request, ReplaceOrder) and request.symbol in self.instruments:
             instrument = self.instruments[request.symbol]
             yield from self.validate_listing(request, request.symbol)
-            yield from validate_replace_terms(request, instrument.max_order_qty)
-        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+            live = order if order and order.leaves else None
+            yield from validate_replace_terms(request, live, instrument.max_order_qty)
         if order is None:
             yield RejectReason.UNKNOWN_ORDER
             return
@@ -845,7 +843,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             yield RejectReason.SUPERSEDED_CL_ORD_ID
         if isinstance(request, ReplaceOrder):
             new = self.draft_replacement(order, request)
-            yield from validate_change(order, request, new, self.now, self.trade_date)
+            yield from validate_combination(new, request.options or NO_TERMS, self.now, self.trade_date)
             if self.loses_priority(order, new):
                 yield from validate_phase(new, instrument.phase)
                 yield from self.validate_prices(new)

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
-from exchange.records.trading.order_entry import OrderAttributes, ReplaceOrder
+from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, ReplaceOrder
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.symbol_partition.matching.oracle_books import (
@@ -16,9 +16,9 @@ from tests.exchange.symbol_partition.matching.oracle_books import (
     LIMIT,
     MARKET,
     MARKET_TO_LIMIT,
-    NO_TERMS,
     STOP,
     STOP_LIMIT,
+    Place,
     SlowOrder,
 )
 
@@ -28,29 +28,35 @@ IMMEDIATE = IMMEDIATE_OR_CANCEL, FILL_OR_KILL
 AUCTION_ONLY = AT_THE_OPENING, AT_THE_CLOSE
 
 
-def validate_terms(
-    order: OrderAttributes | SlowOrder, max_order_qty: int, now: int, trade_date: Callable[[], int]
-) -> Iterator[RejectReason]:
-    """Check what does not depend on the phase or the book."""
-    terms, order_type, time_in_force = order.options or NO_TERMS, order.order_type, order.time_in_force
-    if order_type not in ORDER_TYPES:
+def validate_terms(order: OrderAttributes, max_order_qty: int) -> Iterator[RejectReason]:
+    """Check the type, time in force, price and quantity of a new order."""
+    if order.order_type not in ORDER_TYPES:
         yield RejectReason.UNSUPPORTED_ORDER_TYPE
-    if time_in_force not in LASTING + IMMEDIATE + (AUCTION_ONLY if order_type in (MARKET, LIMIT) else ()):
+    if order.time_in_force not in LASTING + IMMEDIATE + (AUCTION_ONLY if order.order_type in (MARKET, LIMIT) else ()):
         yield RejectReason.UNSUPPORTED_TIME_IN_FORCE
-    if terms.post_only and (order_type != LIMIT or time_in_force not in LASTING):
-        yield RejectReason.UNSUPPORTED_TERM
-    if bool(terms.expire_time) + bool(terms.expire_date) != (time_in_force == GOOD_TILL_DATE):
-        yield RejectReason.INVALID_EXPIRY
-    if 0 < terms.expire_time <= now or (terms.expire_date and terms.expire_date < trade_date()):
-        yield RejectReason.INVALID_EXPIRY
-    has_limit = order_type in (LIMIT, STOP_LIMIT)
+    has_limit = order.order_type in (LIMIT, STOP_LIMIT)
     if has_limit and order.price is None:
         yield RejectReason.PRICE_MISSING
     yield from validate_numbers(order.price if has_limit else None, order.quantity, max_order_qty)
-    if bool(terms.stop_price) != (order_type in (STOP, STOP_LIMIT)):
+
+
+def validate_combination(
+    order: SlowOrder, named: OrderOptions, now: int, trade_date: Callable[[], int]
+) -> Iterator[RejectReason]:
+    """Check that an order's terms go together. `named` are the options in the request."""
+    terms, order_type, time_in_force = order.terms, order.order_type, order.time_in_force
+    if terms.post_only and (order_type != LIMIT or time_in_force not in LASTING):
+        yield RejectReason.UNSUPPORTED_TERM
+    if terms.min_qty and time_in_force in AUCTION_ONLY:
+        yield RejectReason.UNSUPPORTED_TERM
+    if bool(terms.expire_time) + bool(terms.expire_date) != (time_in_force == GOOD_TILL_DATE):
+        yield RejectReason.INVALID_EXPIRY
+    if 0 < named.expire_time <= now or (named.expire_date and named.expire_date < trade_date()):
+        yield RejectReason.INVALID_EXPIRY
+    if not terms.stop_price if order_type in (STOP, STOP_LIMIT) else named.stop_price:
         yield RejectReason.INVALID_STOP_PRICE
     cannot_rest = order_type in (MARKET, STOP) or time_in_force in IMMEDIATE
-    if terms.max_floor and (terms.max_floor > order.quantity or cannot_rest):
+    if named.max_floor > order.quantity or (terms.max_floor and cannot_rest):
         yield RejectReason.INVALID_MAX_FLOOR
 
 
@@ -63,20 +69,21 @@ def validate_numbers(price: int | None, quantity: int | None, max_order_qty: int
         yield RejectReason.QUANTITY_TOO_LARGE
 
 
-def validate_replace_terms(request: ReplaceOrder, max_order_qty: int) -> Iterator[RejectReason]:
-    """Check a replace before its order is known."""
-    if request.order_type not in ORDER_TYPES:
-        yield RejectReason.UNSUPPORTED_ORDER_TYPE
-    if request.time_in_force not in (None, *LASTING, *AUCTION_ONLY):
-        yield RejectReason.UNSUPPORTED_TIME_IN_FORCE
-    yield from validate_numbers(request.price, request.quantity, max_order_qty)
-
-
-def validate_change(
-    order: SlowOrder, request: ReplaceOrder, new: SlowOrder, now: int, trade_date: Callable[[], int]
+def validate_replace_terms(
+    request: ReplaceOrder, order: SlowOrder | None, max_order_qty: int
 ) -> Iterator[RejectReason]:
-    """Check a replace against its order."""
-    yield from ()
+    """Check the type, time in force, price and quantity of a replace. `order` is the live order that it identifies."""
+    if order is None:
+        types, times_in_force = (LIMIT, STOP, STOP_LIMIT, MARKET_TO_LIMIT), LASTING + AUCTION_ONLY
+    else:
+        types = (LIMIT, MARKET_TO_LIMIT) if order.order_type == MARKET_TO_LIMIT else (order.order_type,)
+        times_in_force = (order.time_in_force, *(() if order.time_in_force in AUCTION_ONLY else LASTING))
+    if request.order_type not in types:
+        yield RejectReason.UNSUPPORTED_ORDER_TYPE
+    if request.time_in_force not in (None, *times_in_force):
+        yield RejectReason.UNSUPPORTED_TIME_IN_FORCE
+    price = None if request.order_type in (MARKET, STOP) else request.price
+    yield from validate_numbers(price, request.quantity, max_order_qty)
 
 
 def validate_phase(order: SlowOrder, phase: TradingPhase) -> Iterator[RejectReason]:
@@ -86,6 +93,8 @@ def validate_phase(order: SlowOrder, phase: TradingPhase) -> Iterator[RejectReas
         yield RejectReason.MARKET_CLOSED
     if order.time_in_force == AT_THE_OPENING and phase != TradingPhase.OPENING_AUCTION:
         yield RejectReason.WRONG_PHASE
-    needs_matching = order.time_in_force in IMMEDIATE or order.order_type == MARKET_TO_LIMIT
+    needs_matching = order.time_in_force in IMMEDIATE or (
+        order.order_type == MARKET_TO_LIMIT and order.place == Place.INCOMING
+    )
     if phase != TradingPhase.CONTINUOUS and (needs_matching or order.terms.min_qty or order.terms.post_only):
         yield RejectReason.WRONG_PHASE

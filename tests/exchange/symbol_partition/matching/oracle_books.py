@@ -254,6 +254,9 @@ class SlowBooks:
         resting = [order for order in self.live(symbol, Place.BOOK) if book_of(order) == (symbol, side)]
         return sorted(resting, key=lambda order: (sign(side) * order.price, order.priority))
 
+    def opposite(self, order: SlowOrder) -> list[SlowOrder]:
+        return self.queue(order.symbol, SELL if order.side == BUY else BUY)
+
     def outside_book(self, symbol: str) -> list[SlowOrder]:
         return self.live(symbol, *(place for place in Place if place != Place.BOOK))
 

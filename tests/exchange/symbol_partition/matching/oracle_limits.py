@@ -16,11 +16,11 @@ from tests.exchange.symbol_partition.matching.oracle_books import (
     FILL_OR_KILL,
     IMMEDIATE_OR_CANCEL,
     MARKET,
-    SELL,
     STOP,
     STOP_LIMIT,
     SlowBooks,
     SlowOrder,
+    sign,
 )
 
 
@@ -65,14 +65,22 @@ class SlowLimits(SlowBooks):
 
     def credit_price(self, order: SlowOrder) -> int | None:
         """Return the price at which an order is checked, or None if it has no bound."""
-        instrument = self.instruments[order.symbol]
         if order.price is not None:
             return order.price
         if order.order_type == STOP:
             return order.stop_bound
-        if self.waits(order) or instrument.band is None:
-            return None
-        return instrument.band[-1 if order.side == BUY else 0]
+        return None if self.waits(order) else self.price_bound(order)
+
+    def price_bound(self, order: SlowOrder) -> int | None:
+        """Return the worst price at which an order without a limit price may trade."""
+        instrument, makers, bounds = self.instruments[order.symbol], self.opposite(order), []
+        if order.terms.stop_price:
+            return order.stop_bound
+        if instrument.options.protection_ticks and makers:
+            bounds.append(makers[0].price - sign(order.side) * instrument.options.protection_ticks)
+        if order.participant in self.credit_checked and instrument.band:
+            bounds.append(instrument.band[-1 if order.side == BUY else 0])
+        return max(bounds, key=lambda bound: sign(order.side) * bound, default=None)
 
     def waits(self, order: SlowOrder) -> bool:
         """Return whether an order is not matched on entry."""
@@ -83,7 +91,7 @@ class SlowLimits(SlowBooks):
         """Check a new order, or the state that a replace would give to the order `replaced`."""
         limits, instrument = self.limits.get(order.participant), self.instruments[order.symbol]
         if limits and limits.max_notional is not None:
-            makers = self.queue(order.symbol, SELL if order.side == BUY else BUY)
+            makers = self.opposite(order)
             price = order.price or order.terms.stop_price or (makers and makers[0].price) or instrument.reference_price
             mantissa, decimals = limits.max_notional
             if value(order.units, price or 0, order.quantity) * 10**decimals > mantissa:

@@ -14,7 +14,6 @@ from tests.exchange.symbol_partition.matching.oracle_books import (
     IMMEDIATE_OR_CANCEL,
     LIMIT,
     MARKET,
-    SELL,
     STOP,
     STOP_LIMIT,
     UNSOLICITED,
@@ -41,9 +40,6 @@ class SlowTrading(SlowLimits):
         self.reached: Counter[str] = Counter()
         """How often each rule applied that leaves no record of its own on the tape."""
 
-    def opposite(self, order: SlowOrder) -> list[SlowOrder]:
-        return self.queue(order.symbol, SELL if order.side == BUY else BUY)
-
     def place_order(self, order: SlowOrder) -> list[Any]:
         """Process an accepted order, or one that a replace has cost its priority."""
         instrument = self.instruments[order.symbol]
@@ -55,7 +51,7 @@ class SlowTrading(SlowLimits):
             return []
         if instrument.phase != TradingPhase.CONTINUOUS:
             return self.rest(order)
-        return self.execute(order) + self.execute_stops(instrument)
+        return self.execute(order)
 
     def rest(self, order: SlowOrder, traded: int = 0) -> list[Any]:
         """Put an order at the back of its queue. `traded` is the quantity that it has just traded on entry."""
@@ -67,16 +63,6 @@ class SlowTrading(SlowLimits):
             order.peak = peak - traded % peak
         is_continuous = self.instruments[order.symbol].phase == TradingPhase.CONTINUOUS
         return [] if order.is_plain and is_continuous else [self.display(order)]
-
-    def price_bound(self, order: SlowOrder) -> int | None:
-        """Return the worst price at which an order without a limit price may trade."""
-        instrument, makers, bounds = self.instruments[order.symbol], self.opposite(order), []
-        if instrument.options.protection_ticks and makers:
-            start = order.terms.stop_price or makers[0].price
-            bounds.append(start - sign(order.side) * instrument.options.protection_ticks)
-        if order.participant in self.credit_checked and not order.terms.stop_price and instrument.band:
-            bounds.append(instrument.band[-1 if order.side == BUY else 0])
-        return max(bounds, key=lambda bound: sign(order.side) * bound, default=None)
 
     def execute(self, order: SlowOrder) -> list[Any]:
         """Match an incoming order, and rest or cancel its remainder."""
@@ -121,14 +107,14 @@ class SlowTrading(SlowLimits):
         mode = prevention_of(order)
         if mode is None:
             return sum(maker.leaves for maker in makers)
-        self.reached["order bound"] += len(makers) > FILL_OR_KILL_ORDERS
-        makers = makers[:FILL_OR_KILL_ORDERS]
         own = [maker for maker in makers if is_own(order, maker)]
-        if mode == SelfTradeMode.CANCEL_OLDEST or not own:
-            return sum(maker.leaves for maker in makers if maker not in own)
-        self.reached["minimum with prevention"] += 1
-        ahead = makers[: makers.index(own[0])]
-        return sum(maker.displayed if maker.price == own[0].price else maker.leaves for maker in ahead)
+        self.reached["minimum with prevention"] += bool(own)
+        self.reached["order bound"] += len(makers) > FILL_OR_KILL_ORDERS
+        obstacles = makers[FILL_OR_KILL_ORDERS:] + ([] if mode == SelfTradeMode.CANCEL_OLDEST else own)
+        end = min(map(makers.index, obstacles), default=len(makers))
+        last_price = makers[end].price if obstacles else None
+        ahead = [maker for maker in makers[:end] if maker not in own]
+        return sum(maker.displayed if maker.price == last_price else maker.leaves for maker in ahead)
 
     def match(self, taker: SlowOrder, bound: int | None, band: range | None) -> list[Any]:
         tape: list[Any] = []
@@ -160,10 +146,9 @@ class SlowTrading(SlowLimits):
             if mode != SelfTradeMode.DECREMENT or order.leaves == lots:
                 tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.SELF_TRADE))
                 continue
-            displayed = order.displayed
             order.quantity -= lots
             tape.append(OrderReduced(*self.report(order)))
-            if order is maker and not order.is_plain and order.displayed != displayed:
+            if order is maker and not order.is_plain:
                 tape.append(self.display(order))
         return tape
 

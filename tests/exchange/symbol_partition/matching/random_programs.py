@@ -262,10 +262,8 @@ class RandomProgram:
     def draw_expiry(self) -> dict[str, int]:
         day = date(1970, 1, 1) + timedelta(self.slow.today()[0] + self.choice.choice((-1, 0, 0, 1, 2)))
         time = self.now + self.choice.choice((0, 1, SECOND, SECOND, A_DAY, 3 * A_DAY))
-        by_time, by_date = (
-            {"expire_time": time - self.choice.choice((0, time % SECOND))},
-            {"expire_date": int(f"{day:%Y%m%d}")},
-        )
+        by_time = {"expire_time": time - self.choice.choice((0, time % SECOND))}
+        by_date = {"expire_date": int(f"{day:%Y%m%d}")}
         return self.choice.choices((by_time, by_date, by_time | by_date, {}), (12, 8, 1, 1))[0]
 
     def draw_prevention(self) -> dict[str, Any]:

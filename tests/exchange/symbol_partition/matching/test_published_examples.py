@@ -1,7 +1,7 @@
 """Examples that other venues have published, run against the matcher. Each table names its source.
 
-`5@10` is 5 lots at 10 ticks, and `mkt` and `mtl` stand for the price of a market and a market-to-limit order. `T/M 5@10`
-is a trade of incoming order T with resting order M. `2(+8)@10` displays 2 lots and hides 8.
+`5@10` is 5 lots at 10 ticks, and `mkt` and `mtl` stand for the price of a market and a market-to-limit order.
+`T/M 5@10` is a trade of incoming order T with resting order M. `2(+8)@10` displays 2 lots and hides 8.
 """
 
 from typing import Any
