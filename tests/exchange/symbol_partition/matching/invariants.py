@@ -159,6 +159,8 @@ class ReportChecker:
                 reported.terminal_status = CANCELED
             assert (half.cum_qty, int(half.notional)) == (reported.traded, reported.notional)
             assert half.leaves_qty == reported.leaves == leaves
+            if reported.terminal_status is not None and status == CANCELED:  # also an order that was forgotten
+                reported.terminal_status = CANCELED
             assert status == reported.state
 
     def is_continuous(self, symbol: str) -> bool:

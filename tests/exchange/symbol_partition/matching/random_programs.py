@@ -130,8 +130,11 @@ class RandomProgram:
             self.set_limits: choice.choice((0, 0, 1)),
             self.change_budget: choice.choice((0, 0, 4)),
         }
-        self.features = {feature: choice.choice((0, 0.1, 0.1, 0.4)) for feature in FEATURES}
+        self.features = {feature: choice.choice((0, 0.1, 0.2, 0.4)) for feature in FEATURES}
         """The share of the orders that use each feature."""
+        self.features["prevention"] *= 2
+        if choice.randrange(3) == 0:  # deep books, and long cascades of stops and refills
+            self.steps[self.enter] = 400
         if self.steps[self.connect_or_disconnect]:
             self.steps[self.tick] = 20
         self.fencing_token = self.instance_id = 1
