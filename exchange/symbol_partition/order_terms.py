@@ -32,6 +32,8 @@ def validate_terms(attributes: OrderAttributes, named: OrderOptions, now: int, t
         return RejectReason.UNSUPPORTED_TERM
     if options.min_qty and time_in_force not in RESTING | IMMEDIATE:
         return RejectReason.UNSUPPORTED_TERM
+    if order_type in STOP_TYPES and options.min_qty > attributes.quantity:  # a replace can lower the quantity
+        return RejectReason.UNSUPPORTED_TERM
     if bool(options.expire_time) + bool(options.expire_date) != (time_in_force == GOOD_TILL_DATE):
         return RejectReason.INVALID_EXPIRY
     if 0 < named.expire_time <= now or 0 < named.expire_date < today:

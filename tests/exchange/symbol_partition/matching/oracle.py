@@ -362,7 +362,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         return tape + self.publish_indications()
 
     def has_expired(self, terms: OrderOptions) -> bool:
-        return 0 < terms.expire_time <= self.now or (terms.expire_date > 0 and terms.expire_date < self.trade_date())
+        if terms.expire_date:
+            return terms.expire_date < self.trade_date() and not self.is_day_over()
+        return 0 < terms.expire_time <= self.now
 
     def expire(self, order: SlowOrder) -> OrderExpired:
         order.terminal_status = EXPIRED
@@ -372,7 +374,11 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
     def end_day(self) -> list[Any]:
         self.overdue_day_end, self.days_ended_until = None, self.now
         orders = [order for symbol in self.instruments for order in self.all_live(symbol)]
-        tape = [self.expire(order) for order in orders if order.time_in_force not in (GOOD_TILL_CANCEL, GOOD_TILL_DATE)]
+        tape = [
+            self.expire(order)
+            for order in orders
+            if order.time_in_force not in (GOOD_TILL_CANCEL, GOOD_TILL_DATE) or self.has_expired(order.terms)
+        ]
         return tape + [OrderRestated(*self.report(order)) for order in orders if order.leaves]
 
     def find_kill_switch(self, participant: str, session: str) -> str | None:

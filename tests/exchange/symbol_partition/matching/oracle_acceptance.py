@@ -47,7 +47,7 @@ def validate_combination(
     terms, order_type, time_in_force = order.terms, order.order_type, order.time_in_force
     if terms.post_only and (order_type != LIMIT or time_in_force not in LASTING):
         yield RejectReason.UNSUPPORTED_TERM
-    if terms.min_qty and time_in_force in AUCTION_ONLY:
+    if terms.min_qty and (time_in_force in AUCTION_ONLY or terms.min_qty > order.quantity):
         yield RejectReason.UNSUPPORTED_TERM
     if bool(terms.expire_time) + bool(terms.expire_date) != (time_in_force == GOOD_TILL_DATE):
         yield RejectReason.INVALID_EXPIRY

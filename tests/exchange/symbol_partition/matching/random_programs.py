@@ -219,7 +219,7 @@ class RandomProgram:
             if self.one_in(2):
                 quantity = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
                 price = self.choice.choice((None, -1, 0, 1, 100, 2**63 - 1, 2**63))
-        is_immediate = order_type == MARKET or time_in_force in (IOC, FOK)
+        is_immediate = order_type in (MARKET, STOP) or time_in_force in (IOC, FOK)
         if quantity > 0 and is_immediate and (self.one_in(5) or self.uses("minimum")):
             options = structs.replace(options, min_qty=self.choice.randrange(1, quantity + 1))
         account = self.choice.choice((None, "HOUSE"))
@@ -284,6 +284,8 @@ class RandomProgram:
             options |= self.draw_expiry()
         if self.one_in(4) and self.uses("prevention"):
             options |= self.draw_prevention()
+        if order.order_type == STOP and self.uses("minimum"):
+            options["min_qty"] = self.choice.randrange(1, 5)
         if self.one_in(4) and self.uses("post-only"):
             options["post_only"] = True
         return None if OrderOptions(**options) == NO_TERMS else OrderOptions(**options)
