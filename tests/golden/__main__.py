@@ -11,7 +11,14 @@ from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
-from tests.laws.programs import SequencedPartition, listing_program, program, user_program
+from tests.laws.programs import (
+    SequencedPartition,
+    amendment_program,
+    listing_program,
+    program,
+    rulebook_program,
+    user_program,
+)
 
 SEED, LENGTH = 0, 600
 
@@ -36,6 +43,8 @@ def generate_inputs() -> Inputs:
         "functions": [record for record in function_program(SEED, 160) if record.stream != "transactions"],
         "full-page": orders,
         "listings": listing_program(SEED, 120),
+        "rulebook": rulebook_program(SEED, 100),
+        "amendments": [record for record in amendment_program(SEED, 100) if record.stream != "transactions"],
         "credit-sym-1": credit_program("sym-1", SEED, 160),
         "credit-clearing": credit_program("clearing", SEED, 160),
         "clearing": [record for record in clearing_program(SEED, LENGTH) if record.stream != "transactions"],

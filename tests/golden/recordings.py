@@ -39,6 +39,12 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "matcher-listings": ("listings", partial(Matcher, "sym-1")),
     "clearer-listings": ("listings", partial(ClearingPartitioner, "sym-1")),
     "marketdata-listings": ("listings", partial(MarketDataDecoder, "sym-1")),
+    **{
+        f"{spec.kind}-rulebook": ("rulebook", partial(spec.factory, "sym-1"))
+        for spec in DECODERS
+        if spec.reads("sym-1")
+    },
+    "transactor-amendments": ("amendments", partial(Transactor, "clearing")),
     "transactor": ("clearing", partial(Transactor, "clearing")),
     "matcher-credit": ("credit-sym-1", partial(Matcher, "sym-1")),
     "clearer-credit": ("credit-sym-1", partial(ClearingPartitioner, "sym-1")),

@@ -24,6 +24,9 @@ def test_golden_files_cover_every_output_kind() -> None:
     output_kinds |= {Kind.TRANSACTION, Kind.LISTING_CHANGED, Kind.INSTRUMENT_REDEFINED, Kind.KILL_SWITCH_CHANGED}
     output_kinds |= {kind for kind in Kind if Kind.GRANT_BUDGET <= kind <= Kind.ALLOCATE_BUDGET}
     output_kinds |= {kind for kind in Kind if Kind.INSTRUMENT_DEFINED <= kind <= Kind.INPUT_SKIPPED}
+    output_kinds |= {Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED, Kind.INDICATION_CHANGED}
+    output_kinds |= {Kind.AUCTION_TRADE, Kind.AUCTION_INDICATED, Kind.AUCTION_TRADE_EXECUTED, Kind.PUBLIC_TRADE_AMENDED}
+    output_kinds |= {Kind.TRADE_AMENDED, Kind.FILL_AMENDED, Kind.TRADE_BUSTED, Kind.TRADE_CORRECTED}
     assert {decode_record(payload).kind for payload in payloads} == output_kinds
 
 

@@ -18,6 +18,7 @@ from exchange.records.codec import Payload, encode
 from exchange.records.platform.epochs import EpochBegan
 from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.records.record import Outputs, Record
+from exchange.records.registry import decode_record
 from exchange.records.trading.connection_state import (
     DisconnectCompleted,
     GatewayAlive,
@@ -26,11 +27,13 @@ from exchange.records.trading.connection_state import (
 )
 from exchange.records.trading.moved_orders import ClOrdIdsMoved
 from exchange.records.trading.operator_commands import (
+    AmendTrade,
     CancelOnBehalf,
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
     KillSwitchSet,
+    PhaseSet,
 )
 from exchange.records.trading.order_entry import (
     CancelOrder,
@@ -45,8 +48,10 @@ from exchange.records.trading.order_entry import (
     PossDupRequest,
     ReplaceOrder,
     Request,
+    SelfTradeMode,
     StatusRequest,
 )
+from exchange.records.trading.phases import Schedule, TradingPhase
 from exchange.records.trading.reference_data import (
     CalendarSet,
     DayEndSet,
@@ -57,10 +62,12 @@ from exchange.records.trading.reference_data import (
     InstrumentRelisted,
     LimitSet,
     ParticipantAdded,
+    ParticipantLimitsSet,
+    ScheduleSet,
     SessionAdded,
 )
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.trade_tape import OrderAccepted, decode_tape
+from exchange.records.trading.trade_tape import OrderAccepted, Trade, decode_tape
 from exchange.records.trading.zone_offsets import ZoneOffsets
 from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
 from exchange.symbol_partition.drop_copy_scope import Scope
@@ -69,6 +76,7 @@ from exchange.symbol_partition.matching.matcher import Matcher
 from exchange.symbol_partition.projection import Projection, ScopeProjection
 from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry
 from exchange.symbol_partition.user_partitioner import UserPartitioner
+from tests.exchange.clearing.partition import TRADES, funded
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
@@ -111,6 +119,7 @@ class SequencedPartition:
         self.records: list[Record] = []
         self.accepted: list[OrderAccepted] = []
         """Orders that later requests can refer to."""
+        self.trades: list[Trade] = []
         self._stream_ends: dict[str, int] = {}
         self._matcher = Matcher("sym-1")
 
@@ -120,8 +129,11 @@ class SequencedPartition:
         if self._matcher.reads(stream):
             for (_, to_stream), output in self._matcher.apply(*record):
                 self._append(to_stream, output)
-                if to_stream == "tape" and isinstance(report := decode_tape(output), OrderAccepted):
+                report = decode_tape(output) if to_stream == "tape" else None
+                if isinstance(report, OrderAccepted):
                     self.accepted.append(report)
+                elif isinstance(report, Trade):
+                    self.trades.append(report)
 
     def _append(self, stream: str, payload: bytes) -> Record:
         position = len(self.records)
@@ -216,6 +228,75 @@ def listing_program(seed: int, length: int) -> list[Record]:
                 request = in_units(request, units)
             sequence.put("orders/ACME/ACME-1", encode(request))
     return sequence.records
+
+
+def rulebook_program(seed: int, length: int) -> list[Record]:
+    """Generate a seeded partition with every order type, prevention, limits, phases, busts and corrections."""
+    choice = random.Random(seed)
+    sequence = SequencedPartition()
+    options = InstrumentOptions(300, protection_ticks=2, reference_price=100, volatility_auction_s=600)
+    sequence.put("refdata", encode(InstrumentAdded("ALFA", (1, 2, 1, 0), 50, options=options)))
+    for participant in ("ACME", "BOLT"):
+        sequence.put("refdata", encode(ParticipantAdded(participant, "user-1")))
+    sequence.put("refdata", encode(ParticipantLimitsSet("BOLT", (85, 1), 12)))
+    sequence.put("refdata", encode(LimitSet("remembered_orders", 10)))
+    sequence.put("refdata", encode(LimitSet("remembered_trades", 6)))
+    sequence.put("refdata", encode(DayEndSet(86_000)))
+    phases = {0: TradingPhase.OPENING_AUCTION, 10: TradingPhase.CONTINUOUS, 42: TradingPhase.CLOSING_AUCTION}
+    for number in range(length):
+        position, step = len(sequence.records), number % 50
+        if step in phases:
+            sequence.put("operator", encode(PhaseSet(None, phases[step], 3000 * (step == 42), "jane", "")))
+        elif number % 100 == 75:
+            schedule = Schedule(600, 3600, 80_000, 86_000, ZoneOffsets("UTC"), tuple(range(7)))
+            sequence.put("refdata", encode(ScheduleSet(schedule if number % 200 == 75 else None)))
+        elif step % 8 == 1:
+            sequence.put("clock", b"")
+        elif step % 8 == 7 and sequence.trades:
+            trade, terms = choice.choice(sequence.trades[-7:]), choice.choice(((None, "0"), ("0.9", None), ("1", "1")))
+            sequence.put("operator", encode(AmendTrade(trade.cause, trade.number, *terms, "jane", "")))
+        elif sequence.accepted and choice.random() < 0.1:
+            order = choice.choice(sequence.accepted[-8:])
+            request = _request_on(choice, position, f"N{number}", order)
+            sequence.put(f"orders/{order.participant}/{order.session}", encode(request))
+        else:
+            attributes = _special_attributes(choice, sequence.records[-1].sequencing_time, step < 10)
+            stream = choice.choice(("orders/ACME/ACME-1", "orders/BOLT/BOLT-1"))
+            sequence.put(stream, encode(NewOrder(1, position, b"", f"N{number}", attributes)))
+    return sequence.records
+
+
+def amendment_program(seed: int, length: int) -> list[Record]:
+    """Return a clearing partition that books the trades, busts and corrections of `rulebook_program`."""
+    partition = funded(ACME=50_000, BOLT=50_000)
+    partition.set_limit("remembered_trades", 5)
+    for outputs in apply_all(ClearingPartitioner("sym-1"), rulebook_program(seed, length)):
+        for (_, stream), payload in outputs:
+            if stream == TRADES:
+                partition.put(stream, decode_record(payload))
+    return partition.records
+
+
+def _special_attributes(choice: random.Random, now: int, is_opening: bool) -> OrderAttributes:
+    side, price, mode = choice.choice((1, 2)), choice.randrange(97, 104), choice.choice(list(SelfTradeMode))
+    stop = OrderOptions(stop_price=100 + choice.randrange(3) * (1 if side == 1 else -1))
+    expiries = OrderOptions(expire_time=now + 20 * FIVE_MINUTES), OrderOptions(expire_date=20250616)
+    order_type, time_in_force, limit, options = choice.choice(
+        (
+            (2, 0, price, None),
+            (2, 1, price, OrderOptions(max_floor=2)),
+            (2, 0, price, OrderOptions(post_only=True)),
+            (2, choice.choice((0, 4)), price, OrderOptions(self_trade_mode=mode)),
+            (2, 0, price, OrderOptions(self_trade_mode=SelfTradeMode.DECREMENT)),
+            (2, 6, price, choice.choice(expiries)),
+            (2, 2 if is_opening else 7, price, None),
+            (1, choice.choice((0, 7)), None, None),
+            (3, 0, None, stop),
+            (4, 1, price, stop),
+            (20, 0, None, None),
+        )
+    )
+    return OrderAttributes(None, "ALFA", side, order_type, time_in_force, choice.randrange(2, 10), limit, options)
 
 
 def user_program(seed: int, length: int, partition: str = "sym-1") -> list[Record]:
@@ -344,6 +425,11 @@ CASES = (
     Case("matcher", lambda: Matcher("sym-1"), listing_program),
     Case("clearer", lambda: ClearingPartitioner("sym-1"), listing_program),
     Case("marketdata", lambda: MarketDataDecoder("sym-1"), listing_program),
+    Case("matcher", lambda: Matcher("sym-1"), rulebook_program),
+    Case("partitioner", lambda: UserPartitioner("sym-1"), rulebook_program),
+    Case("clearer", lambda: ClearingPartitioner("sym-1"), rulebook_program),
+    Case("marketdata", lambda: MarketDataDecoder("sym-1"), rulebook_program),
+    Case("transactor", lambda: Transactor("clearing"), amendment_program),
     Case(
         "projection.alfa",
         lambda: Projection("alfa", ProjectionEntry("sym-1", "user-1", "instrument", "ALFA")),

@@ -32,7 +32,16 @@ from tests.exchange.clearing.partition import funded
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program
-from tests.laws.programs import CASES, STREAMS, Case, apply_all, program, small_pages
+from tests.laws.programs import (
+    CASES,
+    STREAMS,
+    Case,
+    amendment_program,
+    apply_all,
+    program,
+    rulebook_program,
+    small_pages,
+)
 
 ROOT = Path(__file__).resolve().parents[2]
 each_decoder = pytest.mark.parametrize("case", CASES, ids=[case.name for case in CASES])
@@ -50,9 +59,13 @@ def test_programs_cover_every_tape_record_kind() -> None:
     kinds = Counter(decode_tape(record.payload).kind for record in records if record.stream == "tape")
     assert set(kinds) == {*range(Kind.ORDER_ACCEPTED, Kind.ORDER_RESTATED + 1), Kind.KILL_SWITCH_CHANGED}
     assert min(kinds.values()) > 10
+    kinds = Counter(decode_record(record.payload).kind for record in rulebook_program(0, 600) if record.payload)
+    special = Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED, Kind.AUCTION_TRADE, Kind.TRADE_AMENDED
+    assert all(kinds[kind] > 3 for kind in (*special, Kind.AUCTION_INDICATED))
     for case in CASES:
         inputs = [record for seed in range(3) for record in case.inputs(seed, 600)]
-        expected = 100 if case.name in ("clearer", "marketdata") else 1000  # few requests change a book
+        follows_trades = case.name in ("clearer", "marketdata") or case.inputs is amendment_program
+        expected = 100 if follows_trades else 1000  # few requests change a book
         assert sum(map(len, apply_all(case.make(), inputs))) > expected
 
 
@@ -251,6 +264,20 @@ def test_altered_and_reordered_credit_records_never_raise(hostile: Hostile) -> N
     for kind, partition in (("matcher", "sym-1"), ("transactor", "clearing"), ("risk", "clearing")):
         case = next(case for case in CASES if case.name == kind)
         check_survives_hostile_input(case._replace(inputs=partial(credit_program, partition)), hostile)
+
+
+rulebook_inputs = [record for record in rulebook_program(7, 100) if record.payload]
+hostile_rulebook_records = st.sampled_from(rulebook_inputs).flatmap(
+    lambda record: st.tuples(st.just(record.stream), st.just(record.payload) | altered_payloads([record.payload]))
+)
+
+
+@given(st.lists(hostile_rulebook_records, min_size=4, max_size=12))
+@settings(max_examples=60, deadline=None)
+def test_altered_and_reordered_rulebook_records_never_raise(hostile: Hostile) -> None:
+    for case in CASES:
+        if case.inputs is rulebook_program:
+            check_survives_hostile_input(case, hostile)
 
 
 def check_quarantine_reject(case: Case, hostile: Hostile) -> None:
