@@ -155,10 +155,18 @@ class Member(FixClient):
         self._live.append((cl_ord_id, symbol, side))
         account = rng.choice((b"", b"1=%b\x01" % ACCOUNT.encode()))
         poss_resend = rng.choice((b"",) * 7 + (POSS_RESEND,))
+        terms, time_in_force = self._quantity_and_price(side), rng.choice((0, 0, 1, 1, 3, 4))
         return b"%b11=%b\x01%b%b60=%b\x01%b59=%d\x01" % (
-            poss_resend, cl_ord_id, account, _instrument(symbol, side), self._time(), self._quantity_and_price(side),
-            rng.choice((0, 0, 1, 1, 3, 4)),
+            poss_resend, cl_ord_id, account, _instrument(symbol, side), self._time(),
+            self._add_instruction(terms, side), time_in_force,
         )  # fmt: skip
+
+    def _add_instruction(self, terms: bytes, side: int) -> bytes:
+        """Make one order in four an iceberg, post-only or stop-limit order, or give it self-trade prevention."""
+        stop_limit = terms.replace(b"\x0140=2\x01", b"\x0140=4\x0199=%b\x01" % (b"10.01" if side == 1 else b"9.99"))
+        instructions = b"111=3\x01", b"18=6\x01", b"2964=2\x01", b"2964=100\x01"
+        special = stop_limit, *(terms + instruction for instruction in instructions)
+        return special[self.requests // 4 % len(special)] if self.requests % 4 == 3 else terms
 
     def _replacement(self, cl_ord_id: bytes, order: bytes, symbol: str, side: int) -> bytes:
         self._live.append((cl_ord_id, symbol, side))
