@@ -33,7 +33,8 @@ def find_auction_price(buys: Interest, sells: Interest, reference: int | None) -
 def _find_best_candidates(buys: Interest, sells: Interest) -> list[tuple[int, int]]:
     """Return the price and surplus of the limits with the most volume and then the least surplus, lowest first."""
     demand, supply = buys.market + sum(buys.levels.values()), sells.market
-    best, candidates = (-1, 0), []
+    best = -1, 0
+    candidates: list[tuple[int, int]] = []
     for price in sorted(buys.levels.keys() | sells.levels.keys()):
         supply += sells.levels.get(price, 0)
         rank = min(demand, supply), -abs(demand - supply)

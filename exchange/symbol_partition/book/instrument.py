@@ -3,10 +3,13 @@
 from collections.abc import Iterator
 from itertools import chain
 
+import msgspec
+
 from exchange.records.codec import MAX_INT
 from exchange.records.trading.order_entry import BOOK_SIDES, Side
 from exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, Listing, Units
 from exchange.records.trading.trade_tape import TradingPhase
+from exchange.symbol_partition.auction_price import AuctionPrice
 from exchange.symbol_partition.book.order_book import Book, Order
 from exchange.symbol_partition.book.waiting_orders import WaitingOrders
 
@@ -17,12 +20,21 @@ BASIS_POINTS = 10_000
 """100%, in basis points."""
 
 
+class Auction(msgspec.Struct, gc=False):
+    """An auction in progress. `end` is its time limit in nanoseconds UTC, and `indicated` its last published price."""
+
+    end: int | None = None
+    indicated: AuctionPrice | None = None
+
+
 class Instrument:
     """One instrument of the partition with its book."""
 
     __slots__ = (
+        "auction",
         "base_asset",
         "book",
+        "has_auction_orders",
         "has_stops",
         "highest_price",
         "is_revised",
@@ -72,6 +84,10 @@ class Instrument:
         """The lowest and the highest limit price that the band allows now, in ticks."""
         self.lift_band()
         self.phase = TradingPhase.CONTINUOUS
+        self.auction: Auction | None = None
+        """None unless the phase is an auction."""
+        self.has_auction_orders = False
+        """False only if the book holds no at-the-opening or at-the-close order. Derived, for speed."""
         self.book = book = Book()
         sides = {_BUY: (book.bids, book.asks), _SELL: (book.asks, book.bids)}
         self.sides = {side: sides[book_side] for side, book_side in BOOK_SIDES.items()}
@@ -88,19 +104,23 @@ class Instrument:
         self.is_revised = self.units != self.original_units
         options = listing.options
         self.protection, self.reference_price = options.protection_ticks, options.reference_price
+        self.book.bids.is_changed = True  # the reference price affects the indicative price
         self.price_band, self.volatility_auction_s = options.price_band_bps, options.volatility_auction_s
         if self.price_band is None or self.last_price is None:
             self.lift_band()
         else:
             self.move_band(self.last_price)
 
-    def enter_phase(self, phase: TradingPhase) -> None:
-        """Change the trading phase."""
-        self.phase = phase
-        self.is_revised = phase is TradingPhase.DELISTED or self.units != self.original_units
-        if phase is TradingPhase.CONTINUOUS:
+    def enter_phase(self, phase: TradingPhase, end: int | None = None) -> None:
+        """Change the trading phase, but no order. `end` is the time limit of an auction, in nanoseconds UTC."""
+        if self.phase is TradingPhase.HALTED and phase not in (TradingPhase.HALTED, TradingPhase.DELISTED):
             # Otherwise one outlier trade would block orders at the true price (docs/members/rules.md, halts).
             self.lift_band()
+        self.phase = phase
+        self.is_revised = phase is TradingPhase.DELISTED or self.units != self.original_units
+        self.auction = Auction(end) if phase.is_auction else None
+        self.has_auction_orders |= phase in (TradingPhase.OPENING_AUCTION, TradingPhase.CLOSING_AUCTION)
+        self.book.bids.is_changed = True  # a new auction has published no indicative price
 
     def move_band(self, price: int) -> None:
         """Center the price band on the last trade price."""

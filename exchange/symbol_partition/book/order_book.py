@@ -166,7 +166,7 @@ class BookSide:
     code serves both.
     """
 
-    __slots__ = ("_ladder", "_levels", "icebergs", "sign")
+    __slots__ = ("_ladder", "_levels", "icebergs", "is_changed", "sign")
 
     def __init__(self, sign: int) -> None:
         self.sign = sign
@@ -175,9 +175,12 @@ class BookSide:
         self._ladder = PriceLadder()
         self.icebergs: set[Order] = set()
         """The orders that were given a peak with `show`. Their order in the set is not deterministic."""
+        self.is_changed = False
+        """Set by `add`, `remove` and `reduce`, so that an auction can tell when its indicative price is outdated."""
 
     def add(self, order: Order) -> None:
         """Add an order at the back of its price level's queue."""
+        self.is_changed = True
         price = order.price
         level = self._levels.get(price)
         if level is None:
@@ -197,6 +200,7 @@ class BookSide:
 
     def remove(self, order: Order) -> None:
         """Remove a resting order. Raises KeyError if it was the only order at its price and is already removed."""
+        self.is_changed = True
         if self.icebergs:
             self.icebergs.discard(order)
         prev_order = order.prev
@@ -214,6 +218,7 @@ class BookSide:
 
     def reduce(self, order: Order, lots: int) -> None:
         """Reduce a resting order by `lots`, which must be less than its leaves. It keeps its time priority."""
+        self.is_changed = True
         order.leaves -= lots
         order.level.lots -= lots
 

@@ -10,7 +10,7 @@ from msgspec.structs import force_setattr
 
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, SelfTradeMode
-from exchange.records.trading.trade_tape import Requester, TradingPhase
+from exchange.records.trading.trade_tape import AuctionTrade, Requester, TradingPhase
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import BookSide, MakerFill, Order
 from exchange.symbol_partition.book.waiting_orders import OrderQueue
@@ -18,6 +18,7 @@ from exchange.symbol_partition.matching.market import Market
 from exchange.symbol_partition.matching.price_protection import find_price_bound
 from exchange.symbol_partition.matching.self_trade import can_fill, find_mode, has_same_owner
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
+from exchange.symbol_partition.matching.volatility import interrupt_if_crossing, restrict_to_band
 from exchange.symbol_partition.order_rules import (
     AT_THE_CLOSE,
     FILL_OR_KILL,
@@ -71,6 +72,9 @@ class Executor:
             self.rest(instrument, order)
             return
         _, opposite = instrument.sides[attributes.side]
+        own_limit = limit
+        if instrument.volatility_auction_s:
+            limit = restrict_to_band(instrument, opposite, limit)
         if time_in_force == FILL_OR_KILL and not can_fill(order, opposite, limit, order.leaves):
             self._cancel_remainder(order, CancelReason.FILL_OR_KILL)
             return
@@ -88,6 +92,8 @@ class Executor:
             traded = order.cum_qty - cum_qty
         if not order.leaves:
             return
+        if instrument.volatility_auction_s:
+            interrupt_if_crossing(instrument, opposite, own_limit, self._tape)
         if attributes.order_type == MARKET:
             self._cancel_remainder(order, CancelReason.MARKET_REMAINDER)
         elif time_in_force == IMMEDIATE_OR_CANCEL:
@@ -134,6 +140,19 @@ class Executor:
                 side.show(order, max_floor - traded % max_floor)
             if instrument.phase is not _CONTINUOUS or not _is_plain(order.attributes):
                 self._tape.write_displayed(order)
+
+    def trade_in_auction(self, instrument: Instrument, buy: Order, sell: Order, price: int, lots: int) -> None:
+        """Trade `lots` between two live orders, and move a completely filled one to the history."""
+        market = self._market
+        fill = buy.level.side.fill(buy, price, lots)
+        sell.level.side.fill(sell, price, lots)
+        trade = self._tape.write_trade(fill, sell, instrument.units, AuctionTrade)
+        for order in (buy, sell):
+            if market.budgets:
+                market.reserve(order, order.leaves + lots, order.leaves)
+                market.spend(order, price, lots)
+            if not order.leaves:
+                market.participants[order.participant].retire(order, trade, market.remembered_orders)
 
     def show_full_peak(self, order: Order) -> None:
         """Refill an iceberg in the book without moving it."""

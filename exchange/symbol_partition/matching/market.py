@@ -11,6 +11,7 @@ from exchange.records.trading import reference_data
 from exchange.records.trading.clock import TICK_INTERVALS_MS
 from exchange.records.trading.operator_commands import KillSwitchSet
 from exchange.records.trading.order_entry import NO_ORDER
+from exchange.records.trading.phases import Schedule, TradingPhase
 from exchange.records.trading.reference_data import (
     AccountAdded,
     CalendarSet,
@@ -31,6 +32,7 @@ from exchange.symbol_partition.matching.expiries import Expiries
 from exchange.symbol_partition.matching.rejects import Reject
 from exchange.symbol_partition.matching.trade_history import TradeHistory
 from exchange.symbol_partition.matching.trading_day import TradingDay
+from exchange.symbol_partition.phase_schedule import Period
 
 MILLISECOND = 1_000_000
 """One millisecond, in nanoseconds."""
@@ -65,9 +67,16 @@ class Market:
         self.accounts = Accounts()
         self.trades = TradeHistory()
         self.day = TradingDay(None, None)
+        self.schedule: tuple[Schedule, Period] | None = None
+        """The schedule, with the period that was last applied."""
         self.connections = ConnectionTracker()
         self.remembered_orders = REMEMBERED_ORDERS
         self.stall_timeout_ns = MAX_INT
+
+    @property
+    def scheduled_phase(self) -> TradingPhase:
+        """The phase of the last transition that was applied."""
+        return TradingPhase.CONTINUOUS if self.schedule is None else self.schedule[1].phase
 
     def apply_reference_data(self, record: RefdataRecord | None, now: int) -> None:
         """Apply a `refdata` record sequenced at `now`. Ignore listings, duplicates, gateway settings and None."""

@@ -36,9 +36,16 @@ from exchange.records.trading.order_entry import (
     StatusRequest,
 )
 from exchange.records.trading.order_stream import decode_order_stream
-from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, Listing, decode_reference_data
+from exchange.records.trading.reference_data import (
+    InstrumentDelisted,
+    LimitSet,
+    Listing,
+    ScheduleSet,
+    decode_reference_data,
+)
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.matching.activity import Activity
+from exchange.symbol_partition.matching.auctions import indicate
 from exchange.symbol_partition.matching.budgets import Budgets
 from exchange.symbol_partition.matching.executor import Executor
 from exchange.symbol_partition.matching.handlers.amendments import AmendmentHandler
@@ -48,6 +55,7 @@ from exchange.symbol_partition.matching.handlers.listings import ListingHandler
 from exchange.symbol_partition.matching.handlers.mass_requests import MassRequestHandler
 from exchange.symbol_partition.matching.handlers.operator_commands import OperatorHandler
 from exchange.symbol_partition.matching.handlers.orders import OrderHandler
+from exchange.symbol_partition.matching.handlers.phases import PhaseHandler
 from exchange.symbol_partition.matching.handlers.poss_dup import PossDupHandler
 from exchange.symbol_partition.matching.handlers.quarantine import write_quarantine_reject
 from exchange.symbol_partition.matching.handlers.status import OrdersInScope, StatusHandler
@@ -81,8 +89,9 @@ class Matcher:
         self._mass_requests = MassRequestHandler(market, tape, executor)
         self._poss_dups = PossDupHandler(market, self._orders, self._status)
         self._connections = ConnectionStateHandler(market, tape, executor)
-        self._operator = OperatorHandler(market, tape, executor)
         self._amendments = AmendmentHandler(partition, market, tape)
+        self._phases = PhaseHandler(market, tape, executor)
+        self._operator = OperatorHandler(market, tape, executor, self._phases)
         self._listings = ListingHandler(market, tape, executor)
         # A cache keyed by stream name. It is derived data, so snapshots omit it.
         self._sources: dict[str, OrderSource] = {}
@@ -188,13 +197,23 @@ class Matcher:
         restore_market(self._market, parts)
 
     def _on_tick(self, now: int) -> None:
+        due, day_end = self._phases.find_due_change(now), self._market.day.next_end
+        if due is not None and day_end is not None and due <= day_end <= now:
+            # A close at the day end includes the orders that expire with the day.
+            self._executor.expire_good_till_date(now)
+            self._phases.apply_due_changes(now)
         self._executor.expire_good_till_date(now)
         if self._market.day.roll_over(now):
             self._executor.end_day()
+        if due is not None:
+            self._phases.apply_due_changes(now)
         self._connections.on_tick(now)
         for instrument in self._market.instruments.values():
             if instrument.has_stops:
                 self._executor.run_stops(instrument)
+        for instrument in self._market.instruments.values():
+            if instrument.auction is not None:
+                indicate(instrument, self._tape)
 
     def _on_venue_record(self, stream: str, payload: bytes, now: int) -> None:
         """Dispatch reference data, budget instructions, operator commands, epochs and gateway heartbeats."""
@@ -204,6 +223,8 @@ class Matcher:
                 self._listings.on_record(record)
             elif isinstance(record, LimitSet) and record.name == reference_data.REMEMBERED_TRADES:
                 self._market.trades.set_limit(record.value, self._tape.cause)
+            elif isinstance(record, ScheduleSet):
+                self._phases.on_schedule(record.schedule)
             self._market.apply_reference_data(record, now)
             self._credit.on_reference_data(record)
         elif stream == moved_orders.STREAM:

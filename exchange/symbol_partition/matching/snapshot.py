@@ -11,9 +11,11 @@ from exchange.records.clearing.amounts import Amount, pack_amount
 from exchange.records.codec import DECODE_ERRORS
 from exchange.records.trading.operator_commands import KillSwitchSet
 from exchange.records.trading.order_entry import OrderAttributes, Route
+from exchange.records.trading.phases import Schedule
 from exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, ParticipantLimitsSet, Units
 from exchange.records.trading.trade_tape import Notional, TradingPhase, pack_notional
-from exchange.symbol_partition.book.instrument import Instrument
+from exchange.symbol_partition.auction_price import AuctionPrice
+from exchange.symbol_partition.book.instrument import Auction, Instrument
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.budgets import Budget, Budgets
 from exchange.symbol_partition.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
@@ -21,6 +23,7 @@ from exchange.symbol_partition.matching.connection_tracker import ConnectionTrac
 from exchange.symbol_partition.matching.market import Market
 from exchange.symbol_partition.matching.trade_history import TradeHistorySnapshot
 from exchange.symbol_partition.matching.trading_day import TradingDay
+from exchange.symbol_partition.phase_schedule import Period
 
 _STATE = "state"
 
@@ -60,6 +63,9 @@ class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fiel
     """The peak of each iceberg in the book, by order position."""
     waiting: list[tuple[int, int, int, OrderSnapshot]] = []
     """The orders outside the book, in queue order: (index of the queue, key in it, Order.price, order)."""
+    auction_end: int | None = None
+    indicated: tuple[int, str, str] | None = None
+    """The last indicative price. Its volume and surplus are decimal text, because they can exceed 64 bits."""
 
 
 class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -81,6 +87,7 @@ class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=T
     trades: TradeHistorySnapshot | None = None
     amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]] = {}
     """Those of the older and of the younger generation, for each participant that has any."""
+    schedule: tuple[Schedule, Period] | None = None
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -103,6 +110,7 @@ def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
     market.day, market.connections = state.day, state.connections
     market.remembered_orders, market.stall_timeout_ns = state.remembered_orders, state.stall_timeout_ns
     market.kill_switches = {switch.target: switch for switch in state.kill_switches}
+    market.schedule = state.schedule
     market.limits = {limits.participant: limits for limits in state.limits}
     for account, participant in state.account_owners.items():
         market.accounts.add(account, participant)
@@ -132,6 +140,7 @@ def _encode_state(market: Market) -> bytes:
         stall_timeout_ns=market.stall_timeout_ns,
         adopted_ids={name: ids.younger.adopted for name, ids in market.participants.items() if ids.younger.adopted},
         kill_switches=list(market.kill_switches.values()),
+        schedule=market.schedule,
         limits=list(market.limits.values()),
         trades=market.trades.state(),
         amended_orders={
@@ -163,13 +172,15 @@ def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
         for index, queue in enumerate(instrument.waiting.queues)
         for order in queue.orders()
     ]
+    auction = instrument.auction or Auction()
+    indicated = None if (it := auction.indicated) is None else (it.price, str(it.volume), str(it.surplus))
     assets = instrument.base_asset, instrument.quote_asset
     return InstrumentSnapshot(
         instrument.symbol, instrument.units, instrument.max_order_qty, instrument.price_band, instrument.last_price,
         instrument.phase, orders, None if assets == (instrument.symbol, DEFAULT_QUOTE_ASSET) else assets,
         None if instrument.original_units == instrument.units else instrument.original_units,
         instrument.last_trade_price, instrument.protection, instrument.reference_price, instrument.volatility_auction_s,
-        peaks, waiting,
+        peaks, waiting, auction.end, indicated,
     )  # fmt: skip
 
 
@@ -177,7 +188,10 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
     instrument = Instrument(state.symbol, state.units, state.max_order_qty, state.price_band)
     market.instruments[state.symbol] = instrument
     instrument.original_units = state.original_units or state.units
-    instrument.enter_phase(state.phase)
+    instrument.enter_phase(state.phase, state.auction_end)
+    if instrument.auction is not None and state.indicated is not None:
+        instrument.auction.indicated = AuctionPrice(*map(int, state.indicated))
+    instrument.has_auction_orders = state.phase is not TradingPhase.CONTINUOUS
     if state.assets is not None:
         instrument.base_asset, instrument.quote_asset = state.assets
     if state.last_price is not None:

@@ -25,11 +25,13 @@ from exchange.records.trading.order_entry import (
     OrdStatus,
     Request,
     Route,
+    Side,
     StatusRequest,
 )
 from exchange.records.trading.reference_data import Units
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
+    AuctionIndicated,
     CancelRejected,
     CommandRejected,
     ConnectionStateReported,
@@ -60,6 +62,7 @@ from exchange.records.trading.trade_tape import (
     TradeHalf,
     pack_notional,
 )
+from exchange.symbol_partition.auction_price import AuctionPrice
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import MakerFill, Order
 from exchange.symbol_partition.matching.activity import Activity
@@ -108,7 +111,7 @@ class TapeWriter:
         self._ordinal += 1
         self.activity.orders[order.attributes.symbol] += 1
 
-    def write_trade(self, fill: MakerFill, taker: Order, units: Units) -> bytes:
+    def write_trade(self, fill: MakerFill, taker: Order, units: Units, schema: type[Trade] = Trade) -> bytes:
         """Write a Trade, which takes one ordinal for each side. `taker` must already include the fill."""
         maker, price, lots, leaves, notional = fill
         self._trades += 1
@@ -123,7 +126,7 @@ class TapeWriter:
             taker.participant, taker.session, taker.route, taker.position, taker.cl_ord_id, taker.attributes,
             taker.attributes.quantity - taker.leaves, taker.leaves, pack_notional(taker.notional),
         )  # fmt: skip
-        record = Trade(self.cause, self._ordinal, self.now, self._trades, units, price, lots, maker_half, taker_half)
+        record = schema(self.cause, self._ordinal, self.now, self._trades, units, price, lots, maker_half, taker_half)
         payload = self._append(record, 2)
         self._remember_trade(payload)
         return payload
@@ -259,6 +262,13 @@ class TapeWriter:
     def write_phase(self, instrument: Instrument) -> None:
         """Write an InstrumentStateChanged with the instrument's current phase."""
         self._append(InstrumentStateChanged(*self._header(), instrument.symbol, instrument.phase))
+
+    def write_indicated(self, symbol: str, outcome: AuctionPrice | None) -> None:
+        """Write an AuctionIndicated. It takes no ordinal."""
+        price, volume, surplus = outcome or (None, 0, 0)
+        side = None if not surplus else Side.BUY if surplus > 0 else Side.SELL
+        quantities = pack_notional(volume), pack_notional(abs(surplus))
+        self._append(AuctionIndicated(*self._header(), symbol, price, *quantities, side), 0)
 
     def write_listing(self, instrument: Instrument) -> None:
         """Write a ListingChanged with the instrument's current settings."""

@@ -63,6 +63,9 @@ class ListingHandler:
         if delisted is not None or not isinstance(record, InstrumentAdded):
             instrument.enter_phase(TradingPhase.HALTED)
             self._tape.write_listing(instrument)
+        elif self._market.scheduled_phase is not TradingPhase.CONTINUOUS:
+            instrument.enter_phase(self._market.scheduled_phase)
+            self._tape.write_phase(instrument)
 
     def _change(self, instrument: Instrument, record: InstrumentChanged) -> None:
         terms = instrument.units, instrument.base_asset, instrument.quote_asset

@@ -8,10 +8,12 @@ from exchange.records.trading.operator_commands import (
     InstrumentResumed,
     KillSwitchSet,
     OperatorCommand,
+    PhaseSet,
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import TradingPhase
 from exchange.symbol_partition.matching.executor import Executor
+from exchange.symbol_partition.matching.handlers.phases import PhaseHandler
 from exchange.symbol_partition.matching.market import Market
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 
@@ -19,18 +21,17 @@ from exchange.symbol_partition.matching.tape_writer import TapeWriter
 class OperatorHandler:
     """Applies operator commands and writes each outcome to the tape."""
 
-    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
+    def __init__(self, market: Market, tape: TapeWriter, executor: Executor, phases: PhaseHandler) -> None:
         self._market = market
         self._tape = tape
         self._executor = executor
+        self._phases = phases
 
     def on_command(self, command: OperatorCommand) -> None:
         """Apply or reject a command. A command for the gateways has no output."""
         match command:
-            case InstrumentHalted():
-                self._change_phase(command.symbol, TradingPhase.HALTED, "is halted already")
-            case InstrumentResumed():
-                self._change_phase(command.symbol, TradingPhase.CONTINUOUS, "is not halted")
+            case InstrumentHalted() | InstrumentResumed() | PhaseSet():
+                self._change_phase(command)
             case CancelOnBehalf():
                 self._cancel(command.order_position)
             case KillSwitchSet():
@@ -42,23 +43,28 @@ class OperatorHandler:
         """Halt every instrument and cancel every order, because the lost records may have filled or canceled it."""
         self._market.connections.lost_at = self._tape.now
         for instrument in self._market.instruments.values():
-            if instrument.phase is TradingPhase.CONTINUOUS:
+            if instrument.phase not in (TradingPhase.HALTED, TradingPhase.DELISTED):
                 instrument.enter_phase(TradingPhase.HALTED)
                 self._tape.write_phase(instrument)
         for order in list(self._market.resting_orders()):
             self._executor.cancel(order, CancelReason.DATA_LOST)
 
-    def _change_phase(self, symbol: str, phase: TradingPhase, unchanged_text: str) -> None:
-        instrument = self._market.instruments.get(symbol)
-        if instrument is None:
+    def _change_phase(self, command: InstrumentHalted | InstrumentResumed | PhaseSet) -> None:
+        symbol = command.symbol
+        if symbol is None:
+            assert isinstance(command, PhaseSet)
+            self._phases.on_command(command, None)
+        elif (instrument := self._market.instruments.get(symbol)) is None:
             self._tape.write_command_rejected(RejectReason.UNKNOWN_SYMBOL, symbol)
         elif instrument.phase is TradingPhase.DELISTED:
             self._tape.write_command_rejected(RejectReason.INSTRUMENT_DELISTED, symbol)
-        elif instrument.phase is phase:
-            self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{symbol} {unchanged_text}")
+        elif isinstance(command, PhaseSet):
+            self._phases.on_command(command, instrument)
+        elif (halts := isinstance(command, InstrumentHalted)) == (instrument.phase is TradingPhase.HALTED):
+            state = "is halted already" if halts else "is not halted"
+            self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{symbol} {state}")
         else:
-            instrument.enter_phase(phase)
-            self._tape.write_phase(instrument)
+            self._phases.change(instrument, TradingPhase.HALTED if halts else self._market.scheduled_phase)
 
     def _set_kill_switch(self, command: KillSwitchSet) -> None:
         switches = self._market.kill_switches

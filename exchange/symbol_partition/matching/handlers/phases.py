@@ -1,0 +1,106 @@
+"""Changes trading phases: by the schedule, by operator command, and at an auction's time limit (decision 89)."""
+
+from exchange.records.trading.operator_commands import PhaseSet
+from exchange.records.trading.phases import Schedule, TradingPhase
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.symbol_partition.book.instrument import Instrument
+from exchange.symbol_partition.matching.auctions import cancel_collected, uncross
+from exchange.symbol_partition.matching.executor import Executor
+from exchange.symbol_partition.matching.market import Market
+from exchange.symbol_partition.matching.tape_writer import TapeWriter
+from exchange.symbol_partition.matching.volatility import SECOND
+from exchange.symbol_partition.order_rules import AT_THE_CLOSE, AT_THE_OPENING
+from exchange.symbol_partition.phase_schedule import find_period
+
+_SUSPENDED = (TradingPhase.HALTED, TradingPhase.DELISTED)
+
+
+class PhaseHandler:
+    """Applies the phase rules of docs/members/rules.md."""
+
+    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
+        self._market = market
+        self._tape = tape
+        self._executor = executor
+
+    def on_schedule(self, schedule: Schedule | None) -> None:
+        """Set or remove the schedule. The operator's phases stay unless the scheduled phase changes."""
+        market = self._market
+        previous = market.scheduled_phase
+        market.schedule = None if schedule is None else (schedule, find_period(schedule, self._tape.now))
+        if market.scheduled_phase is not previous:
+            self._enter_scheduled_phase()
+
+    def on_command(self, command: PhaseSet, named: Instrument | None) -> None:
+        """Apply or reject a command. `named` is its instrument, or None if it is for all."""
+        phase = command.phase
+        instruments = [
+            each
+            for each in (self._list_active() if named is None else [named])
+            if each.phase is not phase or command.duration_s or _find_time_limit(each) is not None
+        ]
+        if not instruments:
+            subject = "every instrument that is not halted" if named is None else named.symbol
+            self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{subject} is in this phase already")
+        for instrument in instruments:
+            self.change(instrument, phase, self._tape.now + command.duration_s * SECOND if command.duration_s else None)
+
+    def find_due_change(self, now: int) -> int | None:
+        """Return the time of the last transition that is due, else of the first time limit that has passed, or None."""
+        if self._market.schedule is not None:
+            schedule, period = self._market.schedule
+            if period.end <= now:
+                return find_period(schedule, now).start
+        ends = (each.auction.end for each in self._market.instruments.values() if each.auction is not None)
+        return min((end for end in ends if end is not None and end <= now), default=None)
+
+    def apply_due_changes(self, now: int) -> None:
+        """Apply the transition that is due at a clock tick, or else end the auctions whose time limit has passed."""
+        market = self._market
+        if market.schedule is not None and market.schedule[1].end <= now:
+            schedule, _ = market.schedule
+            market.schedule = schedule, find_period(schedule, now)
+            self._enter_scheduled_phase()
+        for instrument in market.instruments.values():
+            if (end := _find_time_limit(instrument)) is not None and end <= now:
+                closes = instrument.phase is TradingPhase.CLOSING_AUCTION
+                self.change(instrument, TradingPhase.CLOSED if closes else TradingPhase.CONTINUOUS)
+
+    def change(self, instrument: Instrument, phase: TradingPhase, end: int | None = None) -> None:
+        """Take an instrument to a phase, with any uncross. `end` is an auction's time limit, in nanoseconds UTC."""
+        executor, price = self._executor, None
+        if phase is TradingPhase.CONTINUOUS or (phase is TradingPhase.CLOSED and instrument.phase.is_auction):
+            price = uncross(instrument, executor)
+        elif phase.is_auction:
+            is_closing = phase is TradingPhase.CLOSING_AUCTION
+            cancel_collected(instrument, AT_THE_OPENING if is_closing else AT_THE_CLOSE, executor)
+        instrument.enter_phase(phase, end)
+        self._tape.write_phase(instrument)
+        if price is not None:  # after `enter_phase`, which lifts the band at the end of a halt
+            instrument.last_trade_price = price
+            if instrument.price_band is not None:
+                instrument.move_band(price)
+        waiting = instrument.waiting
+        if phase is TradingPhase.CLOSING_AUCTION:
+            while (order := waiting.at_the_close.first()) is not None:
+                waiting.at_the_close.remove(order)
+                executor.place(instrument, order)
+        elif phase is TradingPhase.CONTINUOUS and instrument.has_stops:
+            if price is not None:
+                waiting.trigger(price)
+            executor.run_stops(instrument)
+
+    def _enter_scheduled_phase(self) -> None:
+        phase = self._market.scheduled_phase
+        for instrument in self._list_active():
+            if instrument.phase is not phase:
+                self.change(instrument, phase)
+            elif instrument.auction is not None:
+                instrument.auction.end = None
+
+    def _list_active(self) -> list[Instrument]:
+        return [each for each in self._market.instruments.values() if each.phase not in _SUSPENDED]
+
+
+def _find_time_limit(instrument: Instrument) -> int | None:
+    return None if instrument.auction is None else instrument.auction.end

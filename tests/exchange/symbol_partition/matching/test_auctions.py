@@ -1,0 +1,219 @@
+"""Phases, the schedule and auctions in the matcher. The matcher is restored from a snapshot after every record."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from msgspec import structs
+
+from exchange.records.trading.cancel_reasons import CancelReason
+from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed, PhaseSet
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, Side, TimeInForce
+from exchange.records.trading.phases import Schedule, TradingPhase
+from exchange.records.trading.reference_data import (
+    DayEndSet,
+    InstrumentAdded,
+    InstrumentChanged,
+    InstrumentOptions,
+    ParticipantAdded,
+    ScheduleSet,
+)
+from exchange.records.trading.trade_tape import (
+    AuctionIndicated,
+    CommandRejected,
+    InstrumentStateChanged,
+    OrderCanceled,
+    OrderDisplayed,
+    OrderRejected,
+    Trade,
+)
+from exchange.records.trading.zone_offsets import UTC
+from tests.exchange.symbol_partition.tape import (
+    BUY,
+    DAY,
+    FOK,
+    GTC,
+    IOC,
+    SELL,
+    UNITS,
+    EmptyPartition,
+    SymbolPartition,
+    time_of,
+)
+
+HOUR = 3600
+MONDAY = 1_750_032_000
+"""2025-06-16, in seconds UTC."""
+SCHEDULE = Schedule(9 * HOUR, 10 * HOUR, 15 * HOUR, 16 * HOUR, UTC)
+OPENING, CLOSE = TimeInForce.AT_THE_OPENING, TimeInForce.AT_THE_CLOSE
+
+
+class Venue(EmptyPartition):
+    """One instrument and one participant. Methods return the tape records as short texts."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__()
+        self.send("refdata", InstrumentAdded("ALFA", UNITS, 2**62, options=InstrumentOptions(**options)))
+        self.send("refdata", ParticipantAdded("ACME", "user-1"))
+
+    def send(self, stream: str, record: Any) -> list[str]:
+        records = self.put(stream, record)
+        self.restart()
+        return [*map(describe, records)]
+
+    def order(
+        self, name: str, side: int, quantity: int, price: int | None, time_in_force: int = DAY, **terms: Any
+    ) -> list[str]:
+        order_type = (2 if price else 1) + (2 if "stop_price" in terms else 0)
+        options = OrderOptions(**terms) if terms else None
+        fields: Sequence[Any] = None, "ALFA", side, order_type, time_in_force, quantity, price, options
+        return self.send("orders/ACME/ACME-1", NewOrder(1, 1, b"", name, OrderAttributes(*fields)))
+
+    def set_phase(self, name: str, duration_s: int = 0, symbol: str | None = "ALFA") -> list[str]:
+        return self.send("operator", PhaseSet(symbol, TradingPhase[name], duration_s, "ana", ""))
+
+    def tick_at(self, hours: float) -> list[str]:
+        self.time_offset = int(MONDAY + hours * HOUR) * 10**9 - time_of(self.next_position)
+        return self.send("clock", None)
+
+
+def describe(record: Any) -> str:
+    match record:
+        case Trade():
+            orders = f"{record.maker.cl_ord_id}/{record.taker.cl_ord_id}"
+            return f"{type(record).__name__} {orders} {record.quantity}@{record.price}"
+        case InstrumentStateChanged():
+            return record.phase.name
+        case OrderDisplayed():
+            return f"displayed {record.quantity}@{record.price}"
+        case AuctionIndicated():
+            side = "none" if record.surplus_side is None else Side(record.surplus_side).name
+            return f"indicated {int(record.volume)}@{record.price} {side} {int(record.surplus)}"
+        case OrderCanceled():
+            return f"{CancelReason(record.reason).name} {record.cl_ord_id}"
+        case OrderRejected() | CommandRejected():
+            return record.reject_reason.name
+    return f"{type(record).__name__.removeprefix('Order')} {record.cl_ord_id}"
+
+
+def scheduled_venue(day_end: int = 17 * HOUR) -> Venue:
+    venue = Venue()
+    venue.tick_at(1)
+    venue.send("refdata", DayEndSet(day_end))
+    assert venue.send("refdata", ScheduleSet(SCHEDULE)) == ["CLOSED"]
+    return venue
+
+
+def test_scheduled_day() -> None:
+    venue = scheduled_venue()
+    assert venue.order("A", BUY, 1, 100) == ["MARKET_CLOSED"]
+    assert venue.tick_at(9) == ["OPENING_AUCTION"]
+    assert venue.order("B", BUY, 10, 101, max_floor=2) == ["Accepted B", "displayed 2@101"]
+    assert venue.order("C", BUY, 2, None) == ["Accepted C"]
+    venue.order("D", SELL, 7, 99, OPENING)
+    venue.order("E", SELL, 1, 105, OPENING)
+    venue.order("F", SELL, 1, None, stop_price=101)
+    assert venue.order("G", SELL, 9, 101, CLOSE) == ["Accepted G"]
+    assert venue.tick_at(9.5) == ["indicated 7@101 BUY 5"]
+    assert venue.tick_at(9.6) == []
+    assert venue.tick_at(10) == [
+        "AuctionTrade C/D 2@101", "AuctionTrade B/D 5@101", "displayed 2@101", "AUCTION_REMAINDER E", "CONTINUOUS",
+        "Triggered F", "Trade B/F 1@101",
+    ]  # fmt: skip
+    assert venue.tick_at(15) == ["CLOSING_AUCTION", "displayed 9@101", "indicated 4@101 SELL 5"]
+    assert venue.tick_at(16) == ["AuctionTrade B/G 4@101", "AUCTION_REMAINDER G", "CLOSED"]
+
+
+def test_close_at_the_day_end_precedes_expiry() -> None:
+    venue = scheduled_venue(day_end=16 * HOUR)
+    venue.tick_at(15)
+    venue.order("A", BUY, 2, 100)
+    venue.order("B", SELL, 1, 100, TimeInForce.GOOD_TILL_DATE, expire_date=20250616)
+    assert venue.tick_at(16) == ["AuctionTrade A/B 1@100", "CLOSED", "Expired A"]
+
+
+def test_day_orders_expire_before_the_opening_after_an_outage() -> None:
+    venue = scheduled_venue()
+    venue.tick_at(9)
+    venue.order("A", BUY, 1, 100)
+    venue.order("B", SELL, 1, 100, GTC)
+    assert venue.tick_at(24 + 11) == ["Expired A", "Restated B", "CONTINUOUS"]
+
+
+def test_halt_outlasts_transitions_and_resume_uncrosses() -> None:
+    venue = scheduled_venue()
+    venue.tick_at(9)
+    venue.order("A", BUY, 2, 100, OPENING)
+    venue.order("B", SELL, 1, 100)
+    venue.put("operator", InstrumentHalted("ALFA", "ana", ""))
+    assert venue.tick_at(10) == []
+    assert venue.set_phase("CLOSED", symbol=None) == ["NOTHING_TO_DO"]
+    resumed = venue.send("operator", InstrumentResumed("ALFA", "ana", ""))
+    assert resumed == ["AuctionTrade A/B 1@100", "AUCTION_REMAINDER A", "CONTINUOUS"]
+
+
+def test_schedule_applies_to_new_instruments_and_can_be_removed() -> None:
+    venue = scheduled_venue()
+    assert venue.send("refdata", InstrumentAdded("BETA", UNITS, 10)) == ["CLOSED"]
+    assert venue.set_phase("CONTINUOUS") == ["CONTINUOUS"]
+    assert venue.send("refdata", ScheduleSet(structs.replace(SCHEDULE, close=17 * HOUR))) == []
+    assert venue.send("refdata", ScheduleSet(None)) == ["CONTINUOUS"]
+    assert venue.tick_at(20) == []
+
+
+def test_auction_ends_at_its_time_limit_and_cancels_orders_for_another_auction() -> None:
+    venue = Venue()
+    venue.tick_at(1)
+    venue.set_phase("OPENING_AUCTION", 60)
+    venue.order("A", BUY, 1, None, OPENING)
+    assert venue.set_phase("CLOSING_AUCTION", 2 * HOUR) == ["AUCTION_REMAINDER A", "CLOSING_AUCTION"]
+    assert venue.tick_at(2) == []
+    assert venue.tick_at(3.1) == ["CLOSED"]
+
+
+def test_indication_follows_replaces_cancels_and_the_reference_price() -> None:
+    partition = SymbolPartition()
+    partition.put("operator", PhaseSet(None, TradingPhase.REOPENING_AUCTION, 0, "ana", ""))
+    assert partition.tick() == []
+    partition.order("ACME-1", "A", BUY, 5, 110)
+    partition.order("BOLT-1", "B", SELL, 4, 100)
+    assert [*map(describe, partition.tick())] == ["indicated 4@110 BUY 1"]
+    partition.replace("ACME-1", "A2", "A", BUY, 4, 110)
+    assert [*map(describe, partition.tick())] == ["indicated 4@105 none 0"]
+    partition.put("refdata", InstrumentChanged("ALFA", UNITS, 10, options=InstrumentOptions(reference_price=102)))
+    assert [*map(describe, partition.tick())] == ["indicated 4@102 none 0"]
+    partition.cancel("BOLT-1", "B2", "B", SELL)
+    assert [*map(describe, partition.tick())] == ["indicated 0@None none 0"]
+
+
+def test_indicated_volume_can_exceed_64_bits() -> None:
+    venue = Venue()
+    venue.set_phase("OPENING_AUCTION")
+    for number in range(10):
+        venue.order(str(number), (BUY, SELL)[number % 2], 2**62, 1)
+    assert venue.tick_at(1) == [f"indicated {5 * 2**62}@1 none 0"]
+
+
+def banded_venue() -> Venue:
+    """Return a venue whose band is 90 to 110."""
+    venue = Venue(price_band_bps=1_000, volatility_auction_s=HOUR)
+    venue.tick_at(1)
+    venue.order("X", BUY, 1, 100)
+    venue.order("Y", SELL, 1, 100)
+    return venue
+
+
+def test_order_beyond_the_band_starts_a_volatility_auction() -> None:
+    venue = banded_venue()
+    venue.order("A", SELL, 1, 110)
+    venue.order("B", SELL, 2, 115)
+    venue.order("S", BUY, 1, None, stop_price=110)
+    assert venue.order("C", BUY, 2, 120, FOK) == ["Accepted C", "FILL_OR_KILL C"]
+    assert venue.order("D", BUY, 2, 120) == ["Accepted D", "Trade A/D 1@110", "VOLATILITY_AUCTION", "displayed 1@120"]
+    assert venue.tick_at(1.5) == ["indicated 1@115 SELL 1"]
+    assert venue.tick_at(2.1) == ["AuctionTrade D/B 1@115", "CONTINUOUS", "Triggered S", "Trade B/S 1@115"]
+
+
+def test_resting_order_outside_the_band_does_not_trade_continuously() -> None:
+    venue = banded_venue()
+    venue.order("A", SELL, 1, 80)
+    assert venue.order("B", BUY, 1, 100, IOC) == ["Accepted B", "VOLATILITY_AUCTION", "IMMEDIATE_REMAINDER B"]
