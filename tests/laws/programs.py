@@ -234,7 +234,7 @@ def rulebook_program(seed: int, length: int) -> list[Record]:
     """Generate a seeded partition with every order type, prevention, limits, phases, busts and corrections."""
     choice = random.Random(seed)
     sequence = SequencedPartition()
-    options = InstrumentOptions(300, protection_ticks=2, reference_price=100, volatility_auction_s=600)
+    options = InstrumentOptions(310, protection_ticks=2, reference_price=100, volatility_auction_s=600)
     sequence.put("refdata", encode(InstrumentAdded("ALFA", (1, 2, 1, 0), 50, options=options)))
     for participant in ("ACME", "BOLT"):
         sequence.put("refdata", encode(ParticipantAdded(participant, "user-1")))
@@ -278,7 +278,7 @@ def amendment_program(seed: int, length: int) -> list[Record]:
 
 
 def _special_attributes(choice: random.Random, now: int, is_opening: bool) -> OrderAttributes:
-    side, price, mode = choice.choice((1, 2)), choice.randrange(97, 104), choice.choice(list(SelfTradeMode))
+    side, price, mode = choice.choice((1, 2)), choice.randrange(98, 103), choice.choice(list(SelfTradeMode))
     stop = OrderOptions(stop_price=100 + choice.randrange(3) * (1 if side == 1 else -1))
     expiries = OrderOptions(expire_time=now + 20 * FIVE_MINUTES), OrderOptions(expire_date=20250616)
     order_type, time_in_force, limit, options = choice.choice(
@@ -287,7 +287,7 @@ def _special_attributes(choice: random.Random, now: int, is_opening: bool) -> Or
             (2, 1, price, OrderOptions(max_floor=2)),
             (2, 0, price, OrderOptions(post_only=True)),
             (2, choice.choice((0, 4)), price, OrderOptions(self_trade_mode=mode)),
-            (2, 0, price, OrderOptions(self_trade_mode=SelfTradeMode.DECREMENT)),
+            (2, 0, 102 if side == 1 else 98, OrderOptions(self_trade_mode=SelfTradeMode.DECREMENT)),
             (2, 6, price, choice.choice(expiries)),
             (2, 2 if is_opening else 7, price, None),
             (1, choice.choice((0, 7)), None, None),

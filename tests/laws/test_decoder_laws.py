@@ -4,9 +4,9 @@ import os
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from copy import deepcopy
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -198,9 +198,14 @@ def test_apply_never_raises_and_keeps_state_consistent(hostile: Hostile) -> None
         check_survives_hostile_input(case, hostile)
 
 
+@cache
+def generate_history(inputs: Callable[[int, int], list[Record]]) -> list[Record]:
+    return inputs(8, 25)
+
+
 def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
     decoder = case.make()
-    history = case.inputs(8, 25)
+    history = generate_history(case.inputs)
     apply_all(decoder, history)
     position = len(history)
     for stream, payload in hostile:
@@ -282,9 +287,9 @@ def test_altered_and_reordered_rulebook_records_never_raise(hostile: Hostile) ->
 
 def check_quarantine_reject(case: Case, hostile: Hostile) -> None:
     decoder, partitioner = case.make(), UserPartitioner("sym-1")
-    history = case.inputs(8, 25)
+    history = generate_history(case.inputs)
     apply_all(decoder, history)
-    apply_all(partitioner, program(8, 25))
+    apply_all(partitioner, generate_history(program))
     before = encode_snapshot(decoder.snapshot())
     for position, (stream, payload) in enumerate(hostile, len(history)):
         outputs = decoder.reject_quarantined(position, stream, 0, position, position, payload)
