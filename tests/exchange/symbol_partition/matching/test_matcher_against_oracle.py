@@ -27,7 +27,7 @@ from tests.exchange.symbol_partition.matching.random_programs import RandomProgr
 from tests.exchange.symbol_partition.tape import BUY, SELL, EmptyPartition
 from tests.laws.programs import small_pages
 
-STEPS = int(os.environ.get("ORACLE_STEPS", "4000"))
+STEPS = int(os.environ.get("ORACLE_STEPS", "8000"))
 SEED = int(os.environ.get("ORACLE_SEED", "0"))
 PROGRAM_STEPS = 400
 BOUNDS = [
