@@ -198,11 +198,10 @@ class Matcher:
 
     def _on_tick(self, now: int) -> None:
         due, day_end = self._phases.find_due_change(now), self._market.day.next_end
+        self._executor.expire_good_till_date(now)
         if due is not None and day_end is not None and due <= day_end <= now:
             # A close at the day end includes the orders that expire with the day.
-            self._executor.expire_good_till_date(now)
             self._phases.apply_due_changes(now)
-        self._executor.expire_good_till_date(now)
         if self._market.day.roll_over(now):
             self._executor.end_day()
         if due is not None:
