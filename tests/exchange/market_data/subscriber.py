@@ -13,13 +13,13 @@ Book = tuple[list[Level], list[Level]]
 
 
 def book_of(matcher: Matcher, symbol: str, depth: int = 0) -> Book:
-    """Aggregate the matcher's resting orders by price."""
+    """Aggregate the displayed quantity of the matcher's resting orders by price."""
     book = matcher.instruments[symbol].book
     sides: Book = ([], [])
     for levels, side in zip(sides, (book.bids, book.asks), strict=True):
         for price, orders in groupby(side.orders(), key=lambda order: order.price):
-            leaves = [order.leaves for order in orders]
-            levels.append(Level(price, sum(leaves), len(leaves)))
+            displayed = [order.displayed for order in orders]
+            levels.append(Level(price, sum(displayed), len(displayed)))
     return sides[0][: depth or None], sides[1][: depth or None]
 
 
