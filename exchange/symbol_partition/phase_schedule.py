@@ -1,14 +1,15 @@
 """Finds the scheduled trading phase at a time (docs/members/rules.md, the schedule). Times are in nanoseconds UTC."""
 
 from collections.abc import Iterator
-from datetime import date, timedelta
 from typing import NamedTuple
 
 from exchange.records.trading.phases import Schedule, TradingPhase
+from exchange.symbol_partition.trading_calendar import to_date_number
 
 _SECOND = 1_000_000_000
 _DAY_S = 86_400
-_FIRST_DATE = date(1970, 1, 1)
+_FIRST_WEEKDAY = 3
+"""1970-01-01 was a Thursday."""
 
 
 class Period(NamedTuple):
@@ -38,7 +39,6 @@ def _find_trading_days(schedule: Schedule, day: int, step: int) -> Iterator[int]
     """Yield the trading days from `day` on, forwards or backwards. A day is a number of days since 1970-01-01."""
     holidays = frozenset(schedule.holidays)
     while True:
-        local = _FIRST_DATE + timedelta(day)
-        if local.weekday() in schedule.weekdays and local.year * 10_000 + local.month * 100 + local.day not in holidays:
+        if (day + _FIRST_WEEKDAY) % 7 in schedule.weekdays and to_date_number(day) not in holidays:
             yield day
         day += step

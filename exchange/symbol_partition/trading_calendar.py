@@ -16,6 +16,16 @@ DAY = _DAY_S * _SECOND
 """24 hours, in nanoseconds."""
 
 
+def to_date_number(day: int) -> int:
+    """Return a day's Gregorian date as the number YYYYMMDD."""
+    # Count from 0000-03-01, so that a leap day is the last day of its year, of its four years and of its 400 years.
+    centuries, quarter_days = divmod(4 * (day + 719_468) + 3, 146_097)
+    years, quarter_days = divmod(quarter_days | 3, 1_461)
+    month, fifth_days = divmod(quarter_days // 4 * 5 + 2, 153)
+    year = 100 * centuries + years + (month >= 10)
+    return year * 10_000 + ((month + 2) % 12 + 1) * 100 + fifth_days // 5 + 1
+
+
 class DayRule(NamedTuple):
     """The trading days from one calendar record to the next.
 

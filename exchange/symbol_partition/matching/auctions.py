@@ -17,6 +17,7 @@ def uncross(instrument: Instrument, executor: Executor) -> int | None:
     outcome = _find_outcome(instrument)
     if outcome is not None:
         price, volume, _ = outcome
+        buy = sell = None
         while volume:
             buy = waiting.market_buys.first() or book.bids.first()
             sell = waiting.market_sells.first() or book.asks.first()

@@ -56,9 +56,8 @@ class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fiel
     original_units: Units | None = None
     """None if they equal `units`."""
     last_trade_price: int | None = None
-    protection: int | None = None
-    reference_price: int | None = None
-    volatility_auction_s: int | None = None
+    price_settings: tuple[int | None, int | None, int | None] | None = None
+    """Price protection, reference price and volatility auction. A 16th field would widen the stored map's header."""
     peaks: dict[int, int] = {}
     """The peak of each iceberg in the book, by order position."""
     waiting: list[tuple[int, int, int, OrderSnapshot]] = []
@@ -174,13 +173,13 @@ def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
     ]
     auction = instrument.auction or Auction()
     indicated = None if (it := auction.indicated) is None else (it.price, str(it.volume), str(it.surplus))
+    settings = instrument.protection, instrument.reference_price, instrument.volatility_auction_s
     assets = instrument.base_asset, instrument.quote_asset
     return InstrumentSnapshot(
         instrument.symbol, instrument.units, instrument.max_order_qty, instrument.price_band, instrument.last_price,
         instrument.phase, orders, None if assets == (instrument.symbol, DEFAULT_QUOTE_ASSET) else assets,
         None if instrument.original_units == instrument.units else instrument.original_units,
-        instrument.last_trade_price, instrument.protection, instrument.reference_price, instrument.volatility_auction_s,
-        peaks, waiting, auction.end, indicated,
+        instrument.last_trade_price, settings if any(settings) else None, peaks, waiting, auction.end, indicated,
     )  # fmt: skip
 
 
@@ -190,14 +189,15 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
     instrument.original_units = state.original_units or state.units
     instrument.enter_phase(state.phase, state.auction_end)
     if instrument.auction is not None and state.indicated is not None:
-        instrument.auction.indicated = AuctionPrice(*map(int, state.indicated))
+        instrument.auction.indicated = AuctionPrice(state.indicated[0], *map(int, state.indicated[1:]))
     instrument.has_auction_orders = state.phase is not TradingPhase.CONTINUOUS
     if state.assets is not None:
         instrument.base_asset, instrument.quote_asset = state.assets
     if state.last_price is not None:
         instrument.move_band(state.last_price)
-    instrument.last_trade_price, instrument.protection = state.last_trade_price, state.protection
-    instrument.reference_price, instrument.volatility_auction_s = state.reference_price, state.volatility_auction_s
+    instrument.last_trade_price = state.last_trade_price
+    if state.price_settings is not None:
+        instrument.protection, instrument.reference_price, instrument.volatility_auction_s = state.price_settings
     for saved in state.orders:
         order = _restore_order(market, instrument, saved, saved.attributes.price or 0)
         side, _ = instrument.sides[order.attributes.side]

@@ -1,12 +1,10 @@
 """Day orders expire at the first clock tick at or after the day's end (architecture, time and reference data)."""
 
-from datetime import date, timedelta
-
 import msgspec
 
 from exchange.records.trading.reference_data import CalendarRecord
 from exchange.records.trading.zone_offsets import UTC, ZoneOffsets
-from exchange.symbol_partition.trading_calendar import DayRule
+from exchange.symbol_partition.trading_calendar import DayRule, to_date_number
 
 
 class TradingDay(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -41,8 +39,7 @@ class TradingDay(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True)
 
     def find_date(self, now: int) -> int:
         """Return the trading day that contains a time, as the number YYYYMMDD."""
-        day = date(1970, 1, 1) + timedelta(self._rule.find_day(now)[0])
-        return day.year * 10_000 + day.month * 100 + day.day
+        return to_date_number(self._rule.find_day(now)[0])
 
     @property
     def _rule(self) -> DayRule:

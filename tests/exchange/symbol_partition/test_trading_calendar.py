@@ -12,7 +12,7 @@ from exchange.records.kinds import Kind
 from exchange.records.trading.reference_data import CalendarSet, decode_reference_data
 from exchange.records.trading.zone_offsets import ZoneOffsets
 from exchange.symbol_partition.matching.trading_day import TradingDay
-from exchange.symbol_partition.trading_calendar import DAY, TradingCalendar
+from exchange.symbol_partition.trading_calendar import DAY, TradingCalendar, to_date_number
 from operations.config.time_zones import resolve_offsets
 
 HOUR = DAY // 24
@@ -103,3 +103,10 @@ def test_orders_expire_exactly_when_the_date_advances(changes: list[tuple[int, i
 def test_unordered_transitions_are_malformed() -> None:
     payloads = (encode((Kind.CALENDAR_SET, 0, ("Zone", 0, ((10, 60), (time, 0))))) for time in (11, 10))
     assert [decode_reference_data(payload) is None for payload in payloads] == [False, True]
+
+
+def test_date_numbers_follow_the_gregorian_calendar() -> None:
+    """The range includes the leap day of 2000, and 2100, which has none."""
+    for day in range(-10, 50_000):
+        expected = date(1970, 1, 1) + timedelta(day)
+        assert to_date_number(day) == expected.year * 10_000 + expected.month * 100 + expected.day
