@@ -4,9 +4,10 @@ from typing import Any
 
 import pytest
 
-from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.operator_commands import AmendTrade, PhaseSet
 from exchange.records.trading.reference_data import InstrumentChanged, InstrumentDelisted, LimitSet
-from exchange.records.trading.trade_tape import CommandRejected, Trade
+from exchange.records.trading.trade_tape import CommandRejected, Trade, TradingPhase
+from exchange.symbol_partition.user_partitioner import split_amendment
 from tests.exchange.symbol_partition.tape import BUY, SELL, SymbolPartition
 
 
@@ -93,6 +94,19 @@ def test_self_trade_is_amended_on_both_sides() -> None:
     amended = partition.bust(partition.sell(4))
     assert maker_state(amended) == ("NEW", 6, 0, 6, 0)
     assert (amended.taker_status.name, amended.taker.cum_qty) == ("CANCELED", 0)
+
+
+def test_auction_trade_is_busted_buyer_first() -> None:
+    partition = Partition()
+    partition.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    partition.order("BOLT-1", "S", SELL, 4, 100)
+    partition.order("ACME-1", "B", BUY, 10, 100)
+    trade = partition.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))[0]
+    reports = split_amendment(partition.bust(trade))
+    assert [(it.cl_ord_id, it.ref_ordinal, it.liquidity.name, it.ord_status.name) for it in reports] == [
+        ("B", 0, "AUCTION", "NEW"),
+        ("S", 1, "AUCTION", "CANCELED"),
+    ]
 
 
 def test_correction_uses_the_units_of_the_trade_after_a_change_and_a_delisting() -> None:
