@@ -31,7 +31,7 @@ from exchange.records.trading.order_entry import BOOK_SIDES, Side
 from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded, decode_reference_data
 from exchange.records.trading.trade_tape import AuctionTrade, ListingChanged, Trade, TradeAmended, decode_tape
 
-VERSION = 2
+VERSION = 3
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
 _INPUT_STREAMS = (trade_tape.STREAM, reference_data.STREAM, BUDGETS)

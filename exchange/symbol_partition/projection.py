@@ -50,7 +50,7 @@ from exchange.records.trading.trade_tape import (
 from exchange.symbol_partition.drop_copy_scope import Scope
 from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry, kind_of_projection
 
-VERSION = 2
+VERSION = 3
 """Increment when the output or snapshot bytes of any projection change (docs/internals/decoder-versions.md)."""
 
 _STATE = "state"

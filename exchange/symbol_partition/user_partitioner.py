@@ -33,7 +33,7 @@ from exchange.records.trading.user_feed import (
     user_stream,
 )
 
-VERSION = 3
+VERSION = 4
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
 _ADDED = Liquidity.ADDED

@@ -21,7 +21,7 @@ from tests.laws.programs import (
 )
 
 SEED, LENGTH = 0, 600
-RULEBOOK_SEED = 2
+RULEBOOK_SEED = 273
 """A seed whose short program has every kind of output."""
 
 
@@ -45,8 +45,8 @@ def generate_inputs() -> Inputs:
         "functions": [record for record in function_program(SEED, 160) if record.stream != "transactions"],
         "full-page": orders,
         "listings": listing_program(SEED, 120),
-        "rulebook": rulebook_program(RULEBOOK_SEED, 100),
-        "amendments": [record for record in amendment_program(RULEBOOK_SEED, 100) if record.stream != "transactions"],
+        "rulebook": rulebook_program(RULEBOOK_SEED, 56),
+        "amendments": [record for record in amendment_program(RULEBOOK_SEED, 56) if record.stream != "transactions"],
         "credit-sym-1": credit_program("sym-1", SEED, 160),
         "credit-clearing": credit_program("clearing", SEED, 160),
         "clearing": [record for record in clearing_program(SEED, LENGTH) if record.stream != "transactions"],

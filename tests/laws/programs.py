@@ -247,9 +247,9 @@ def rulebook_program(seed: int, length: int) -> list[Record]:
         position, step = len(sequence.records), number % 50
         if step in phases:
             sequence.put("operator", encode(PhaseSet(None, phases[step], 3000 * (step == 42), "jane", "")))
-        elif number % 100 == 75:
+        elif number % 100 == 53:
             schedule = Schedule(600, 3600, 80_000, 86_000, ZoneOffsets("UTC"), tuple(range(7)))
-            sequence.put("refdata", encode(ScheduleSet(schedule if number % 200 == 75 else None)))
+            sequence.put("refdata", encode(ScheduleSet(schedule if number % 200 == 53 else None)))
         elif step % 8 == 1:
             sequence.put("clock", b"")
         elif step % 8 == 7 and sequence.trades:

@@ -35,7 +35,7 @@ from exchange.records.platform import epochs
 from exchange.records.record import Destination, Outputs
 from exchange.records.trading import clock, reference_data
 
-VERSION = 2
+VERSION = 3
 """Increment this when output or snapshot bytes change for any input (docs/internals/decoder-versions.md)."""
 
 _Record = TypeVar("_Record")
