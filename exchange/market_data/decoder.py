@@ -70,12 +70,6 @@ _RESTING_TIMES_IN_FORCE = (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)
 _PLAIN_TIMES_IN_FORCE = (*_RESTING_TIMES_IN_FORCE, TimeInForce.IMMEDIATE_OR_CANCEL, TimeInForce.FILL_OR_KILL)
 _PLAIN_TYPES = (OrderType.LIMIT, OrderType.MARKET)
 _STOP_TYPES = (OrderType.STOP, OrderType.STOP_LIMIT)
-_AUCTIONS = (
-    TradingPhase.OPENING_AUCTION,
-    TradingPhase.REOPENING_AUCTION,
-    TradingPhase.CLOSING_AUCTION,
-    TradingPhase.VOLATILITY_AUCTION,
-)
 _BULK_CANCELS = (
     CancelReason.MASS_CANCEL,
     CancelReason.CANCEL_ON_DISCONNECT,
@@ -374,7 +368,7 @@ def _is_plain(attributes: OrderAttributes, phase: TradingPhase) -> bool:
     """Return whether the reports alone determine if an order rests, so that the matcher writes no OrderDisplayed."""
     options = attributes.options
     return (
-        phase not in _AUCTIONS
+        not phase.is_auction
         and attributes.order_type in _PLAIN_TYPES
         and attributes.time_in_force in _PLAIN_TIMES_IN_FORCE
         and (options is None or options == OrderOptions(options.min_qty))
@@ -386,7 +380,7 @@ def _waits_outside_book(attributes: OrderAttributes, phase: TradingPhase) -> boo
     return (
         attributes.order_type in _STOP_TYPES
         or (attributes.time_in_force == TimeInForce.AT_THE_CLOSE and phase is not TradingPhase.CLOSING_AUCTION)
-        or (attributes.price is None and phase in _AUCTIONS)
+        or (attributes.price is None and phase.is_auction)
     )
 
 

@@ -63,7 +63,7 @@ def test_latest_orders_are_newest_first(traded: TradedVenue) -> None:
     assert [order["cl_ord_id"] for order in orders] == ["s2", "s1", "b3", "b2", HOSTILE]
     assert orders[0] | {"time": ""} == {
         "order_id": traded.sell_id, "time": "", "session": "BOLT-1", "cl_ord_id": "s2", "symbol": "BETA",
-        "side": "sell", "quantity": "40", "price": "9.90",
+        "side": "sell", "quantity": "40", "price": "9.90", "terms": "limit, good till cancel",
     }  # fmt: skip
 
 

@@ -92,7 +92,8 @@ async def test_rest_shows_the_book_trades_and_candles(api: ApiClient, member: Fi
     assert await api.get("trades", symbol=symbol, limit=1) == (200, {"symbol": symbol, "trades": trades[1:]})
     bids, asks = [level("99.5", "0.500", 2), level("99.0", "0.100")], [level("101.0", "0.497")]
     book = {"symbol": symbol, "book_sequence": 7, "position": ANY, "time": trades[0]["time"], "status": "continuous"}
-    assert await api.get("book", symbol=symbol, depth=0) == (200, book | {"stale": False, "bids": bids, "asks": asks})
+    book |= {"stale": False, "indication": None}
+    assert await api.get("book", symbol=symbol, depth=0) == (200, book | {"bids": bids, "asks": asks})
     assert (await api.get("book", symbol=symbol, depth=1))[1]["bids"] == bids[:1]
     totals = {"open": "100.0", "high": "101.0", "low": "100.0", "volume": "0.004", "trades": 2}
     candle = totals | {"close": "101.0", "start": trades[0]["time"][:13] + ":00:00.000000Z"}
@@ -100,6 +101,7 @@ async def test_rest_shows_the_book_trades_and_candles(api: ApiClient, member: Fi
     assert {
         "symbol": symbol, "partition": "sym-1", "status": "continuous", "stale": False, "tick": "0.5", "lot": "0.001",
         "base": "BTC", "quote": "USD", "bid": bids[0], "ask": asks[0], "statistics": totals | {"last": "101.0"},
+        "indication": None,
     } in (await api.get("instruments"))[1]["instruments"]  # fmt: skip
 
 

@@ -1,0 +1,155 @@
+"""The feed against the matcher's displayed book, for every order type and phase.
+
+The orders are dense around one price, so that refills, stops, self-trades and auctions meet in single events.
+"""
+
+import random
+from typing import Any
+
+import pytest
+
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.records.codec import encode
+from exchange.records.trading.heartbeat import MatcherHeartbeat
+from exchange.records.trading.market_data import MarketDataRecord
+from exchange.records.trading.operator_commands import (
+    OPERATOR_PHASES,
+    AmendTrade,
+    InstrumentHalted,
+    InstrumentResumed,
+    PhaseSet,
+)
+from exchange.records.trading.order_entry import (
+    CancelOrder,
+    NewOrder,
+    OrderAttributes,
+    OrderOptions,
+    OrderType,
+    ReplaceOrder,
+    SelfTradeMode,
+    Side,
+    TimeInForce,
+)
+from exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, LimitSet, ParticipantAdded
+from exchange.records.trading.trade_tape import OrderReplaced, Trade, TradingPhase
+from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
+from tests.exchange.market_data.subscriber import book_of
+from tests.exchange.market_data.test_decoder import Market
+from tests.exchange.symbol_partition.tape import UNITS
+
+SECOND = 10**9
+
+
+class RandomMarket(Market):
+    """Restores the decoder and delivers heartbeats at random, also between the tape records of one input."""
+
+    def __init__(self, seed: int) -> None:
+        super().__init__()
+        self.choice = random.Random(seed)
+        self.trades: list[Trade] = []
+        options = InstrumentOptions(300, volatility_auction_s=1 if seed % 2 else None)
+        self.put("refdata", InstrumentAdded("ALFA", UNITS, 10_000, options=options))
+        self.put("refdata", LimitSet("remembered_trades", 100))
+        for participant in ("ACME", "BOLT"):
+            self.put("refdata", ParticipantAdded(participant, "user-1"))
+        self.publish()
+
+    def decode(self, stream: str, payload: bytes) -> list[MarketDataRecord]:
+        records = super().decode(stream, payload)
+        if self.choice.random() < 0.1:
+            records += super().decode("heartbeat", encode(MatcherHeartbeat(1, self.now)))
+        if self.choice.random() < 0.03:
+            snapshot = decode_snapshot(encode_snapshot(self.decoder.snapshot()))
+            self.decoder = MarketDataDecoder("sym-1")
+            self.decoder.restore(snapshot)
+        return records
+
+    def step(self) -> list[Any]:
+        """Sequence one random input, and return its tape records."""
+        choice, instrument = self.choice, self.matcher.instruments["ALFA"]
+        kind, live = choice.random(), list(instrument.orders())
+        if kind < 0.05:
+            self.time_offset += SECOND
+            return self.put("clock", None)
+        if kind < 0.07 or (kind < 0.12 and instrument.phase is not TradingPhase.CONTINUOUS):
+            phases = [PhaseSet("ALFA", phase, 0, "jane", "") for phase in sorted(OPERATOR_PHASES)]
+            halts = [InstrumentHalted("ALFA", "jane", ""), *[InstrumentResumed("ALFA", "jane", "")] * 2]
+            return self.put("operator", choice.choice([*phases, *halts]))
+        if kind < 0.14 and self.trades:
+            trade = choice.choice(self.trades[-20:])
+            return self.put("operator", AmendTrade(trade.cause, trade.number, None, choice.choice("01"), "jane", ""))
+        head = 1, self.next_position, b"", f"C{self.next_position}"
+        if kind > 0.4 or not live:
+            participant = choice.choice(("ACME", "BOLT"))
+            return self.put(f"orders/{participant}/{participant}-1", NewOrder(*head, self._draw_order()))
+        order, new = choice.choice(live), self._draw_order()
+        old, stream = order.attributes, f"orders/{order.participant}/{order.session}"
+        if kind < 0.22:
+            return self.put(stream, CancelOrder(*head, order.cl_ord_id, None, "ALFA", old.side))
+        terms = (choice.choice((None, None, new.time_in_force)), new.quantity, choice.choice((old.price, new.price)))
+        options = choice.choice((None, new.options))
+        return self.put(
+            stream, ReplaceOrder(*head, order.cl_ord_id, None, "ALFA", None, old.side, old.order_type, *terms, options)
+        )
+
+    def _draw_order(self) -> OrderAttributes:
+        choice = self.choice
+        order_type = choice.choice((*OrderType, *[OrderType.LIMIT] * 6))
+        time_in_force = choice.choice((*TimeInForce, *[TimeInForce.DAY] * 10))
+        quantity, is_limit = choice.choice((*range(1, 30), 400)), order_type is OrderType.LIMIT
+        options = OrderOptions(
+            min_qty=choice.randint(1, quantity) if choice.random() < 0.05 else 0,
+            stop_price=choice.randint(96, 104) if order_type in (OrderType.STOP, OrderType.STOP_LIMIT) else 0,
+            max_floor=choice.randint(1, min(quantity, 4)) if is_limit and choice.random() < 0.3 else 0,
+            post_only=is_limit and choice.random() < 0.05,
+            expire_time=self.now + 2 * SECOND if time_in_force is TimeInForce.GOOD_TILL_DATE else 0,
+            self_trade_mode=choice.choice(list(SelfTradeMode)) if choice.random() < 0.25 else None,
+        )
+        price = choice.randint(96, 104) if is_limit or order_type is OrderType.STOP_LIMIT else None
+        side = choice.choice((Side.BUY, Side.SELL))
+        return OrderAttributes(
+            None,
+            "ALFA",
+            side,
+            order_type,
+            time_in_force,
+            quantity,
+            price,
+            None if options == OrderOptions() else options,
+        )
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_feed_has_the_displayed_book_and_nothing_else(seed: int) -> None:
+    market, kinds = RandomMarket(seed), set()
+    public, instrument = market.state.instruments["ALFA"], market.matcher.instruments["ALFA"]
+    for _ in range(2_000):
+        before, sequence = (book_of(market.matcher, "ALFA"), instrument.phase), public.sequence
+        tape = market.step()
+        market.trades += (record for record in tape if isinstance(record, Trade))
+        names = {type(record).__name__ for record in tape}
+        kinds |= names
+        for record in market.unread:
+            market.state.apply(record)
+            assert market.state.is_mid_event or public.phase is not TradingPhase.CONTINUOUS or not public.is_crossed
+        market.unread.clear()
+        assert not market.state.is_mid_event, tape
+        after = book_of(market.matcher, "ALFA"), instrument.phase
+        assert ((public.bids.top(), public.asks.top()), public.phase) == after, tape
+        is_public = names & {"Trade", "AuctionTrade", "TradeAmended", "AuctionIndicated", "InstrumentStateChanged"}
+        is_plain_replace = any(isinstance(it, OrderReplaced) and not _is_iceberg(it.attributes) for it in tape)
+        if before == after and not is_public and not is_plain_replace and "OrderCanceled" not in names:
+            assert public.sequence == sequence, tape
+    assert market.state == market.decoder.state
+    assert kinds >= {
+        "OrderTriggered",
+        "OrderReduced",
+        "OrderExpired",
+        "AuctionTrade",
+        "AuctionIndicated",
+        "TradeAmended",
+    }
+
+
+def _is_iceberg(attributes: OrderAttributes) -> bool:
+    return attributes.options is not None and attributes.options.max_floor > 0
