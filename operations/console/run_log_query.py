@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import cast
 
 import msgspec
 
@@ -26,7 +27,7 @@ from exchange.telemetry.log import set_up_logging
 from exchange.telemetry.reasons import reason_of
 from operations.console.log_queries import BookQuery, LogQuery, TraceQuery
 from operations.console.operator_responses import OrderList, OrderRow, PastBook, Trace, TraceRow
-from operations.console.public.messages import Level
+from operations.console.public.messages import Level, Status
 from operations.errors import CheckFailedError, UnreachableError, UsageError
 from operations.history.record_text import price_text, printable, quantity_text, time_text
 from operations.history.venue_log import find_partitions, read_log_with_ends
@@ -85,7 +86,7 @@ class _SettledLog:
             position=view.position,
             end=self.ends[partition],
             time=None if last is None else time_text(last.sequencing_time),
-            status="delisted" if view.delisted else "halted" if view.halted else "continuous",
+            status=cast(Status, view.status),
             bids=bids,
             asks=asks,
         )

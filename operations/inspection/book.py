@@ -23,7 +23,11 @@ from operations.history.venue_log import VenueLayout, find_partitions, read_list
 
 
 class BookView(Struct, frozen=True, omit_defaults=True):
-    """The book after all records below `position`, best prices first. This is the `--json` output."""
+    """The book after all records below `position`, best prices first. This is the `--json` output.
+
+    The levels have displayed quantity, as in market data. `hidden_bids` and `hidden_asks` total the rest of each side's
+    icebergs. `waiting` counts the live orders outside the book, such as stops. `phase` names a closed market or an auction.
+    """
 
     symbol: str
     position: End
@@ -31,6 +35,15 @@ class BookView(Struct, frozen=True, omit_defaults=True):
     asks: tuple[PriceLevel, ...]
     halted: bool
     delisted: bool = False
+    phase: str | None = None
+    hidden_bids: str | None = None
+    hidden_asks: str | None = None
+    waiting: int = 0
+
+    @property
+    def status(self) -> str:
+        """The trading phase in lowercase, such as `opening_auction`."""
+        return self.phase or ("halted" if self.halted else "delisted" if self.delisted else "continuous")
 
 
 def view_book(
@@ -63,15 +76,32 @@ def view_book(
     instrument = replay_matcher(log, partition, position, progress).instruments.get(symbol)
     if instrument is None:
         return BookView(symbol, position, (), (), halted=False)
-    bids, asks = (tuple(_levels(side, instrument.units)) for side in (instrument.book.bids, instrument.book.asks))
-    phase = instrument.phase
-    return BookView(symbol, position, bids, asks, phase is TradingPhase.HALTED, phase is TradingPhase.DELISTED)
+    sides, units, phase = (instrument.book.bids, instrument.book.asks), instrument.units, instrument.phase
+    bids, asks = (tuple(_levels(side, units)) for side in sides)
+    hidden_bids, hidden_asks = (_format_hidden(side, units) for side in sides)
+    return BookView(
+        symbol,
+        position,
+        bids,
+        asks,
+        halted=phase is TradingPhase.HALTED,
+        delisted=phase is TradingPhase.DELISTED,
+        phase=phase.name.lower() if phase.is_auction or phase is TradingPhase.CLOSED else None,
+        hidden_bids=hidden_bids,
+        hidden_asks=hidden_asks,
+        waiting=sum(1 for _ in instrument.waiting.orders()),
+    )
+
+
+def _format_hidden(side: BookSide, units: Units) -> str | None:
+    lots = sum(order.leaves - order.displayed for order in side.orders())
+    return quantity_text(lots, units) if lots else None
 
 
 def _levels(side: BookSide, units: Units) -> Iterator[PriceLevel]:
     for price, orders in groupby(side.orders(), key=_price):
-        leaves = [order.leaves for order in orders]
-        yield PriceLevel(price_text(price, units), quantity_text(sum(leaves), units), len(leaves))
+        displayed = [order.displayed for order in orders]
+        yield PriceLevel(price_text(price, units), quantity_text(sum(displayed), units), len(displayed))
 
 
 def _price(order: Order) -> int:
@@ -80,5 +110,9 @@ def _price(order: Order) -> int:
 
 def print_book(view: BookView, console: Console) -> None:
     """Print the book with bids on the left and asks on the right."""
-    state = ", halted" if view.halted else ", delisted" if view.delisted else ""
+    state = "" if view.status == "continuous" else f", {view.status.replace('_', ' ')}"
     console.print(build_book_table(f"{view.symbol} at position {view.position}{state}", view.bids, view.asks))
+    if view.hidden_bids or view.hidden_asks:
+        console.print(f"hidden quantity: {view.hidden_bids or 0} to buy, {view.hidden_asks or 0} to sell")
+    if view.waiting:
+        console.print(f"stops and other orders outside the book: {view.waiting}")

@@ -120,7 +120,7 @@ async def test_funded_bots_trade_with_each_other_and_with_a_member(tmp_path: Pat
 
 
 @pytest.mark.long
-async def test_bots_survive_a_halt_and_kills_and_their_failure_leaves_the_venue_running(tmp_path: Path) -> None:
+async def test_bots_survive_phases_and_kills_and_their_failure_leaves_the_venue_running(tmp_path: Path) -> None:
     config = write_demo(tmp_path, bots=True, append="[limits]\ncrashes_per_minute = 2\n")
     with running_demo(tmp_path / "data", config, None, "--bots") as venue:
         await wait_for_trading(venue, "GAMA")
@@ -128,6 +128,11 @@ async def test_bots_survive_a_halt_and_kills_and_their_failure_leaves_the_venue_
         await wait_until(lambda: count_events(venue, "bot order rejected", reason="INSTRUMENT_HALTED"))
         await wait_for_trading(venue, "BETA")
         assert admin(venue, "instrument", "resume", "GAMA")[0] == 0
+        await wait_for_trading(venue, "GAMA")
+        for phase, code in (("closed", "MARKET_CLOSED"), ("opening-auction", "WRONG_PHASE")):
+            assert admin(venue, "phase", phase, "GAMA")[0] == 0
+            await wait_until(lambda: count_events(venue, "bot order rejected", reason=code))  # noqa: B023
+        assert admin(venue, "phase", "continuous", "GAMA")[0] == 0
         await wait_for_trading(venue, "GAMA")
         for name in ("gateway-1", "sequencer", "bots"):
             if name == "bots":
