@@ -26,7 +26,8 @@ class BookView(Struct, frozen=True, omit_defaults=True):
     """The book after all records below `position`, best prices first. This is the `--json` output.
 
     The levels have displayed quantity, as in market data. `hidden_bids` and `hidden_asks` total the rest of each side's
-    icebergs. `waiting` counts the live orders outside the book, such as stops. `phase` names a closed market or an auction.
+    icebergs. `waiting` counts the live orders outside the book, such as stops. `phase` names a closed market
+    or an auction.
     """
 
     symbol: str

@@ -9,8 +9,9 @@ from rich.console import Console
 
 from exchange.records.codec import encode
 from exchange.records.positions import End
-from exchange.records.trading.operator_commands import InstrumentHalted
-from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.records.trading.operator_commands import InstrumentHalted, PhaseSet
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, OrderType, Side, TimeInForce
+from exchange.records.trading.trade_tape import TradingPhase
 from operations.errors import UnreachableError, UsageError
 from operations.history.venue_log import observer_config, read_log
 from operations.inspection.book import BookView, PriceLevel, print_book, view_book
@@ -110,6 +111,21 @@ async def test_table_shows_bids_and_asks_side_by_side(tmp_path: Path) -> None:
             "orders  quantity      bid      ask  quantity  orders",
             "                  no bids  no asks",
         ],
+    ]
+
+
+async def test_hidden_quantity_and_stops_are_shown_apart_from_the_book(tmp_path: Path) -> None:
+    iceberg = OrderAttributes(None, "ALFA", Side.BUY, OrderType.LIMIT, 0, 100, 1040, OrderOptions(max_floor=10))
+    stop = OrderAttributes(None, "ALFA", Side.BUY, OrderType.STOP, 0, 5, None, OrderOptions(stop_price=1100))
+    orders = [encode(NewOrder(1, at, b"", f"C{at}", each)) for at, each in enumerate((iceberg, stop), 1)]
+    phase = encode(PhaseSet("ALFA", TradingPhase.CLOSING_AUCTION, 0, "ops", "test"))
+    await write_log(tmp_path, [*REFDATA, ("sym-1", ORDERS, None, orders), ("sym-1", "operator", None, [phase])])
+    assert [" ".join(line.split()) for line in render(view(tmp_path))] == [
+        "ALFA at position 10, closing auction",
+        "orders quantity bid ask quantity orders",
+        "1 10 10.40 no asks",
+        "hidden quantity: 90 to buy, 0 to sell",
+        "stops and other orders outside the book: 1",
     ]
 
 
