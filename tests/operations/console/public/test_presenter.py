@@ -1,15 +1,25 @@
 """Candles of the intervals that the feed does not store, and the encoding of updates."""
 
 import json
+from typing import get_args
 
 from msgspec.structs import astuple
 
 from exchange.market_data.state import MarketState
 from exchange.market_data.updates import apply_records
-from exchange.records.trading.market_data import BookChanged, InstrumentDefined, PublicTrade, TradingDayStarted
+from exchange.records.trading.market_data import (
+    BookChanged,
+    IndicationChanged,
+    InstrumentDefined,
+    PhaseChanged,
+    PublicTrade,
+    PublicTradeAmended,
+    TradingDayStarted,
+)
 from exchange.records.trading.order_entry import Side
-from operations.console.public.messages import Subscribe
-from operations.console.public.presenter import Market
+from exchange.records.trading.trade_tape import TradingPhase
+from operations.console.public.messages import Status, Subscribe
+from operations.console.public.presenter import Market, present_phase
 from operations.console.public.subscriptions import WebSocketSubscriber, send_updates
 
 
@@ -50,3 +60,26 @@ def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
             "amended_trades": [], "statistics": None, "indication": None,
         }
     ]  # fmt: skip
+
+
+def test_update_has_the_phase_the_indication_and_busted_trades() -> None:
+    market, sent = build_market(trade(5, 10)), []
+    session = WebSocketSubscriber(sent.append, 1)
+    session.handle(Subscribe("ALFA"), market)
+    for record in (
+        PhaseChanged("ALFA", 6, 0, TradingPhase.CLOSING_AUCTION),
+        IndicationChanged("ALFA", 7, 0, 11, 30, 5, Side.SELL),
+        PublicTradeAmended("ALFA", 8, 0, (1, 0, 1, 0), PublicTrade(5, 0, 5 * 10**9, 10, 0, None), 2),
+    ):
+        send_updates([session], apply_records(market.partitions["sym-1"], [record]), market)
+    phase, indicated, busted = map(json.loads, sent)
+    assert (phase["status"], phase["indication"]) == ("closing_auction", None)
+    assert indicated["indication"] == {"price": "11", "volume": "30", "imbalance": "5", "imbalance_side": "sell"}
+    assert busted["amended_trades"] == [
+        {"id": "sym-1-5-T0", "time": "1970-01-01T00:00:05.000000Z", "price": "10", "quantity": "0", "aggressor": None}
+    ]
+    assert (busted["statistics"], market.get_presenter("ALFA").present_trades(10).trades) == (None, [])
+
+
+def test_every_phase_is_a_documented_status() -> None:
+    assert set(map(present_phase, TradingPhase)) == set(get_args(Status))
