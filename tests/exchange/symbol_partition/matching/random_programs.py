@@ -260,7 +260,7 @@ class RandomProgram:
         """Return a stop price just beyond the last trade, or occasionally at it."""
         distance = self.choice.choice((0, 1, 1, 1, 2, 3))
         last_price = self.slow.instruments["ALFA"].last_price or self.first_price
-        return max(1, last_price + (distance if side == BUY else -distance))
+        return min(2**63 - 1, max(1, last_price + (distance if side == BUY else -distance)))
 
     def draw_expiry(self) -> dict[str, int]:
         day = date(1970, 1, 1) + timedelta(self.slow.today()[0] + self.choice.choice((-1, 0, 0, 1, 2)))
