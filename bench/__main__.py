@@ -48,6 +48,7 @@ PARTS = {
     "clearing": Part("bench.ledger.clearing"),
     "market_data": Part("bench.market_data"),
     "overhead": Part("bench.overhead", arguments=lambda options, scratch: (options, scratch)),
+    "rulebook": Part("bench.rulebook", arguments=lambda options, scratch: (options,)),
     "cluster": Part("bench.cluster.comparison", arguments=lambda options, scratch: (options.rounds, scratch)),
 }
 DEFAULT = ",".join(name for name, part in PARTS.items() if part.by_default)
@@ -60,7 +61,7 @@ def run(
     targets: Annotated[str, typer.Option(help="Part latency: the systems to measure.")] = ",".join(TARGETS),
     rates: Annotated[str, typer.Option(help="Part latency: orders per second.")] = "200,1000,2000,5000,10000,20000",
     sessions: Annotated[str, typer.Option(help="Part latency: even numbers of sessions, up to 250.")] = "8,100",
-    rounds: Annotated[int, typer.Option(min=1, help="Parts latency, overhead, cluster: rounds per load.")] = 5,
+    rounds: Annotated[int, typer.Option(min=1, help="Rounds of the parts that alternate their targets.")] = 5,
 ) -> None:
     """Benchmark the venue and comparable implementations on this machine."""
     parts = {name: PARTS[name] for name in _choose(only or ("latency" if baseline else DEFAULT), PARTS)}
