@@ -91,7 +91,7 @@ def _build_listing() -> list[_Input]:
 
 
 def _set_phase(phase: TradingPhase) -> _Input:
-    return operator_commands.STREAM, operator_commands.PhaseSet(symbol="ALFA", phase=phase, who="bench", why="")
+    return operator_commands.STREAM, operator_commands.PhaseSet("ALFA", phase, 0, "bench", "")
 
 
 def _build_order(cl_ord_id: str, side: Side, quantity: int, price: int, stop_price: int = 0) -> _Input:
