@@ -35,12 +35,13 @@ from exchange.records.trading.order_entry import (
 from exchange.records.trading.trade_tape import TradingPhase
 from exchange.symbol_partition.limits import MatcherLimits
 
-REQUESTS = STOPS = AUCTION_ORDERS = 100_000
-PLAIN, BASELINE, WITH_STOPS, UNCROSS = "plain", "baseline", "stops", "uncross"
+REQUESTS = AUCTION_ORDERS = 100_000
+STOP_COUNTS = (10, 100_000)
+PLAIN, BASELINE, UNCROSS = "plain", "baseline", "uncross"
 _LABELS = {
     BASELINE: f"{REQUESTS:,} limit orders and cancels, baseline",
     PLAIN: f"{REQUESTS:,} limit orders and cancels",
-    WITH_STOPS: f"the same, with {STOPS:,} untriggered stops",
+    **{f"stops-{count}": f"the same, with {count:,} untriggered stops" for count in STOP_COUNTS},
     UNCROSS: f"uncross of {AUCTION_ORDERS:,} orders, all of which cross",
 }
 _STREAMS = {Side.BUY: order_stream("ACME", "ACME-1"), Side.SELL: order_stream("BOLT", "BOLT-1")}
@@ -53,7 +54,7 @@ def measure(options: Options) -> dict[str, Any]:
     opening, uncross = (_set_phase(phase) for phase in (TradingPhase.OPENING_AUCTION, TradingPhase.CONTINUOUS))
     inputs = {
         PLAIN: (listing, plain),
-        WITH_STOPS: ([*listing, *_build_stops()], plain),
+        **{f"stops-{count}": ([*listing, *_build_stops(count)], plain) for count in STOP_COUNTS},
         UNCROSS: ([*listing, opening, *_build_auction_orders()], [uncross]),
     }
     seconds: dict[str, list[float]] = defaultdict(list)
@@ -115,10 +116,10 @@ def _build_plain_flow() -> list[_Input]:
     return inputs
 
 
-def _build_stops() -> list[_Input]:
-    """Return stop-limit orders at 5,000 stop prices on each side, which the plain flow never reaches."""
+def _build_stops(count: int) -> list[_Input]:
+    """Return stop-limit orders at up to 5,000 stop prices on each side, which the plain flow never reaches."""
     prices = ((Side.BUY, 1), (Side.SELL, -1))
-    stops = ((side, MIDDLE + sign * (1_000 + number % 5_000)) for number in range(STOPS // 2) for side, sign in prices)
+    stops = ((side, MIDDLE + sign * (1_000 + number % 5_000)) for number in range(count // 2) for side, sign in prices)
     return [_build_order(f"s{number}", side, 10, price, price) for number, (side, price) in enumerate(stops)]
 
 

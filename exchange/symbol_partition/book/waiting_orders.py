@@ -59,7 +59,9 @@ class WaitingOrders:
 
     def has_stops(self) -> bool:
         """Return whether any stop has yet to execute."""
-        return any(queue.best() is not None for queue in (self.buy_stops, self.sell_stops, self.triggered))
+        return (
+            self.buy_stops.best() is not None or self.sell_stops.best() is not None or self.triggered.best() is not None
+        )
 
     def orders(self) -> Iterator[Order]:
         """Iterate over the orders of all queues by OrderID."""
