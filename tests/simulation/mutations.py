@@ -74,12 +74,12 @@ def wall_clock_in_matcher(world: World) -> Iterator[Replacement]:
 def iterated_set(world: World) -> Iterator[Replacement]:
     """Expire Day orders in an instrument order that depends on the process's hash seed."""
 
-    def resting_orders(self: Market) -> Iterator[Any]:
+    def live_orders(self: Market) -> Iterator[Any]:
         salt = 0 if world.running is None else world.running.salt
         for symbol in sorted(self.instruments, key=lambda symbol: hash((salt, len(symbol), *symbol.encode()))):
             yield from self.instruments[symbol].orders()
 
-    yield Market, "resting_orders", resting_orders
+    yield Market, "live_orders", live_orders
 
 
 def unsettled_checkpoint(_: World) -> Iterator[Replacement]:

@@ -32,13 +32,13 @@ class Instrument:
 
     __slots__ = (
         "auction",
+        "band_center",
         "base_asset",
         "book",
         "has_auction_orders",
         "has_stops",
         "highest_price",
         "is_revised",
-        "last_price",
         "last_trade_price",
         "lowest_price",
         "max_order_qty",
@@ -67,8 +67,8 @@ class Instrument:
         """In lots."""
         self.price_band = price_band
         """In basis points of the last trade price; None for no band."""
-        self.last_price: int | None
-        """The center of the band in ticks. None if there is no band, or no trade since listing or resumption."""
+        self.band_center: int | None
+        """In ticks. None if there is no band, or no trade since listing or resumption."""
         self.last_trade_price: int | None = None
         """In ticks. None until the first trade since the instrument was listed or its units or assets changed."""
         self.protection: int | None = None
@@ -106,10 +106,10 @@ class Instrument:
         self.protection, self.reference_price = options.protection_ticks, options.reference_price
         self.book.bids.is_changed = True  # the reference price affects the indicative price
         self.price_band, self.volatility_auction_s = options.price_band_bps, options.volatility_auction_s
-        if self.price_band is None or self.last_price is None:
+        if self.price_band is None or self.band_center is None:
             self.lift_band()
         else:
-            self.move_band(self.last_price)
+            self.move_band(self.band_center)
 
     def enter_phase(self, phase: TradingPhase, end: int | None = None) -> None:
         """Change the trading phase, but no order. `end` is the time limit of an auction, in nanoseconds UTC."""
@@ -126,18 +126,18 @@ class Instrument:
         """Center the price band on the last trade price."""
         assert self.price_band is not None
         width = price * self.price_band // BASIS_POINTS or 1  # at least one tick, so that a low price can move
-        self.last_price = price
+        self.band_center = price
         self.lowest_price = max(1, price - width)
         self.highest_price = min(MAX_INT, price + width)
 
     def band_limit(self, side: Side) -> int | None:
         """Return the highest price that the band allows for a buy, the lowest for a sell, or None without a band."""
-        if self.last_price is None:
+        if self.band_center is None:
             return None
         return self.highest_price if side is Side.BUY else self.lowest_price
 
     def lift_band(self) -> None:
         """Allow any price until the next trade."""
-        self.last_price = None
+        self.band_center = None
         self.lowest_price = 1
         self.highest_price = MAX_INT

@@ -179,7 +179,7 @@ class Executor:
         instrument.has_stops = instrument.waiting.has_stops()
 
     def replace(self, order: Order, attributes: OrderAttributes, requester: Requester) -> None:
-        """Give a resting order new attributes and the requester's ClOrdID. The quantity must cover its fills."""
+        """Give a live order new attributes and the requester's ClOrdID. The quantity must cover its fills."""
         ids, side = self._market.participants[order.participant], order.level.side
         orig_cl_ord_id, keeps_priority = order.cl_ord_id, order.keeps_priority(attributes)
         leaves = attributes.quantity - order.cum_qty
@@ -207,7 +207,7 @@ class Executor:
             self.execute(order)
 
     def cancel(self, order: Order, reason: CancelReason, requester: Requester | None = None) -> None:
-        """Cancel a resting order. `requester` is None for an unsolicited cancel."""
+        """Cancel a live order. `requester` is None for an unsolicited cancel."""
         self._remove(order, self._tape.write_canceled(order, reason, requester))
 
     def expire_good_till_date(self, now: int) -> None:
@@ -218,10 +218,10 @@ class Executor:
     def end_day(self) -> None:
         """Expire the orders that end with the day, then restate the orders that carry over."""
         past_dates = self._market.pop_past_dates(self._tape.now)
-        for order in list(self._market.resting_orders()):
+        for order in list(self._market.live_orders()):
             if order.attributes.time_in_force not in OVERNIGHT or order.position in past_dates:
                 self._remove(order, self._tape.write_expired(order))
-        for order in self._market.resting_orders():
+        for order in self._market.live_orders():
             self._tape.write_restated(order)
 
     def _match_singly(self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None) -> bool:

@@ -148,13 +148,13 @@ class Market:
         """Return the GTD orders whose ExpireDate precedes the trading day at `now`, by position."""
         return self.expire_dates.pop_due(self.day.find_date(now) - 1) if self.expire_dates else {}
 
-    def resting_orders(self) -> Iterator[Order]:
+    def live_orders(self) -> Iterator[Order]:
         """Yield all live orders, by instrument and then in the order of `Instrument.orders`."""
         for instrument in self.instruments.values():
             yield from instrument.orders()
 
     def sort_for_reporting(self, orders: Iterable[Order]) -> list[Order]:
-        """Sort resting orders by instrument, then bids before asks, then best price first, then OrderID.
+        """Sort live orders by instrument, then bids before asks, then best price first, then OrderID.
 
         Orders outside the book follow their instrument's asks, by OrderID. Sorting by time priority would require
         walking every participant's orders at each price.

@@ -49,6 +49,7 @@ class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fiel
     max_order_qty: int
     price_band: int | None
     last_price: int | None
+    """Instrument.band_center. The name is part of the stored format."""
     phase: TradingPhase
     orders: list[OrderSnapshot]
     assets: tuple[str, str] | None = None
@@ -176,7 +177,7 @@ def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
     settings = instrument.protection, instrument.reference_price, instrument.volatility_auction_s
     assets = instrument.base_asset, instrument.quote_asset
     return InstrumentSnapshot(
-        instrument.symbol, instrument.units, instrument.max_order_qty, instrument.price_band, instrument.last_price,
+        instrument.symbol, instrument.units, instrument.max_order_qty, instrument.price_band, instrument.band_center,
         instrument.phase, orders, None if assets == (instrument.symbol, DEFAULT_QUOTE_ASSET) else assets,
         None if instrument.original_units == instrument.units else instrument.original_units,
         instrument.last_trade_price, settings if any(settings) else None, peaks, waiting, auction.end, indicated,

@@ -46,7 +46,7 @@ class OperatorHandler:
             if instrument.phase not in (TradingPhase.HALTED, TradingPhase.DELISTED):
                 instrument.enter_phase(TradingPhase.HALTED)
                 self._tape.write_phase(instrument)
-        for order in list(self._market.resting_orders()):
+        for order in list(self._market.live_orders()):
             self._executor.cancel(order, CancelReason.DATA_LOST)
 
     def _change_phase(self, command: InstrumentHalted | InstrumentResumed | PhaseSet) -> None:
