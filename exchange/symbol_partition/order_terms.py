@@ -38,7 +38,9 @@ def validate_terms(attributes: OrderAttributes, named: OrderOptions, now: int, t
         return RejectReason.INVALID_EXPIRY
     if 0 < named.expire_time <= now or 0 < named.expire_date < today:
         return RejectReason.INVALID_EXPIRY
-    if not options.stop_price if order_type in STOP_TYPES else named.stop_price:
+    if order_type in STOP_TYPES and not options.stop_price:
+        return RejectReason.INVALID_STOP_PRICE
+    if order_type not in STOP_TYPES and named.stop_price:  # a triggered stop keeps its own
         return RejectReason.INVALID_STOP_PRICE
     if options.max_floor and (order_type in (MARKET, STOP) or time_in_force in IMMEDIATE):
         return RejectReason.INVALID_MAX_FLOOR

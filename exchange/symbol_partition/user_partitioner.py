@@ -149,8 +149,9 @@ def split_amendment(amended: TradeAmended) -> tuple[FillAmended, FillAmended]:
             _AUCTION if amended.is_auction else liquidity, ord_status,
         )  # fmt: skip
 
-    return build(amended.maker, 0, _ADDED, amended.maker_status), build(
-        amended.taker, 1, _REMOVED, amended.taker_status
+    return (
+        build(amended.maker, 0, _ADDED, amended.maker_status),
+        build(amended.taker, 1, _REMOVED, amended.taker_status),
     )
 
 

@@ -219,11 +219,11 @@ class OrderReplaced(OrderReport, frozen=True, tag=Kind.ORDER_REPLACED.value):
 
 
 class OrderExpired(OrderReport, frozen=True, tag=Kind.ORDER_EXPIRED.value):
-    """A Day order expired. The cause is the first clock tick at or after the end of the trading day."""
+    """An order expired. The cause is the first clock tick at or after its ExpireTime or the end of its last day."""
 
 
 class OrderRestated(OrderReport, frozen=True, tag=Kind.ORDER_RESTATED.value):
-    """A GTC order carries over unchanged to the next trading day. The cause is the clock tick that ended the day.
+    """A GTC or GTD order carries over unchanged to the next trading day. The cause is the tick that ended the day.
 
     Restatements follow all of that day's expiries.
     """

@@ -38,7 +38,8 @@ class AmendmentHandler:
         found = history.find(key)
         if found is None:
             return Reject(RejectReason.UNKNOWN_TRADE, f"no trade has the ID {trade_id}")
-        trade, latest = found[0], found[1] or found[0]
+        trade, amendment = found
+        latest = amendment or trade
         if not latest.quantity:
             return Reject(RejectReason.TRADE_BUSTED, f"{trade_id} is busted already")
         terms = _convert_terms(command, trade.units, latest.price, latest.quantity)

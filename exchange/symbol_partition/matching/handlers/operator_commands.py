@@ -60,11 +60,15 @@ class OperatorHandler:
             self._tape.write_command_rejected(RejectReason.INSTRUMENT_DELISTED, symbol)
         elif isinstance(command, PhaseSet):
             self._phases.on_command(command, instrument)
-        elif (halts := isinstance(command, InstrumentHalted)) == (instrument.phase is TradingPhase.HALTED):
-            state = "is halted already" if halts else "is not halted"
-            self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{symbol} {state}")
+        elif isinstance(command, InstrumentHalted):
+            if instrument.phase is TradingPhase.HALTED:
+                self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{symbol} is halted already")
+            else:
+                self._phases.change(instrument, TradingPhase.HALTED)
+        elif instrument.phase is TradingPhase.HALTED:
+            self._phases.change(instrument, self._market.scheduled_phase)
         else:
-            self._phases.change(instrument, TradingPhase.HALTED if halts else self._market.scheduled_phase)
+            self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{symbol} is not halted")
 
     def _set_kill_switch(self, command: KillSwitchSet) -> None:
         switches = self._market.kill_switches
