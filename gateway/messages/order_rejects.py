@@ -109,7 +109,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         11,
         OTHER,
         "TimeInForce(59) is not supported for this request",
-        "Send 59=0, 1, 2, 3, 4, 6 or 7, as the order type allows, or omit the tag. A replace cannot have 3 or 4.",
+        "Send 59=0, 1, 2, 3, 4, 6 or 7, as the order type allows, or omit the tag. A replace cannot change to 3 or 4.",
     ),
     RejectReason.UNSUPPORTED_TERM: RejectMapping(
         11,
@@ -237,7 +237,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.PRICE_BOUND_REQUIRED: RejectMapping(
         11,
         None,
-        "a credit-checked market order needs a price band in effect; send an IOC limit order",
+        "a credit-checked market or stop order has no price bound; send a limit price",
         "Send the worst acceptable price in Price(44): 40=2 and 59=3, 40=2 for an auction, or 40=4 for a stop order.",
     ),
     RejectReason.INSUFFICIENT_CREDIT: RejectMapping(

@@ -464,7 +464,9 @@ def _check_supported(fields: Fields, listing: _Listing, is_priced: bool, unsuppo
     if unsupported:
         explanation = unsupported
     elif not is_priced and b"44" in fields and not ZERO.fullmatch(fields[b"44"]):
-        explanation = b"Price(44)=%b on a market order; omit it or send a limit order" % fields[b"44"][:MAX_ECHO_BYTES]
+        kind, remedy = (b"stop", b"stop-limit") if fields[b"40"] == b"3" else (b"market", b"limit")
+        price = fields[b"44"][:MAX_ECHO_BYTES]
+        explanation = b"Price(44)=%b on a %b order; omit it or send a %b order" % (price, kind, remedy)
     elif base and fields.get(b"15", base) != base:
         # For a currency pair, Currency(15) is the currency of OrderQty(38) (FIX 4.4 vol. 7, Foreign Exchange).
         explanation = b"Currency(15)=%b; omit it or send %b" % (fields[b"15"][:MAX_ECHO_BYTES], base)

@@ -62,7 +62,7 @@ async def check_rejects(crux: FixClient) -> None:
     reports = await crux.until("|11=M|")
     assert values(reports, 103) + values(reports, 58) == [
         "11",
-        "PRICE_BOUND_REQUIRED: a credit-checked market order needs a price band in effect; send an IOC limit order",
+        "PRICE_BOUND_REQUIRED: a credit-checked market or stop order has no price bound; send a limit price",
     ]
 
 

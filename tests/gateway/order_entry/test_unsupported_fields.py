@@ -106,6 +106,7 @@ def test_every_standard_tag_and_enum_value_gets_a_business_level_reply(version: 
         (f"168={TIME}|", f"EffectiveTime(168)={TIME}; omit it"),
         ("386=1|336=PRE-OPEN|", "NoTradingSessions(386)=1; omit it"),
         ("40=1|", "Price(44)=10 on a market order; omit it or send a limit order"),
+        ("40=3|99=11|", "Price(44)=10 on a stop order; omit it or send a stop-limit order"),
     ],
 )
 def test_an_unsupported_instruction_is_rejected_by_name(version: Version, extra: str, detail: str) -> None:
