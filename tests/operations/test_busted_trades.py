@@ -36,12 +36,12 @@ async def test_every_component_follows_a_correction_and_a_bust(tmp_path: Path) -
         back_office.start()  # it must obtain the earlier reports too
         back_office.wait_until_healthy()
         assert admin(venue, "bust", second, "--why", "off-market")[0] == 0
-        reports = await acme.until("|150=H|")
+        reports = select_reports(await acme.until("|150=H|"))
         assert [values(reports, tag) for tag in (150, 38, 14, 151)] == [
             ["G", "H"], ["90", "80"], ["40", "30"], ["50", "50"],
         ]  # fmt: skip
         await acme.send(acme.frame("2", f"7={values(reports, 34)[0]}|16=0|"))
-        resent = await acme.until("|150=H|")
+        resent = select_reports(await acme.until("|150=H|"))
         assert [read_body(frame) for frame in resent] == [read_body(frame) for frame in reports]
 
         await wait_for(read_totals, venue, {"ALFA": -30, "USD": 30_750})
@@ -80,6 +80,11 @@ async def test_every_component_follows_a_correction_and_a_bust(tmp_path: Path) -
         ("ACME", 1, "30"),
         ("BOLT", 1, "30"),
     ]
+
+
+def select_reports(frames: list[str]) -> list[str]:
+    """Drop the heartbeats that arrive if the back office is slow to start, and their gap fills."""
+    return [frame for frame in frames if "|37=" in frame]
 
 
 def read_body(frame: str) -> str:
