@@ -30,6 +30,7 @@ from operations.config.tables import (
     format_quantity,
     format_value,
     mantissa_and_decimals,
+    time_of_day_text,
 )
 from operations.config.time_zones import resolve_offsets
 from operations.config.venue import AUDITOR, INDEXER, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
@@ -57,6 +58,7 @@ def check_names(venue: Venue, errors: ConfigErrors) -> None:
                 errors.add(f"{key}.{name}", "zero; allowed: a decimal above zero in quotes")
         check_quantity(f"{key}.largest_order", instrument.largest_order, instrument, 10**18, errors)
         _check_price_settings(key, instrument, errors)
+    _check_day_end(venue, errors)
     for name, projection in venue.projections.items():
         check_one_of(f"projection.{name}.partition", projection.partition, symbol + user, errors)
         targets = (projection.partition, *(user if projection.partition in symbol else ()))
@@ -82,6 +84,15 @@ def check_names(venue: Venue, errors: ConfigErrors) -> None:
     _check_unique("session", "comp_id", (s.comp_id for s in venue.sessions), errors)
     if not errors.lines:
         _check_drop_copy_sizes(venue, errors)
+
+
+def _check_day_end(venue: Venue, errors: ConfigErrors) -> None:
+    if venue.schedule is None or venue.day_end is None:
+        return
+    times = venue.schedule.times
+    if venue.day_end == times["close"] or times.get("closing_auction", times["close"]) < venue.day_end < times["close"]:
+        problem = f'"{time_of_day_text(venue.day_end)}" would give the closing trades the next trade date'
+        errors.add("venue.day_end", f'{problem}; allowed: a time after schedule.close ("{venue.schedule.close}")')
 
 
 def _check_price_settings(key: str, instrument: InstrumentTable, errors: ConfigErrors) -> None:

@@ -60,6 +60,18 @@ def test_start_renews_offsets_that_run_out(tmp_path: Path) -> None:
     assert [type(record).__name__ for record in plan.records["sym-1"]] == ["CalendarSet", "ScheduleSet"]
 
 
+@pytest.mark.parametrize("day_end", ["16:00", "15:55"])
+def test_day_end_at_the_close_or_in_the_closing_auction_is_rejected(tmp_path: Path, day_end: str) -> None:
+    table = TABLE.replace("close =", 'closing_auction = "15:50"\nclose =')
+    with pytest.raises(ConfigError) as raised:
+        load_venue(write_demo(tmp_path, ('day_end = "00:00"', f'day_end = "{day_end}"'), append=table))
+    assert raised.value.lines[0].endswith(
+        f'venue.day_end: "{day_end}" would give the closing trades the next trade date; '
+        'allowed: a time after schedule.close ("16:00")'
+    )
+    load_venue(write_demo(tmp_path, ('day_end = "00:00"', 'day_end = "16:01"'), append=table))
+
+
 @pytest.mark.parametrize(
     ("old", "new", "error"),
     [
