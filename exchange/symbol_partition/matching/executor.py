@@ -35,8 +35,11 @@ from exchange.symbol_partition.order_rules import (
 MAX_STOPS_PER_RECORD = 1_000
 """The maximum number of triggered stops that one input record executes. The rest stay queued."""
 
+SCANNING_STOP_WEIGHT = 20
+"""The number of stops that one counts as if its FOK or MinQty check may visit every resting order."""
+
 MAX_REFILLS = 100
-"""The number of iceberg refills after which an incoming order trades with hidden quantity directly."""
+"""The number of iceberg refills in one input record after which orders trade with hidden quantity directly."""
 
 _CONTINUOUS = TradingPhase.CONTINUOUS
 
@@ -47,9 +50,9 @@ class Executor:
     def __init__(self, market: Market, tape: TapeWriter) -> None:
         self._market = market
         self._tape = tape
-        self._stops_cause = -1
-        self._stops_left = 0
-        """The number of stops that the input record at position `_stops_cause` may still execute."""
+        self._cause = -1
+        self._stops = self._refills = 0
+        """The stops and refills that the input record at position `_cause` has caused."""
 
     def execute(self, order: Order) -> None:
         """Match an order, then rest or cancel its remainder. An order that cannot trade yet only rests.
@@ -161,11 +164,12 @@ class Executor:
 
     def run_stops(self, instrument: Instrument) -> None:
         """In continuous trading, execute the triggered stops in order, including those that they trigger."""
-        if self._stops_cause != self._tape.cause:
-            self._stops_cause, self._stops_left = self._tape.cause, MAX_STOPS_PER_RECORD
+        self._reset_counts()
         triggered = instrument.waiting.triggered
-        while self._stops_left and instrument.phase is _CONTINUOUS and (order := triggered.first()) is not None:
-            self._stops_left -= 1
+        while self._stops < MAX_STOPS_PER_RECORD and instrument.phase is _CONTINUOUS:
+            if (order := triggered.first()) is None:
+                break
+            self._stops += SCANNING_STOP_WEIGHT if _scans_orders(order) else 1
             triggered.remove(order)
             self._market.reserve(order, order.leaves, 0)
             self._market.participants[order.participant].remove_live(order)
@@ -224,9 +228,15 @@ class Executor:
         for order in self._market.live_orders():
             self._tape.write_restated(order)
 
+    def _reset_counts(self) -> None:
+        """Start the counts of stops and refills again if this is a new input record."""
+        if self._cause != self._tape.cause:
+            self._cause, self._stops, self._refills = self._tape.cause, 0, 0
+
     def _match_singly(self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None) -> bool:
         """Match one resting order at a time, with refills and self-trade prevention. Return False if it cancels."""
-        mode, sign, refills = find_mode(taker), opposite.sign, 0
+        self._reset_counts()
+        mode, sign = find_mode(taker), opposite.sign
         while taker.leaves and (maker := opposite.first()) is not None:
             if limit is not None and sign * maker.price < sign * limit:
                 break
@@ -235,12 +245,12 @@ class Executor:
                     return False
                 continue
             displayed = maker.displayed
-            lots = min(taker.leaves, displayed if refills < MAX_REFILLS else maker.leaves)
+            lots = min(taker.leaves, displayed if self._refills < MAX_REFILLS else maker.leaves)
             self._apply_fills(instrument, taker, (opposite.fill(maker, maker.price, lots),))
             if maker.leaves and maker.max_floor:
                 maker.peak = displayed - lots
                 if maker.peak <= 0:
-                    refills += 1
+                    self._refills += 1
                     opposite.remove(maker)
                     self.place(instrument, maker)
         return True
@@ -309,6 +319,13 @@ class Executor:
         """Add an order that is not resting to the history."""
         ids = self._market.participants[order.participant]
         ids.remember(order.cl_ord_id, order.position, terminal_record, self._market.remembered_orders)
+
+
+def _scans_orders(order: Order) -> bool:
+    """Return whether an order has a minimum quantity that must be checked order by order instead of level by level."""
+    options = order.attributes.options
+    has_minimum = order.attributes.time_in_force == FILL_OR_KILL or (options is not None and options.min_qty > 0)
+    return has_minimum and find_mode(order) is not None
 
 
 def _is_plain(attributes: OrderAttributes) -> bool:

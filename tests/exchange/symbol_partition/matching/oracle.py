@@ -175,7 +175,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
     def apply(self, position: int, event_time: int, now: int, stream: str, request: Any) -> list[Any]:
         """Apply one input and return its tape records."""
         self.position, self.event_time, self.now = position, event_time, now
-        self.trade_number = self.stops_executed = 0
+        self.trade_number = self.stops_executed = self.refills = 0
         tape = assign_ordinals(self.dispatch(stream, request))
         self.ordinals |= {(position, record.number): record.ordinal for record in tape if isinstance(record, Trade)}
         return tape

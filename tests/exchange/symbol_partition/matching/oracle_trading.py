@@ -37,6 +37,8 @@ class SlowTrading(SlowLimits):
         super().__init__()
         self.stops_executed = 0
         """The number of stops that the current input has executed."""
+        self.refills = 0
+        """The number of refills that the current input has caused."""
         self.reached: Counter[str] = Counter()
         """How often each rule applied that leaves no record of its own on the tape."""
 
@@ -118,13 +120,12 @@ class SlowTrading(SlowLimits):
 
     def match(self, taker: SlowOrder, bound: int | None, band: range | None) -> list[Any]:
         tape: list[Any] = []
-        refills = 0
         while taker.leaves and (makers := self.reachable(taker, bound, band)):
             maker = makers[0]
             if prevention_of(taker) and is_own(taker, maker):
                 tape += self.prevent(taker, maker)
                 continue
-            lots = min(taker.leaves, maker.displayed if refills < MAX_REFILLS else maker.leaves)
+            lots = min(taker.leaves, maker.displayed if self.refills < MAX_REFILLS else maker.leaves)
             self.reached["refill bound"] += lots > maker.displayed
             tape.append(self.fill(Trade, maker, taker, maker.price, lots))
             self.trigger_stops(self.instruments[maker.symbol], maker.price)
@@ -132,7 +133,7 @@ class SlowTrading(SlowLimits):
             if maker.leaves == 0:
                 self.use(maker.participant, maker.cl_ord_id, maker.position)
             elif maker.terms.max_floor and maker.peak <= 0:
-                refills += 1
+                self.refills += 1
                 self.reached["refill"] += 1
                 tape += self.rest(maker)
         return tape
@@ -165,11 +166,12 @@ class SlowTrading(SlowLimits):
     def execute_stops(self, instrument: SlowInstrument) -> list[Any]:
         tape: list[Any] = []
         while instrument.phase == TradingPhase.CONTINUOUS and (queued := self.live(instrument.symbol, Place.TRIGGERED)):
-            if self.stops_executed == MAX_STOPS_PER_RECORD:
+            if self.stops_executed >= MAX_STOPS_PER_RECORD:
                 self.reached["stop bound"] += 1
                 break
-            self.stops_executed += 1
             order = min(queued, key=lambda order: order.priority)
+            has_minimum = order.time_in_force == FILL_OR_KILL or order.terms.min_qty
+            self.stops_executed += 20 if has_minimum and prevention_of(order) else 1
             order.order_type = MARKET if order.order_type == STOP else LIMIT
             tape.append(OrderTriggered(*self.report(order)))
             if order.price is not None and instrument.rejects_price(order.price):

@@ -137,6 +137,24 @@ def test_one_record_executes_at_most_1000_stops() -> None:
     assert [record.cl_ord_id for record in rest if isinstance(record, OrderTriggered)] == ["A2000", "A2002"]
 
 
+def test_stop_that_may_check_10000_orders_counts_as_20() -> None:
+    market = SymbolPartition()
+    for number in range(26):
+        send(market, f"A{number}", BUY, 1, None, STOP, FOK, stop_price=100, self_trade_id="desk")
+        send(market, f"B{number}", BUY, 1, None, STOP, IOC, stop_price=100, self_trade_id="desk", min_qty=1)
+    assert outcomes(trade_at(market, 100)).count("OrderTriggered") == 50
+    assert outcomes(market.tick()).count("OrderTriggered") == 2
+
+
+def test_triggered_stops_share_the_100_refills_of_their_input_record() -> None:
+    market = SymbolPartition()
+    send(market, "A", SELL, 1_000, 100, max_floor=1)
+    for number in range(3):
+        send(market, f"A{number}", BUY, 70, None, STOP, stop_price=100)
+    assert [lots for *_, lots in trades(send(market, "B1", BUY, 1, 100))] == [1] * 100 + [41, 70]
+    assert [lots for *_, lots in trades(send(market, "B2", BUY, 2, 100))] == [1, 1]
+
+
 def test_stop_limit_outside_the_band_is_canceled_when_triggered() -> None:
     market = SymbolPartition(price_band=1_000)
     trade_at(market, 100)
