@@ -115,7 +115,9 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         11,
         OTHER,
         "the request has a field that the venue does not support",
-        "Omit the named tag. The venue does not ignore it, because that would change the meaning of the order.",
+        "Omit the named tag. The venue does not ignore it, because that would change the meaning of the order. "
+        "If no tag is named, the order has post-only or MinQty(110) in an "
+        "[invalid combination](../members/rules.md#accepted-orders).",
     ),
     RejectReason.PRICE_MISSING: RejectMapping(OTHER, None, "a limit order needs Price(44)", "Send Price(44)."),
     RejectReason.PRICE_MALFORMED: RejectMapping(
@@ -143,19 +145,19 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.INVALID_EXPIRY: RejectMapping(
         OTHER,
         OTHER,
-        "ExpireTime(126) or ExpireDate(432) is not valid for this order",
+        "a GTD order needs one ExpireTime(126) or ExpireDate(432) that has not passed, and other orders take neither",
         "With 59=6, send exactly one of them, not in the past. Otherwise omit both.",
     ),
     RejectReason.INVALID_STOP_PRICE: RejectMapping(
         OTHER,
         OTHER,
-        "StopPx(99) is not valid for this order",
+        "a stop order needs a StopPx(99) that is a positive multiple of the tick, and other orders take none",
         "With 40=3 or 40=4, send a positive multiple of the tick size. Otherwise omit it.",
     ),
     RejectReason.INVALID_MAX_FLOOR: RejectMapping(
         13,
         OTHER,
-        "MaxFloor(111) is not valid for this order",
+        "MaxFloor(111) must be a positive multiple of the lot, at most OrderQty(38), on an order that can rest",
         "Send a positive multiple of the lot size, at most OrderQty(38), on an order that can rest at a limit price.",
     ),
     RejectReason.UNKNOWN_ACCOUNT: RejectMapping(
