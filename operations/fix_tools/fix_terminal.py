@@ -29,7 +29,7 @@ from operations.fix_tools.terminal_options import InvalidCommandError
 from operations.history.record_text import printable
 
 _HEART_BT_INT_S = 30
-_APPLICATION_TYPES = frozenset((b"8", b"9", b"j", b"r", b"B", b"W", b"X", b"Y"))
+_APPLICATION_TYPES = frozenset((b"8", b"9", b"j", b"r", b"B", b"W", b"X", b"Y", b"f"))
 
 Display = Callable[[RenderableType], None]
 NextLine = Callable[[], Coroutine[Any, Any, str | None]]
@@ -138,7 +138,7 @@ class _Connection:
         self._initiator = Initiator(settings, self._on_events)
         # The venue rejects duplicate ClOrdIDs, so each run uses a new prefix.
         self._terminal = Terminal(f"{logon.session}-{time.time_ns() // 1_000_000:x}")
-        self._market = MarketView()
+        self._market = MarketView(self._initiator.send)
         self._close_reason = ""
         self.logged_on = asyncio.Event()
         self.answered = asyncio.Event()
@@ -226,6 +226,9 @@ class _Connection:
     async def _on_message(self, fields: Fields) -> None:
         if fields[b"35"] in (b"W", b"X", b"Y"):
             for output in self._market.report(fields):
+                self._display(output)
+        elif fields[b"35"] == b"f":
+            for output in self._market.report_status(fields):
                 self._display(output)
         elif fields.get(b"372") == b"V" and (request := self._market.reject_oldest()):
             # Only the venue knows the purpose of the session, so the terminal always tries FIX first.

@@ -38,7 +38,7 @@ cancel NUMBER                                          NUMBER is shown after the
 status NUMBER                                          request the order's current status
 orders                                                 list this terminal's live orders
 book SYMBOL [DEPTH]                                    show the best 10 or DEPTH price levels; 0 shows all
-watch|unwatch SYMBOL                                   follow the best prices and trades, on a market data session
+watch|unwatch SYMBOL                                   follow best prices, trades and phases (market data session)
 help, quit
 For an order from an earlier run: cancel|status ORDERID SYMBOL buy|sell; status gives it a number
 On a drop-copy session reports arrive automatically, and the only commands are:

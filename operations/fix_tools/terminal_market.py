@@ -2,7 +2,7 @@
 
 import re
 import ssl
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from decimal import Decimal
 from http.client import HTTPException
@@ -34,11 +34,14 @@ _BID, _OFFER, _TRADE = "0", "1", "2"
 _DELETE = "2"
 _TRADE_TEXTS = {
     None: "last trade {terms}",
-    "0": "trade {terms}",
+    "0": "trade {terms}, ID {id}",
     "1": "trade {id} corrected to {terms}",
     _DELETE: "trade {id} busted",
 }
 """By MDUpdateAction(279), which a snapshot lacks."""
+_CONTINUOUS = "continuous"
+_STATUS_NAMES = {"2": "halted", "17": _CONTINUOUS, "18": "delisted"}
+"""By SecurityTradingStatus(326), for the phases that Text(58) does not name."""
 _HTTP_TIMEOUT_S = 10
 
 
@@ -50,6 +53,7 @@ class BookRequest:
     depth: int
     is_watch: bool
     is_answered: bool = False
+    status: str = _CONTINUOUS
     levels: dict[str, dict[Decimal, PriceLevel]] = field(default_factory=lambda: {_BID: {}, _OFFER: {}})
 
     def list_levels(self, side: str) -> list[PriceLevel]:
@@ -68,7 +72,9 @@ class BookRequest:
 class MarketView:
     """Converts commands to MarketDataRequests, and the venue's replies to output. Sans-I/O."""
 
-    def __init__(self) -> None:
+    def __init__(self, send: Callable[[bytes, bytes], object]) -> None:
+        """`send` takes the type and body of the SecurityStatusRequests that accompany an accepted watch."""
+        self._send = send
         self._count = 0
         self._requests: dict[str, BookRequest] = {}
         """The watches and unanswered `book` commands, by MDReqID, oldest first."""
@@ -88,7 +94,8 @@ class MarketView:
         if verb == "unwatch":
             if watch_id is None:
                 raise InvalidCommandError(f"not watching {symbol}")
-            del self._requests[watch_id]
+            if self._requests.pop(watch_id).is_answered:
+                self._send(b"e", encode_body((b"324", watch_id), (b"55", symbol), (b"263", "2")))
             return b"V", encode_body((b"262", watch_id), (b"263", "2"))
         if verb == "watch" and watch_id is not None:
             raise InvalidCommandError(f"already watching {symbol}")
@@ -142,12 +149,30 @@ class MarketView:
                 request.levels[side][Decimal(level.price)] = level
         if is_continued:
             return
+        if request.is_watch and not request.is_answered:
+            self._send(b"e", encode_body((b"324", key), (b"55", request.symbol), (b"263", "1")))
         request.is_answered = True
         if not request.is_watch:
             del self._requests[key]
             yield build_book_table(request.symbol, request.list_levels(_BID), request.list_levels(_OFFER))
         elif (top := request.describe_top()) != shown:
             yield Text(top, "cyan")
+
+    def report_status(self, fields: Fields) -> Iterator[RenderableType]:
+        """Process a SecurityStatus(f), and yield the phase and the indication if they have changed."""
+        text = {tag: fields.get(tag, b"").decode("latin-1") for tag in (b"31", b"58", b"324", b"326", b"330", b"331")}
+        request = self._requests.get(text[b"324"])
+        if request is None:  # it was in transit during an unwatch
+            return
+        status = text[b"58"].lower().replace("_", " ") or _STATUS_NAMES[text[b"326"]]
+        if text[b"31"]:
+            buy, sell = Decimal(text[b"330"]), Decimal(text[b"331"])
+            status += f", indicative {min(buy, sell):f} @ {text[b'31']}"
+            if buy != sell:
+                status += f", imbalance {abs(buy - sell):f} to {'buy' if buy > sell else 'sell'}"
+        if status != request.status:
+            request.status = status
+            yield Text(printable(f"{request.symbol}: {status}"), "yellow")
 
 
 class BookUnavailableError(Exception):
@@ -188,7 +213,7 @@ def fetch_book(api_url: str, tls: ssl.SSLContext | None, request: BookRequest) -
     except (OSError, HTTPException, msgspec.DecodeError) as error:
         remedy = "give the venue's HTTP port with --http-port"
         raise BookUnavailableError(f"no book from {api_url}: {reason_of(error)}; {remedy}") from error
-    notes = [] if book.status == "continuous" else [book.status.replace("_", " ")]
+    notes = [] if book.status == _CONTINUOUS else [book.status.replace("_", " ")]
     if (indication := book.indication) is not None:
         notes.append(f"indicative {indication.volume} @ {indication.price}")
         if indication.imbalance_side is not None:

@@ -33,6 +33,12 @@ def type_lines(venue: RunningVenue, offset: int, session: str, lines: str, *opti
     return [" ".join(line.split()) for line in done.stdout.splitlines()[1:]]
 
 
+def set_phase(venue: RunningVenue, phase: str) -> None:
+    location = "--data", str(venue.data), "--port-base", str(venue.port_base)
+    done = ordinal("admin", str(venue.config), "phase", phase, "BETA", *location)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
 async def test_book_is_shown_on_both_kinds_of_session(venue: RunningVenue, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")  # the client must not use it
     monkeypatch.setenv("no_proxy", "")
@@ -57,16 +63,21 @@ def test_unreachable_api_names_the_option(venue: RunningVenue) -> None:
     assert line.endswith("; give the venue's HTTP port with --http-port")
 
 
-def test_watch_follows_the_best_prices_and_trades(venue: RunningVenue) -> None:
+def test_watch_follows_the_best_prices_trades_and_phases(venue: RunningVenue) -> None:
     client = TerminalProcess("client", f"127.0.0.1:{venue.port_base + 3}", "--session", "BOLT-MD", "--password", "demo")
     try:
         client.wait_for("BOLT-MD>")
         client.press("watch BETA", ENTER)
         client.wait_for("BETA: no bid, no ask")
         type_lines(venue, 1, "BOLT-1", "buy BETA 10 @ 5\nbuy BETA 2 @ 4\nsell BETA 14 @ 5\n")
-        client.wait_for("BETA: trade 10 @ 5.00", "BETA: bid 2 @ 4.00, ask 4 @ 5.00")
+        client.wait_for("BETA: trade 10 @ 5.00, ID sym-1-", "BETA: bid 2 @ 4.00, ask 4 @ 5.00")
         client.press("unwatch BETA", ENTER, "watch BETA", ENTER)
         client.wait_for("BETA: last trade 10 @ 5.00", "BETA: bid 2 @ 4.00, ask 4 @ 5.00")
+        set_phase(venue, "reopening-auction")
+        type_lines(venue, 1, "BOLT-1", "buy BETA 7 @ 6\n")
+        client.wait_for("BETA: reopening auction, indicative 4 @ 6.00, imbalance 3 to buy")
+        set_phase(venue, "continuous")
+        client.wait_for("BETA: continuous")
         client.press("quit", ENTER)
         assert client.end() == 0
     finally:
