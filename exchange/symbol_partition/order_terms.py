@@ -13,6 +13,7 @@ from exchange.symbol_partition.order_rules import (
     MARKET,
     MARKET_TO_LIMIT,
     STOP,
+    STOP_LIMIT,
     STOP_TYPES,
     validate_market_state,
 )
@@ -31,6 +32,8 @@ def validate_terms(attributes: OrderAttributes, named: OrderOptions, now: int, t
     if options.post_only and (order_type != LIMIT or time_in_force not in RESTING):
         return RejectReason.UNSUPPORTED_TERM
     if options.min_qty and time_in_force not in RESTING | IMMEDIATE:
+        return RejectReason.UNSUPPORTED_TERM
+    if order_type == STOP_LIMIT and options.min_qty and time_in_force in RESTING:  # an IOC order that was replaced
         return RejectReason.UNSUPPORTED_TERM
     if order_type in STOP_TYPES and options.min_qty > attributes.quantity:  # a replace can lower the quantity
         return RejectReason.UNSUPPORTED_TERM

@@ -1,7 +1,7 @@
 """Checks an order against its participant's maximum notional and maximum number of open orders."""
 
 from exchange.records.decimal_text import decimal_text
-from exchange.records.trading.order_entry import OrderAttributes
+from exchange.records.trading.order_entry import OrderAttributes, Side
 from exchange.records.trading.reference_data import ParticipantLimitsSet
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import TradingPhase
@@ -20,6 +20,8 @@ def check_notional(limits: ParticipantLimitsSet, attributes: OrderAttributes, in
         price = attributes.options.stop_price
     _, opposite = instrument.sides[attributes.side]
     price = price or opposite.best() or instrument.last_trade_price or instrument.reference_price or 0
+    if attributes.side is not Side.BUY:  # a sell at a very low limit would trade at the bids
+        price = max(price, opposite.best() or 0)
     tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
     value, decimals = price * tick_mantissa * attributes.quantity * lot_mantissa, tick_decimals + lot_decimals
     maximum, maximum_decimals = limits.max_notional

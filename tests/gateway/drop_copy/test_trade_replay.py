@@ -268,7 +268,7 @@ def test_trade_id_selects_the_trade_and_its_later_amendments(dictionary: quickfi
             "32=5",
             "31=9.00",
             "75=20260105",
-            "6=9.00",
+            "6=9",
         ],
         [
             "487=1",

@@ -198,9 +198,12 @@ class OrderHandler:
             and attributes.time_in_force in _PLAIN_TIMES_IN_FORCE
             and instrument.phase is _CONTINUOUS
         )
+        named = request.options
+        if named is not None and named.stop_price == (order.attributes.options or NO_OPTIONS).stop_price:
+            named = structs.replace(named, stop_price=0)  # a member may echo the StopPx of a triggered stop
         if is_plain:
             reason = validate_market_state(attributes.price, instrument)
-        elif reason := self._validate_terms(attributes, request.options):
+        elif reason := self._validate_terms(attributes, named):
             return Reject(reason)
         elif attributes.order_type == MARKET_TO_LIMIT:
             reason = validate_entry(structs.replace(attributes, order_type=LIMIT), instrument)

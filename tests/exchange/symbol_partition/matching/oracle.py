@@ -849,7 +849,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             yield RejectReason.SUPERSEDED_CL_ORD_ID
         if isinstance(request, ReplaceOrder):
             new = self.draft_replacement(order, request)
-            yield from validate_combination(new, request.options or NO_TERMS, self.now, self.trade_date)
+            yield from validate_combination(
+                new, request.options or NO_TERMS, self.now, self.trade_date, order.terms.stop_price
+            )
             if self.loses_priority(order, new):
                 yield from validate_phase(new, instrument.phase)
                 yield from self.validate_prices(new)

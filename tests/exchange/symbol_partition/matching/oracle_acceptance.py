@@ -41,7 +41,7 @@ def validate_terms(order: OrderAttributes, max_order_qty: int) -> Iterator[Rejec
 
 
 def validate_combination(
-    order: SlowOrder, named: OrderOptions, now: int, trade_date: Callable[[], int]
+    order: SlowOrder, named: OrderOptions, now: int, trade_date: Callable[[], int], old_stop_price: int = 0
 ) -> Iterator[RejectReason]:
     """Check that an order's terms go together. `named` are the options in the request."""
     terms, order_type, time_in_force = order.terms, order.order_type, order.time_in_force
@@ -49,11 +49,13 @@ def validate_combination(
         yield RejectReason.UNSUPPORTED_TERM
     if terms.min_qty and (time_in_force in AUCTION_ONLY or terms.min_qty > order.quantity):
         yield RejectReason.UNSUPPORTED_TERM
+    if terms.min_qty and order_type == STOP_LIMIT and time_in_force in LASTING:
+        yield RejectReason.UNSUPPORTED_TERM
     if bool(terms.expire_time) + bool(terms.expire_date) != (time_in_force == GOOD_TILL_DATE):
         yield RejectReason.INVALID_EXPIRY
     if 0 < named.expire_time <= now or (named.expire_date and named.expire_date < trade_date()):
         yield RejectReason.INVALID_EXPIRY
-    if not terms.stop_price if order_type in (STOP, STOP_LIMIT) else named.stop_price:
+    if not terms.stop_price if order_type in (STOP, STOP_LIMIT) else named.stop_price not in (0, old_stop_price):
         yield RejectReason.INVALID_STOP_PRICE
     cannot_rest = order_type in (MARKET, STOP) or time_in_force in IMMEDIATE
     if named.max_floor > order.quantity or (terms.max_floor and cannot_rest):

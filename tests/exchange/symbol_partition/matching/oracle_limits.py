@@ -93,6 +93,8 @@ class SlowLimits(SlowBooks):
         if limits and limits.max_notional is not None:
             makers = self.opposite(order)
             price = order.price or order.terms.stop_price or (makers and makers[0].price) or instrument.reference_price
+            if makers and order.side != BUY:
+                price = max(price, makers[0].price)
             mantissa, decimals = limits.max_notional
             if value(order.units, price or 0, order.quantity) * 10**decimals > mantissa:
                 yield RejectReason.NOTIONAL_TOO_LARGE

@@ -327,6 +327,22 @@ def test_maximum_notional_applies_to_orders_and_replaces_that_lose_priority() ->
     assert outcomes(amend(market, "A1", BUY, 29)) == ["OrderReplaced"]
 
 
+def test_sell_is_valued_at_a_higher_bid() -> None:
+    market = SymbolPartition()
+    send(market, "B", BUY, 30, 100)
+    market.put("refdata", ParticipantLimitsSet("ACME", (10, 0), None))
+    (reject,) = send(market, "A", SELL, 11, 1)
+    assert reject_of(reject) == (RejectReason.NOTIONAL_TOO_LARGE, "value 11.00 USD, limit 10 USD")
+
+
+def test_replace_of_a_triggered_stop_may_repeat_its_stop_price() -> None:
+    market = SymbolPartition()
+    send(market, "A", BUY, 30, 90, STOP_LIMIT, stop_price=100)
+    assert "OrderTriggered" in outcomes(trade_at(market, 100))
+    assert reject_of(amend(market, "Aa", BUY, 20, stop_price=101)[0])[0] is RejectReason.INVALID_STOP_PRICE
+    assert outcomes(amend(market, "Ab", BUY, 20, stop_price=100)) == ["OrderReplaced", "OrderDisplayed"]
+
+
 def test_maximum_open_orders_exempts_orders_that_cannot_rest() -> None:
     market = SymbolPartition()
     market.put("refdata", ParticipantLimitsSet("ACME", None, 2))
