@@ -10,7 +10,7 @@ from gateway.fix.codec.framing import TRAILERS, checksum
 _TRAILER = re.compile(rb"\x0110=[0-9]{3}\x01")
 _FRAME = re.compile(rb"(8=FIX[^\x01]*\x01)9=0*([0-9]{1,9})\x01(35=.*\x01)(10=[0-9]{3}\x01)", re.DOTALL)
 _SESSION_MESSAGES = (b"0", b"1", b"2", b"3", b"4", b"5", b"A")
-_STOP_PX = b"99"
+_PEG_OFFSET_VALUE = b"211"
 """A standard field of every FIX version, for which the venue rejects an order."""
 _MAX_FRAME_BYTES = 1 << 20
 """Input without a CheckSum is forwarded once it is this long."""
@@ -26,7 +26,7 @@ class _CountedFault:
 
 
 class RejectOrder(_CountedFault):
-    """Makes the venue reject the nth NewOrderSingle(D), by adding StopPx(99) to it."""
+    """Makes the venue reject the nth NewOrderSingle(D), by adding PegOffsetValue(211) to it."""
 
 
 class SkipReport(_CountedFault):
@@ -118,9 +118,9 @@ class FaultFilter:
             is_rejected = cl_ord_id in script.rejected_cl_ord_ids
         elif is_rejected := bool(script.count_message(RejectOrder)):
             script.rejected_cl_ord_ids.add(cl_ord_id)
-        if not is_rejected or _STOP_PX in message.fields:
+        if not is_rejected or _PEG_OFFSET_VALUE in message.fields:
             return frame
-        body = message.body + _STOP_PX + b"=1\x01"
+        body = message.body + _PEG_OFFSET_VALUE + b"=1\x01"
         frame = b"%b9=%d\x01%b" % (message.begin_string, len(body), body)
         return frame + TRAILERS[checksum(frame)]
 

@@ -38,13 +38,13 @@ def test_only_the_nth_order_is_changed_however_the_input_is_split(version: str) 
     for size in (1, 7, len(data)):
         faults = FaultFilter(build_scripts(RejectOrder(2), SkipReport(1)))
         sent = b"".join(faults.filter_inbound(data[at : at + size]) for at in range(0, len(data), size))
-        assert sent == order(1) + uncounted + order(2, "99=1|", version=version) + order(3)
+        assert sent == order(1) + uncounted + order(2, "211=1|", version=version) + order(3)
 
 
 def test_rejected_order_is_changed_again_when_it_is_resent_on_another_connection() -> None:
     scripts = build_scripts(RejectOrder(1))
     FaultFilter(scripts).filter_inbound(order(1))
-    assert FaultFilter(scripts).filter_inbound(order(1, "43=Y|") + order(1)) == order(1, "43=Y|99=1|") + order(1)
+    assert FaultFilter(scripts).filter_inbound(order(1, "43=Y|") + order(1)) == order(1, "43=Y|211=1|") + order(1)
 
 
 def test_garbled_input_is_neither_counted_nor_repaired() -> None:
