@@ -104,6 +104,21 @@ class Executor:
         else:
             self.rest(instrument, order, traded)
 
+    def execute_plain(self, instrument: Instrument, order: Order) -> None:
+        """Execute a new Day or GTC limit order without options in continuous trading. This is `execute`, but faster."""
+        attributes, market = order.attributes, self._market
+        own, opposite = instrument.sides[attributes.side]
+        if opposite.icebergs or instrument.volatility_auction_s or market.budgets:
+            self.execute(order)
+            return
+        if fills := opposite.match(order.price, order.leaves):
+            self._apply_fills(instrument, order, fills)
+            if not order.leaves:
+                return
+        force_setattr(attributes, "symbol", instrument.symbol)  # see `rest`
+        market.participants[order.participant].add_live(order)
+        own.add(order)
+
     def rest(self, instrument: Instrument, order: Order, traded: int = 0) -> None:
         """Register an order as live, reserve its credit and `place` it."""
         market, attributes = self._market, order.attributes

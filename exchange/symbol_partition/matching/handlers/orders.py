@@ -82,7 +82,15 @@ class OrderHandler:
             source.participant, source.session, request.route, self._tape.cause, request.cl_ord_id, attributes
         )
         self._tape.write_accepted(order, instrument.units, request)
-        self._executor.execute(order)
+        if (
+            attributes.options is None
+            and attributes.order_type == LIMIT
+            and attributes.time_in_force <= GOOD_TILL_CANCEL
+            and instrument.phase is _CONTINUOUS
+        ):
+            self._executor.execute_plain(instrument, order)
+        else:
+            self._executor.execute(order)
         if instrument.has_stops:
             self._executor.run_stops(instrument)
 
