@@ -39,14 +39,9 @@ from exchange.records.trading.order_entry import (
 )
 from exchange.records.trading.reference_data import Units
 from exchange.records.trading.trade_tape import (
-    OrderAccepted,
-    OrderCanceled,
     OrderRejected,
-    OrderReplaced,
     OrderReport,
-    Requester,
     RequestRejected,
-    Response,
     StatusReport,
     TapeRecord,
     Trade,
@@ -304,8 +299,8 @@ class _Search:
         if referenced is None and response.cause not in self._causes:
             return
         if referenced is not None and referenced != self._order.position:
-            # Unless this is the other side of a trade, the matcher evicted the order and another reused its ClOrdID.
-            if not isinstance(response, Fill | FillAmended):
+            # If this answers the request, the matcher evicted the order and another reused its ClOrdID.
+            if trade_tape.find_request(response) is not None:
                 self._found.pop((self._partition, response.cause), None)
             return
         if isinstance(response, Fill):
@@ -321,10 +316,8 @@ class _Search:
 
 def _originating_request(response: TapeRecord) -> Request | None:
     """Return the request that a tape record responds to, if any."""
-    source = response.requester if isinstance(response, OrderCanceled | OrderReplaced) else response
-    if isinstance(source, Requester | Response | OrderAccepted | StatusReport):
-        return Request(source.session, source.sequence_index, source.msg_seq_num)
-    return None
+    source = trade_tape.find_request(response)
+    return None if source is None else Request(source.session, source.sequence_index, source.msg_seq_num)
 
 
 def print_trace(traced: list[TraceEntry], units: Units | None, console: Console) -> None:

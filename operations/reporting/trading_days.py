@@ -1,7 +1,7 @@
 """Finds a trading day in the log by binary search.
 
-A partition's day ends where its matcher ends it: at the first clock tick at or after `day_end`. The expiries that this
-tick causes therefore belong to the day that it ends.
+A partition's day ends where its matcher ends it: at the first clock tick or request at or after `day_end`. The
+expiries belong to the day that ends, and the request to the next.
 """
 
 from bisect import bisect_left
@@ -12,7 +12,7 @@ from exchange.records.codec import try_decode
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.records.record import Record
 from exchange.records.trading import clock, trade_tape
-from exchange.records.trading.trade_tape import TapePayload, decode_tape
+from exchange.records.trading.trade_tape import TapePayload, decode_tape, find_request
 from exchange.streams.api import History, HistoryRemovedError
 from exchange.symbol_partition.matching.matcher import Matcher
 from operations.errors import CheckFailedError
@@ -36,6 +36,8 @@ def find_boundary(history: History, partition: str, time: int, end: End) -> DayB
         return DayBoundary(End(0), end > 0)
     next(history.records(partition, Position(first - 1)))  # raises if the time lies within removed history
     tick = next(history.runs(partition, first, end, clock.STREAM.__eq__), None)
+    if (response := _find_response(history, partition, first, end if tick is None else tick.position, end)) is not None:
+        return DayBoundary(End(response), True)
     if tick is None:
         return DayBoundary(end, False)
     position, has_later = _find_effects_end(history, partition, tick.position)
@@ -50,6 +52,18 @@ def decode_tape_at(partition: str, position: int, payload: bytes) -> TapePayload
     if record is None:
         raise CheckFailedError(f"{partition}: the tape record at position {position} is malformed; run ordinal audit")
     return record
+
+
+def _find_response(history: History, partition: str, first: Position, stop: int, end: End) -> int | None:
+    """Return the position below `end` of the first response to a request from `first` up to `stop`, or None."""
+    for run in history.runs(partition, first, end, trade_tape.STREAM.__eq__):
+        for position, payload in enumerate(run.payloads, run.position):
+            record = decode_tape_at(partition, position, payload)
+            if record.cause >= stop:
+                return None
+            if record.cause >= first and find_request(record) is not None:
+                return position
+    return None
 
 
 def _find_effects_end(history: History, partition: str, cause: Position) -> tuple[End, bool]:

@@ -406,3 +406,9 @@ TapePayload = (
 
 decode_tape: Callable[[bytes], TapePayload] = msgspec.msgpack.Decoder(TapePayload).decode
 """Decode and validate a tape record. Raises one of DECODE_ERRORS if it is malformed."""
+
+
+def find_request(record: TapeRecord) -> Requester | Response | OrderAccepted | StatusReport | None:
+    """Return what identifies the member's request that a record answers, or None if the record is unsolicited."""
+    source = record.requester if isinstance(record, OrderCanceled | OrderReplaced) else record
+    return source if isinstance(source, Requester | Response | OrderAccepted | StatusReport) else None

@@ -97,6 +97,7 @@ class Executor:
             return
         if instrument.volatility_auction_s:
             interrupt_if_crossing(instrument, opposite, own_limit, self._tape)
+            self._market.add_deadline(0)
         if attributes.order_type == MARKET:
             self._cancel_remainder(order, CancelReason.MARKET_REMAINDER)
         elif time_in_force == IMMEDIATE_OR_CANCEL:
@@ -230,7 +231,7 @@ class Executor:
         self._remove(order, self._tape.write_canceled(order, reason, requester))
 
     def expire_good_till_date(self, now: int) -> None:
-        """Expire the GTD orders that are due at a clock tick."""
+        """Expire the GTD orders that are due."""
         for order in self._market.pop_expired_orders(now):
             self._remove(order, self._tape.write_expired(order))
 

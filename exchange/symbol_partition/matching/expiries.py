@@ -28,6 +28,11 @@ class Expiries:
     def __len__(self) -> int:
         return len(self._heap)
 
+    @property
+    def earliest(self) -> int | None:
+        """A lower bound of the expiries of the live orders, or None if there is none."""
+        return self._heap[0][0] if self._heap else None
+
     def add(self, order: Order, expiry: int) -> None:
         """Add a live order whose field has the value `expiry`."""
         heappush(self._heap, (expiry, order.position, order.participant))

@@ -72,6 +72,8 @@ class Market:
         self.connections = ConnectionTracker()
         self.remembered_orders = REMEMBERED_ORDERS
         self.stall_timeout_ns = MAX_INT
+        self.next_deadline = 0
+        """Nothing is due before this time, in nanoseconds UTC. An earlier value is only slower: snapshots omit it."""
 
     @property
     def scheduled_phase(self) -> TradingPhase:
@@ -134,13 +136,26 @@ class Market:
         options = order.attributes.options
         if options is not None and options.expire_time:
             self.expire_times.add(order, options.expire_time)
+            self.add_deadline(options.expire_time)
         elif options is not None and options.expire_date:
             self.expire_dates.add(order, options.expire_date)
 
+    def add_deadline(self, time: int) -> None:
+        """Note a new expiry or time limit, in nanoseconds UTC."""
+        self.next_deadline = min(self.next_deadline, time)
+
+    def find_next_deadline(self, now: int) -> int:
+        """Return the first expiry, end of a trading day, transition or time limit. None of them may be overdue."""
+        times = [self.day.find_end(now), self.day.next_end, self.expire_times.earliest]
+        if self.schedule is not None:
+            times.append(self.schedule[1].end)
+        times += (each.auction.end for each in self.instruments.values() if each.auction is not None)
+        return min(time for time in times if time is not None)
+
     def pop_expired_orders(self, now: int) -> list[Order]:
-        """Return the GTD orders that expire at the start of a clock tick at `now`, by OrderID."""
+        """Return the GTD orders that are due at `now`, by OrderID."""
         due = self.expire_times.pop_due(now)
-        if self.day.next_end is None or now < self.day.next_end:  # otherwise they may still trade in the close
+        if self.day.next_end is None or now < self.day.next_end:  # otherwise they expire with the Day orders
             due |= self.pop_past_dates(now)
         return sorted(due.values(), key=_ORDER_ID)
 

@@ -69,6 +69,8 @@ VERSION = 5
 
 _IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, BUDGETS, market_data.STREAM, "streams")
 _ORDER_STREAMS = "orders/"
+_STREAMS_WITH_DEADLINES = (reference_data.STREAM, operator_commands.STREAM)
+"""Their records can change the day end, the schedule or an auction's time limit."""
 
 
 class Matcher:
@@ -146,7 +148,11 @@ class Matcher:
                 outputs.append(self._acknowledge_tick(stream_position, now))
             else:
                 self._on_venue_record(stream, payload, now)
+                if stream in _STREAMS_WITH_DEADLINES:
+                    self._market.next_deadline = 0
             return outputs
+        if now >= self._market.next_deadline:
+            self._phases.apply_deadlines()
         # The most frequent kinds come first. A `match` statement would be slower.
         record = try_decode(decode_order_stream, payload)
         if isinstance(record, NewOrder):
@@ -197,15 +203,7 @@ class Matcher:
         restore_market(self._market, parts)
 
     def _on_tick(self, now: int) -> None:
-        due, day_end = self._phases.find_due_change(now), self._market.day.next_end
-        self._executor.expire_good_till_date(now)
-        if due is not None and day_end is not None and due <= day_end <= now:
-            # A close at the day end includes the orders that expire with the day.
-            self._phases.apply_due_changes(now)
-        if self._market.day.roll_over(now):
-            self._executor.end_day()
-        if due is not None:
-            self._phases.apply_due_changes(now)
+        self._phases.apply_deadlines()
         self._connections.on_tick(now)
         for instrument in self._market.instruments.values():
             if instrument.has_stops:

@@ -1,4 +1,4 @@
-"""Day orders expire at the first clock tick at or after the day's end (architecture, time and reference data)."""
+"""Tracks the trading day, at whose end Day orders expire (architecture, time and reference data)."""
 
 import msgspec
 
@@ -21,16 +21,16 @@ class TradingDay(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True)
     def set(self, record: CalendarRecord, now: int) -> None:
         """Apply a calendar record sequenced at `now`.
 
-        An end of day that has passed but awaits its clock tick is kept, because its orders are already due to expire.
+        An end of day that has passed but was not applied yet is kept, because its orders are already due to expire.
         """
         self.time_of_day, self.zone, self.carried = self._rule.apply(record, now)
         if self.next_end is None or now < self.next_end:
             self._schedule(now)
 
     def roll_over(self, now: int) -> bool:
-        """Advance to the next trading day if a clock tick at `now` ends the current one. Return whether it does.
+        """Advance to the next trading day if the current one has ended at `now`. Return whether it does.
 
-        A tick that is several days late causes a single rollover, which expires all Day orders.
+        An outage of several days causes a single rollover, which expires all Day orders.
         """
         if self.next_end is None or now < self.next_end:
             return False
@@ -41,9 +41,13 @@ class TradingDay(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True)
         """Return the trading day that contains a time, as the number YYYYMMDD."""
         return to_date_number(self._rule.find_day(now)[0])
 
+    def find_end(self, now: int) -> int:
+        """Return the end of the trading day that contains a time. Without a day end, it is local midnight."""
+        return self._rule.find_day(now)[1]
+
     @property
     def _rule(self) -> DayRule:
         return DayRule(self.time_of_day, self.zone, self.carried)
 
     def _schedule(self, now: int) -> None:
-        self.next_end = None if self.time_of_day is None else self._rule.find_day(now)[1]
+        self.next_end = None if self.time_of_day is None else self.find_end(now)

@@ -142,8 +142,6 @@ async def test_a_day_includes_its_expiries_even_if_the_matcher_lags(market: Mark
     async with market.running():
         await market.order("ACME-1", "day", "BUY 1 ALFA 990")
         await market.order("ACME-1", "gtc", "BUY 1 GAMA 990", GTC)
-        market.set_time("2030-01-01T22:00:00")
-        await market.order("ACME-1", "before-tick", "BUY 1 ALFA 989")
         market.is_lagging = True
         await market.tick("2030-01-01T22:00:01")
         await market.order("BOLT-1", "next-1", "BUY 1 ALFA 980")
@@ -153,13 +151,22 @@ async def test_a_day_includes_its_expiries_even_if_the_matcher_lags(market: Mark
         ]
         await market.catch_up()
     first = await market.report("export", "--day", "2030-01-01")
-    assert read_rows(first, "cl_ord_id", "event") == [
-        "day ACCEPTED", "gtc ACCEPTED", "before-tick ACCEPTED", "day EXPIRED", "before-tick EXPIRED", "gtc RESTATED",
-    ]  # fmt: skip
+    assert read_rows(first, "cl_ord_id", "event") == ["day ACCEPTED", "gtc ACCEPTED", "day EXPIRED", "gtc RESTATED"]
     second = await market.report("export")
     assert read_rows(second, "cl_ord_id") == ["next-1", "next-2"]
     assert (first["complete"], first["notes"], first["end_cut"]) == (True, [], second["start_cut"])
     assert (second["day"], second["complete"]) == ("2030-01-02", False)
+
+
+async def test_an_order_that_ends_the_day_belongs_to_the_next(market: Market) -> None:
+    async with market.running():
+        await market.order("ACME-1", "old", "BUY 1 ALFA 990")
+        market.set_time("2030-01-01T22:00:00")
+        await market.order("BOLT-1", "new", "SELL 1 ALFA 990")
+        await market.tick("2030-01-01T22:00:01")
+    days = ["2030-01-01", "2030-01-02"]
+    rows = [read_rows(await market.report("export", "--day", day), "cl_ord_id", "event") for day in days]
+    assert rows == [["old ACCEPTED", "old EXPIRED"], ["new ACCEPTED"]]
 
 
 async def test_days_during_an_outage_and_before_the_log_are_empty(market: Market) -> None:

@@ -64,9 +64,9 @@ class OperatorHandler:
             if instrument.phase is TradingPhase.HALTED:
                 self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{symbol} is halted already")
             else:
-                self._phases.change(instrument, TradingPhase.HALTED)
+                self._phases.halt(instrument)
         elif instrument.phase is TradingPhase.HALTED:
-            self._phases.change(instrument, self._market.scheduled_phase)
+            self._phases.resume(instrument)
         else:
             self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{symbol} is not halted")
 

@@ -1,4 +1,7 @@
-"""Changes trading phases: by the schedule, by operator command, and at an auction's time limit (decision 89)."""
+"""Changes trading phases: by the schedule, by operator command, and at an auction's time limit (decision 89).
+
+It also applies the other deadlines, the expiry of orders, because their order matters (decision 95).
+"""
 
 from exchange.records.trading.operator_commands import PhaseSet
 from exchange.records.trading.phases import Schedule, TradingPhase
@@ -25,6 +28,7 @@ class PhaseHandler:
 
     def on_schedule(self, schedule: Schedule | None) -> None:
         """Set or remove the schedule. The operator's phases stay unless the scheduled phase changes."""
+        self.apply_deadlines()
         market = self._market
         previous = market.scheduled_phase
         market.schedule = None if schedule is None else (schedule, find_period(schedule, self._tape.now))
@@ -33,6 +37,7 @@ class PhaseHandler:
 
     def on_command(self, command: PhaseSet, named: Instrument | None) -> None:
         """Apply or reject a command. `named` is its instrument, or None if it is for all."""
+        self.apply_deadlines()
         phase = command.phase
         instruments = [
             each
@@ -42,20 +47,34 @@ class PhaseHandler:
         if not instruments:
             subject = "every instrument that is not halted" if named is None else named.symbol
             self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{subject} is in this phase already")
+        end = self._tape.now + command.duration_s * SECOND if command.duration_s else None
         for instrument in instruments:
-            self.change(instrument, phase, self._tape.now + command.duration_s * SECOND if command.duration_s else None)
+            self._change(instrument, phase, end)
 
-    def find_due_change(self, now: int) -> int | None:
-        """Return the time of the last transition that is due, else of the first time limit that has passed, or None."""
-        if self._market.schedule is not None:
-            schedule, period = self._market.schedule
-            if period.end <= now:
-                return find_period(schedule, now).start
-        ends = (each.auction.end for each in self._market.instruments.values() if each.auction is not None)
-        return min((end for end in ends if end is not None and end <= now), default=None)
+    def halt(self, instrument: Instrument) -> None:
+        """Halt a listed instrument."""
+        self.apply_deadlines()
+        self._change(instrument, TradingPhase.HALTED)
 
-    def apply_due_changes(self, now: int) -> None:
-        """Apply the transition that is due at a clock tick, or else end the auctions whose time limit has passed."""
+    def resume(self, instrument: Instrument) -> None:
+        """Take a halted instrument to the scheduled phase."""
+        self.apply_deadlines()
+        self._change(instrument, self._market.scheduled_phase)
+
+    def apply_deadlines(self) -> None:
+        """Apply everything that is due at the current record. Call this before anything that can trade.
+
+        Orders expire before phases change, so that an uncross fills no order after its expiry.
+        """
+        market, now = self._market, self._tape.now
+        self._executor.expire_good_till_date(now)
+        if market.day.roll_over(now):
+            self._executor.end_day()
+        self._apply_due_changes(now)
+        market.next_deadline = market.find_next_deadline(now)
+
+    def _apply_due_changes(self, now: int) -> None:
+        """Apply the transition that is due, or else end the auctions whose time limit has passed."""
         market = self._market
         if market.schedule is not None and market.schedule[1].end <= now:
             schedule, _ = market.schedule
@@ -64,9 +83,9 @@ class PhaseHandler:
         for instrument in market.instruments.values():
             if (end := _find_time_limit(instrument)) is not None and end <= now:
                 closes = instrument.phase is TradingPhase.CLOSING_AUCTION
-                self.change(instrument, TradingPhase.CLOSED if closes else TradingPhase.CONTINUOUS)
+                self._change(instrument, TradingPhase.CLOSED if closes else TradingPhase.CONTINUOUS)
 
-    def change(self, instrument: Instrument, phase: TradingPhase, end: int | None = None) -> None:
+    def _change(self, instrument: Instrument, phase: TradingPhase, end: int | None = None) -> None:
         """Take an instrument to a phase, with any uncross. `end` is an auction's time limit, in nanoseconds UTC."""
         executor, price = self._executor, None
         if phase is TradingPhase.CONTINUOUS or (phase is TradingPhase.CLOSED and instrument.phase.is_auction):
@@ -94,7 +113,7 @@ class PhaseHandler:
         phase = self._market.scheduled_phase
         for instrument in self._list_active():
             if instrument.phase is not phase:
-                self.change(instrument, phase)
+                self._change(instrument, phase)
             elif instrument.auction is not None:
                 instrument.auction.end = None
 

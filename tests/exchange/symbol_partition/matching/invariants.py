@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.order_entry import OrderType, TimeInForce
 from exchange.records.trading.trade_tape import (
     AuctionIndicated,
@@ -17,6 +18,7 @@ from exchange.records.trading.trade_tape import (
     OrderCanceled,
     OrderDisplayed,
     OrderExpired,
+    OrderListed,
     OrderReduced,
     OrderReplaced,
     OrderReport,
@@ -108,10 +110,9 @@ class ReportChecker:
                     assert (record.leaves_qty, record.ord_status) == (reported.leaves, reported.state)
                 case MassCanceled() | MassStatusReported():
                     assert record is tape[-1]
-                    assert record.orders == len(tape) - 1
+                    assert record.orders == sum(map(is_mass_report, tape))
                 case CancelRejected() | ReplaceRejected():
-                    # A rejected request has no other effect.
-                    assert len(tape) == 1
+                    assert record is tape[-1]
                     if record.order_position is not None:
                         assert record.ord_status == self.orders[record.order_position].state
         self.check_minimums(tape)
@@ -182,6 +183,7 @@ class ReportChecker:
         for half in (trade.maker, trade.taker):
             order = half.attributes
             assert order.order_type not in TRIGGERED_TYPES
+            assert not (order.options and 0 < order.options.expire_time <= trade.transact_time)
             if order.price is not None:
                 assert trade.price <= order.price if order.side == 1 else trade.price >= order.price
             reported = self.live(half)
@@ -221,6 +223,10 @@ class ReportChecker:
         reported = self.orders[record.order_position]
         assert reported.terminal_status is None, "only status reports may follow a terminal report"
         return reported
+
+
+def is_mass_report(record: Any) -> bool:
+    return isinstance(record, OrderListed) or getattr(record, "reason", None) is CancelReason.MASS_CANCEL
 
 
 def attributes_of(record: Any) -> tuple[Any, ...]:

@@ -176,7 +176,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         """Apply one input and return its tape records."""
         self.position, self.event_time, self.now = position, event_time, now
         self.trade_number = self.stops_executed = self.refills = 0
-        tape = assign_ordinals(self.dispatch(stream, request))
+        due = self.apply_deadlines() if stream.startswith("orders/") else []
+        tape = assign_ordinals(due + self.dispatch(stream, request))
         self.ordinals |= {(position, record.number): record.ordinal for record in tape if isinstance(record, Trade)}
         return tape
 
@@ -185,7 +186,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             self.on_instruction(request)
             return []
         if isinstance(request, ScheduleSet):
-            return self.set_schedule(request.schedule)
+            return self.apply_deadlines() + self.set_schedule(request.schedule)
         if isinstance(request, Listing | InstrumentDelisted):
             return self.on_listing(request)
         if isinstance(request, ClOrdIdsMoved):
@@ -348,15 +349,14 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         day = self.today()[0]
         return int(f"{datetime(1970, 1, 1) + timedelta(day):%Y%m%d}")
 
-    def tick(self) -> list[Any]:
+    def apply_deadlines(self) -> list[Any]:
         tape = [self.expire(order) for order in self.orders if order.leaves and self.has_expired(order.terms)]
-        due_at = self.phases_due_at()
-        if due_at is not None and self.is_day_over() and self.day_ended_at() < due_at:
-            tape += self.end_day()
-        tape += self.advance_phases()
         if self.is_day_over():
             tape += self.end_day()
-        tape += self.cancel_disconnected()
+        return tape + self.advance_phases()
+
+    def tick(self) -> list[Any]:
+        tape = self.apply_deadlines() + self.cancel_disconnected()
         for instrument in self.instruments.values():
             tape += self.execute_stops(instrument)
         return tape + self.publish_indications()
@@ -402,7 +402,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             case KillSwitchSet():
                 return self.set_kill_switch(command)
             case PhaseSet():
-                return self.set_phase(command)
+                is_listed = command.symbol in self.instruments and not self.instruments[command.symbol].delisted
+                return (self.apply_deadlines() if is_listed or command.symbol is None else []) + self.set_phase(command)
             case AmendTrade():
                 return self.amend_trade(command)
             case InstrumentHalted() | InstrumentResumed():
@@ -415,9 +416,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
                 if instrument.halted == halted:
                     state = "is halted already" if halted else "is not halted"
                     return [self.reject_command(RejectReason.NOTHING_TO_DO, f"{command.symbol} {state}")]
+                due = self.apply_deadlines()
                 if halted:
-                    return [self.publish_phase(instrument, TradingPhase.HALTED)]
-                return self.change_phase(instrument, self.scheduled_phase)
+                    return [*due, self.publish_phase(instrument, TradingPhase.HALTED)]
+                return due + self.change_phase(instrument, self.scheduled_phase)
             case CancelOnBehalf():
                 matches = [order for order in self.orders if order.position == command.order_position]
                 if not matches or not self.is_remembered(matches[0]):

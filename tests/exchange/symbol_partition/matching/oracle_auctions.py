@@ -81,11 +81,6 @@ class SlowAuctions(SlowTrading):
     def timed_out(self) -> list[SlowInstrument]:
         return [each for each in self.instruments.values() if each.ends_at is not None and each.ends_at <= self.now]
 
-    def phases_due_at(self) -> int | None:
-        """Return the time of the last transition that is due or, without one, of the first time limit."""
-        transition = self.due_transition()
-        return transition[0] if transition else min((each.ends_at for each in self.timed_out()), default=None)
-
     def advance_phases(self) -> list[Any]:
         if transition := self.due_transition():
             return self.apply_transition(transition[1])

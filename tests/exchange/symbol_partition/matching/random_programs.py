@@ -168,7 +168,10 @@ class RandomProgram:
         if self.slow.kill_switches and self.one_in(8):
             return 0, "operator", KillSwitchSet(*self.choice.choice(self.slow.kill_switches), False, "jane", "")
         make = self.choice.choices(list(self.steps), list(self.steps.values()))[0]
-        return make()
+        step = make()
+        if make != self.tick_at_deadline and self.one_in(40):  # a deadline passes without a clock tick
+            return max(step[0], self.choice.choice((self.tick, self.tick_at_deadline))()[0]), *step[1:]
+        return step
 
     # Members
 

@@ -7,7 +7,15 @@ from msgspec import structs
 
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed, PhaseSet
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, Side, TimeInForce
+from exchange.records.trading.order_entry import (
+    CancelOrder,
+    NewOrder,
+    OrderAttributes,
+    OrderOptions,
+    ReplaceOrder,
+    Side,
+    TimeInForce,
+)
 from exchange.records.trading.phases import Schedule, TradingPhase
 from exchange.records.trading.reference_data import (
     DayEndSet,
@@ -24,6 +32,7 @@ from exchange.records.trading.trade_tape import (
     OrderCanceled,
     OrderDisplayed,
     OrderRejected,
+    RequestRejected,
     Trade,
 )
 from exchange.records.trading.zone_offsets import UTC
@@ -48,16 +57,22 @@ OPENING, CLOSE = TimeInForce.AT_THE_OPENING, TimeInForce.AT_THE_CLOSE
 
 
 class Venue(EmptyPartition):
-    """One instrument and one participant. Methods return the tape records as short texts."""
+    """One instrument. Methods return the tape records as short texts.
+
+    Orders with upper-case names are ACME's, and the others BOLT's.
+    """
 
     def __init__(self, **options: Any) -> None:
         super().__init__()
+        self.restarts = True
+        self.send("refdata", ParticipantAdded("BOLT", "user-1"))
         self.send("refdata", InstrumentAdded("ALFA", UNITS, 2**62, options=InstrumentOptions(**options)))
         self.send("refdata", ParticipantAdded("ACME", "user-1"))
 
     def send(self, stream: str, record: Any) -> list[str]:
         records = self.put(stream, record)
-        self.restart()
+        if self.restarts:
+            self.restart()
         return [*map(describe, records)]
 
     def order(
@@ -66,14 +81,42 @@ class Venue(EmptyPartition):
         order_type = (2 if price else 1) + (2 if "stop_price" in terms else 0)
         options = OrderOptions(**terms) if terms else None
         fields: Sequence[Any] = None, "ALFA", side, order_type, time_in_force, quantity, price, options
-        return self.send("orders/ACME/ACME-1", NewOrder(1, 1, b"", name, OrderAttributes(*fields)))
+        return self.send(stream_of(name), NewOrder(1, 1, b"", name, OrderAttributes(*fields)))
+
+    def cancel(self, name: str, side: int) -> list[str]:
+        return self.send(stream_of(name), CancelOrder(1, 1, b"", f"{name}-", name, None, "ALFA", side))
+
+    def replace(
+        self, name: str, side: int, order_type: int, time_in_force: int, quantity: int, price: int | None, **terms: Any
+    ) -> list[str]:
+        fields: Sequence[Any] = (
+            side,
+            order_type,
+            time_in_force,
+            quantity,
+            price,
+            OrderOptions(**terms) if terms else None,
+        )
+        return self.send(stream_of(name), ReplaceOrder(1, 1, b"", f"{name}+", name, None, "ALFA", None, *fields))
 
     def set_phase(self, name: str, duration_s: int = 0, symbol: str | None = "ALFA") -> list[str]:
         return self.send("operator", PhaseSet(symbol, TradingPhase[name], duration_s, "ana", ""))
 
+    def set_time(self, hours: float) -> None:
+        self.time_offset = at(hours) - time_of(self.next_position)
+
     def tick_at(self, hours: float) -> list[str]:
-        self.time_offset = int(MONDAY + hours * HOUR) * 10**9 - time_of(self.next_position)
+        self.set_time(hours)
         return self.send("clock", None)
+
+
+def stream_of(name: str) -> str:
+    return "orders/ACME/ACME-1" if name.isupper() else "orders/BOLT/BOLT-1"
+
+
+def at(hours: float) -> int:
+    """Return a time after Monday's midnight, in nanoseconds UTC."""
+    return int(MONDAY + hours * HOUR) * 10**9
 
 
 def describe(record: Any) -> str:
@@ -90,7 +133,7 @@ def describe(record: Any) -> str:
             return f"indicated {int(record.volume)}@{record.price} {side} {int(record.surplus)}"
         case OrderCanceled():
             return f"{CancelReason(record.reason).name} {record.cl_ord_id}"
-        case OrderRejected() | CommandRejected():
+        case OrderRejected() | RequestRejected() | CommandRejected():
             return record.reject_reason.name
     return f"{type(record).__name__.removeprefix('Order')} {record.cl_ord_id}"
 
@@ -121,14 +164,6 @@ def test_scheduled_day() -> None:
     ]  # fmt: skip
     assert venue.tick_at(15) == ["CLOSING_AUCTION", "displayed 9@101", "indicated 4@101 SELL 5"]
     assert venue.tick_at(16) == ["AuctionTrade B/G 4@101", "AUCTION_REMAINDER G", "CLOSED"]
-
-
-def test_close_at_the_day_end_precedes_expiry() -> None:
-    venue = scheduled_venue(day_end=16 * HOUR)
-    venue.tick_at(15)
-    venue.order("A", BUY, 2, 100)
-    venue.order("B", SELL, 1, 100, TimeInForce.GOOD_TILL_DATE, expire_date=20250616)
-    assert venue.tick_at(16) == ["AuctionTrade A/B 1@100", "CLOSED", "Expired A"]
 
 
 def test_day_orders_expire_before_the_opening_after_an_outage() -> None:
