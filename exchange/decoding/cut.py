@@ -36,7 +36,7 @@ class CutSchedule:
         self._next_time = 0
 
     def due(self, position: Position, sequencing_time: Nanoseconds) -> bool:
-        """Whether to cut before the run at `position` is applied. Called for every run that the decoder reads."""
+        """Whether to cut before the run at `position` is applied. Called for every run of input or of ticks."""
         if position < self._next_position and sequencing_time < self._next_time:
             return False
         is_first = self._next_position == 0

@@ -15,6 +15,7 @@ from exchange.decoding.runner import DecoderCrashedError, Runner
 from exchange.records.platform.decoder_commands import Decision, PositionQuarantined
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.streams.api import Publication, ReadRun, StreamClient
+from exchange.streams.limits import StreamLimits
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import DecoderStatus
 
@@ -32,6 +33,10 @@ class DecoderDriver:
     `interval_ms` is the delivery interval of the input, or 0 for none. `on_progress` is called a few times per second
     while records are applied, even if one delivery blocks the event loop.
 
+    Retention waits for the checkpoints of every replica, so an idle one must keep taking them. The streams for which
+    `has_ticks` is true therefore advance the checkpoint schedule even if the decoder does not read them, and no
+    checkpoint reuses a snapshot part that is older than `history_s`.
+
     A record that crashes the decoder would crash both replicas after every restart. The replica therefore stops before
     that record until the operator intervenes, and the process keeps running its other roles.
     """
@@ -47,6 +52,8 @@ class DecoderDriver:
         encode: Encode = encode_in_child,
         interval_ms: int = 0,
         on_progress: Callable[[], None] | None = None,
+        has_ticks: Callable[[str], bool] = lambda _: False,
+        history_s: int = StreamLimits().history_s,
     ) -> None:
         self.partition = partition
         self._tag = tag
@@ -54,6 +61,9 @@ class DecoderDriver:
         self._interval_ms = interval_ms
         self._on_progress = on_progress
         self._progress_due_ns = 0
+        self._has_ticks = has_ticks
+        self._history_ns = history_s * 1_000_000_000
+        self._history_period: int | None = None
         self._clients = clients
         self._limits = limits
         self._make_decoder = make_decoder
@@ -83,13 +93,13 @@ class DecoderDriver:
             self,
             self._level,
             self._resumed_at,
-            wants=self._reads,
+            wants=self._wants,
             interval_ms=self._interval_ms,
             replica_group="" if self._interval_ms else self.decoder.kind,
         )
 
-    def _reads(self, stream: str) -> bool:
-        return self.decoder.reads(stream)
+    def _wants(self, stream: str) -> bool:
+        return self.decoder.reads(stream) or self._has_ticks(stream)
 
     def _resume(self, resume_point: ResumePoint) -> None:
         cut, parts = resume_point
@@ -127,9 +137,9 @@ class DecoderDriver:
         if self._stopped:
             return
         if self._schedule.due(run.position, run.sequencing_time):
-            started = time.monotonic_ns()
-            self._checkpointer.take(self._runner.cut_at(run.position), self._runner.decoder)
-            self._longest_pause_ns = max(self._longest_pause_ns, time.monotonic_ns() - started)
+            self._take_checkpoint(run)
+        if not self.decoder.reads(run.stream):
+            return
         try:
             if self._on_progress is None:
                 self._runner.receive(run)
@@ -137,6 +147,14 @@ class DecoderDriver:
                 self._receive_in_slices(run, self._on_progress)
         except DecoderCrashedError as crash:
             self._stop_before(crash)
+
+    def _take_checkpoint(self, before: ReadRun) -> None:
+        started, period = time.monotonic_ns(), before.sequencing_time // self._history_ns
+        if self._history_period not in (None, period):
+            self._checkpointer.request_full_snapshot()
+        self._history_period = period
+        self._checkpointer.take(self._runner.cut_at(before.position), self._runner.decoder)
+        self._longest_pause_ns = max(self._longest_pause_ns, time.monotonic_ns() - started)
 
     def _receive_in_slices(self, run: ReadRun, on_progress: Callable[[], None]) -> None:
         for start in range(0, len(run.payloads), _PROGRESS_RECORDS):

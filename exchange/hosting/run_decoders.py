@@ -27,7 +27,7 @@ from exchange.hosting.process import (
 from exchange.hosting.process_config import CLOCK, ProcessConfig, Role
 from exchange.records.partitions import CLEARING, COMMAND
 from exchange.records.platform.decoder_commands import Decision
-from exchange.records.trading import trade_tape
+from exchange.records.trading import clock, trade_tape, user_feed
 from exchange.streams.api import StreamClient
 from exchange.streams.levels import SEQUENCED
 from exchange.streams.limits import StreamLimits
@@ -194,11 +194,20 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
     level = SEQUENCED if spec.read_level is ReadLevel.SEQUENCED else config.settle_level
     encode = encode_in_child if spec.snapshot_mode is SnapshotMode.FORKED else encode_in_process
     limits = config.limits.select(CheckpointLimits)
-    interval_ms = config.limits.select(StreamLimits).delivery_interval_ms if spec.batched else 0
+    stream_limits = config.limits.select(StreamLimits)
+    interval_ms = stream_limits.delivery_interval_ms if spec.batched else 0
     # A delivery of function calls can take longer than hang_timeout_s. The order path is spared the system call.
     on_progress = partial(mark_progress, config.status_path) if partition == CLEARING else None
     make_decoder = partial(spec.factory, partition)
-    return DecoderDriver(make_decoder, partition, tag, level, clients, limits, encode, interval_ms, on_progress)
+    return DecoderDriver(
+        make_decoder, partition, tag, level, clients, limits, encode, interval_ms, on_progress,
+        has_ticks=_has_ticks, history_s=stream_limits.history_s,
+    )  # fmt: skip
+
+
+def _has_ticks(stream: str) -> bool:
+    """Return whether a stream grows with the clock: the ticks, or the user partitions' feed heartbeats."""
+    return stream == clock.STREAM or stream.partition("/")[2] == user_feed.ALL_PARTICIPANTS
 
 
 if __name__ == "__main__":

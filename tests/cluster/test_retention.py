@@ -24,11 +24,10 @@ async def trade_until_purged(venue: RunningVenue) -> FixClient:
     await acme.until("|150=0|")
     async with asyncio.timeout(300):
         while not list_purged(venue) >= {"sym-1", "user-1", "session"}:
-            # A clearer takes checkpoints only while its tape grows, and retention waits for every replica.
-            for symbol in ("GAMA", *["BETA"] * 20):
-                await acme.order(name := f"o{acme.number}", f"buy 1 {symbol} 9.80")
+            for _ in range(20):  # sym-2 stays idle
+                await acme.order(name := f"o{acme.number}", "buy 1 BETA 9.80")
                 await acme.until("|150=0|")
-                await acme.cancel(f"c{name}", name, symbol=symbol)
+                await acme.cancel(f"c{name}", name, symbol="BETA")
                 await acme.until("|150=4|")
     await acme.log_off()
     return acme

@@ -76,6 +76,7 @@ class Checkpointer:
         self._resumed_outputs: Sequence[OutputEnd] = ()
         self._task: asyncio.Task[None] | None = None
         self._abandoned = 0
+        self._is_full_snapshot_due = False
         self._digests: dict[int, str] = {}
         self._log = logger(decoder=kind, partition=partition, tag=tag)
         self.latest = FROM_START
@@ -145,12 +146,17 @@ class Checkpointer:
 
     # --- writing
 
+    def request_full_snapshot(self) -> None:
+        """Make the next checkpoint write its immutable parts again, so that it needs no earlier snapshot."""
+        self._is_full_snapshot_due = True
+
     def take(self, cut: Cut, decoder: Decoder) -> None:
         """Start a checkpoint of the decoder, which is now at `cut`. Do nothing if one is in progress."""
         if self._task is not None:
             return
-        known = self._stored if self._checkpoints.next % _FULL_SNAPSHOT_EVERY else {}
-        encoding = self._encode(decoder.snapshot(), known)
+        is_full = self._is_full_snapshot_due or self._checkpoints.next % _FULL_SNAPSHOT_EVERY == 0
+        self._is_full_snapshot_due = False
+        encoding = self._encode(decoder.snapshot(), {} if is_full else self._stored)
         self._task = asyncio.get_running_loop().create_task(self._publish(cut, decoder.version, encoding))
         self._task.add_done_callback(self._on_task_done)
 
