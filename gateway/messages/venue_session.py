@@ -30,7 +30,6 @@ def create_session(
     *,
     ignored_tags: Iterable[int] = (),
     allow_sequence_reset: bool = True,
-    announce_reset: bool = True,
 ) -> Session:
     """Create a session with the venue's dictionary and policy. See SessionSettings for the arguments."""
     ignored = frozenset(b"%d" % tag for tag in ignored_tags)
@@ -44,7 +43,6 @@ def create_session(
         time_decimals=wire_format.decimals,
         ignored_tags=ignored,
         allow_sequence_reset=allow_sequence_reset,
-        announce_reset=announce_reset,
         send_last_processed=wire_format.dialect == Dialect.EXTENDED,
         translate=None if translation is None else translation.translate,
         policy=_VenuePolicy(),

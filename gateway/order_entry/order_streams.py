@@ -73,6 +73,8 @@ class OrderStreams:
         state, writers = self.owned.journal.state, self.writers
         recent = {name: await self._read_sequenced_requests(name, writers[name], state) for name in writers}
         self.sequenced = {request.msg_seq_num for records in recent.values() for request in records}
+        if self.sequenced:  # the previous owner may have died before it could journal this
+            self.owned.fix.confirm_reset()
         self.mass_requests.restore(self.saved.mass_requests, instant().monotonic)
         sequence_index, seq_num = self.saved.as_of
         await self._complete_mass_requests(seq_num if sequence_index == state.sequence_index else 0, recent)

@@ -22,7 +22,7 @@ from exchange.streams.api import (
 from exchange.telemetry.log import logger
 from gateway.clock import instant
 from gateway.fix.session.session import Session
-from gateway.fix.session.state import SequenceState
+from gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
 from gateway.limits import GatewayLimits
 from gateway.messages.dictionary.wire_format import WireFormat, select_wire_format
 from gateway.messages.venue_session import create_session
@@ -127,7 +127,6 @@ class SessionAcquirer:
             wire_format,
             ignored_tags=entry.options.ignored_tags,
             allow_sequence_reset=entry.options.sequence_reset,
-            announce_reset=not profile.reset_on_logon,
         )
 
     def _resume(self, journal: SessionJournal, writer: ExclusivePublication) -> None:
@@ -175,6 +174,7 @@ class SessionAcquirer:
         if has_changed or profile.reset_on_logon:
             new_state = JournalState(state.sequence_index + 1, read=dict(start), acked_read=dict(start))
             new_state.acked_position, new_state.applied_resets = writer.next, state.applied_resets
+            new_state.old_logons_from = 0 if profile.reset_on_logon else FIRST_OLD_LOGON
             return new_state, StateChangeReason.RESET
         if self._is_journal_complete(last_state, is_last):
             return state, StateChangeReason.OPENED

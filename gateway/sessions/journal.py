@@ -21,7 +21,7 @@ from exchange.records.platform.session_journal import (
     decode_journal_record,
 )
 from gateway.fix.session.sent_messages import ReportsSent, SentEntry, SeqNumsReset, StoredMessageSent
-from gateway.fix.session.state import SequenceState
+from gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
 from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 from gateway.sessions.unacked_records import UnackedRecords
 
@@ -65,6 +65,7 @@ class JournalState:
     application: str = ""
     application_state: bytes = b""
     announced_resets: dict[str, int] = field(default_factory=dict)
+    old_logons_from: int = 0
 
     @classmethod
     def of(cls, state: SessionState) -> "JournalState":
@@ -83,6 +84,7 @@ class JournalState:
             requeued_range=state.requeued_range,
             applied_resets=state.applied_resets,
             announced_resets=state.announced_resets,
+            old_logons_from=state.old_logons_from,
             wire_format=WireFormat(state.begin_string, state.dialect, state.time_decimals),
             application=state.application,
             application_state=state.application_state,
@@ -106,6 +108,7 @@ class JournalState:
             requeued_range=self.requeued_range,
             applied_resets=self.applied_resets,
             announced_resets=self.announced_resets,
+            old_logons_from=self.old_logons_from,
             begin_string=self.wire_format.begin_string,
             dialect=self.wire_format.dialect,
             time_decimals=self.wire_format.decimals,
@@ -149,6 +152,7 @@ class JournalState:
             self.next_out,
             self.acked_seq_num,
             self.last_application,
+            self.old_logons_from,
         )
 
 
@@ -283,6 +287,7 @@ class SessionJournal:
             settled_inbound_seq_num,
             0,
         )
+        state.old_logons_from = 0 if settled_inbound_seq_num else FIRST_OLD_LOGON
         state.acked_read, state.acked_position = dict(state.read), self.position
         self._unacked = UnackedRecords()
         return self.record_state(StateChangeReason.RESET)

@@ -79,12 +79,11 @@ class MessageStore:
     def record_sent(self) -> None:
         """Journal the sequence numbers used since the last call, followed by the state if that is due."""
         fix, progress, journal = self._fix, self._progress, self.journal
-        if not progress.sent:
-            if not journal.state.settled_inbound_seq_num and progress.next_in > 1:
-                # The first message after a venue-side reset, which must not be announced again.
-                self._is_state_due = True
-            if not self._is_state_due:
-                return
+        if journal.state.old_logons_from and journal.state.old_logons_from != fix.numbers.old_logons_from:
+            # A venue-side reset was announced or confirmed. The next owner must know, even if no input has settled.
+            self._is_state_due = True
+        if not progress.sent and not self._is_state_due:
+            return
         self.update_settled_inbound()
         payloads = journal.record_used(fix.drain_sent(), self._feed_names)
         journal.acknowledge(fix.acked_seq_num)
@@ -92,6 +91,7 @@ class MessageStore:
             if self._update_state is not None:
                 self._update_state()
             self._is_state_due, self._update_state = False, None
+            journal.state.old_logons_from = fix.numbers.old_logons_from
             payloads.append(journal.record_state(StateChangeReason.UPDATED))
         self._unsettled_out.append((journal.position, progress.next_out))
         self.writer.stage(payloads)

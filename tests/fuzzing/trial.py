@@ -80,7 +80,7 @@ class Trial:
             b"XCHG",
             b"CL1",
             random.choice((ORDER_TYPES, ORDER_TYPES, RECEIVED_TYPES | {APPLICATION_MESSAGE_REQUEST})),
-            random.choice((SequenceState(), SequenceState(sequence_index=2))),
+            random.choice((SequenceState(), SequenceState(2, old_logons_from=2))),
             LIMITS,
             wire_format=select_wire_format(version.begin_string, random.choice(tuple(Dialect)).value, None),
         )

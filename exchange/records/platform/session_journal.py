@@ -56,6 +56,7 @@ class SessionState(Payload, frozen=True, tag=Kind.SESSION_STATE.value):
     `requeued_range`: the journal records whose stored messages must be sent under new sequence numbers.
     `applied_resets`: by cause (gateway.sessions.journal.Resets), the value below which resets have been applied.
     `announced_resets`: resets for which the member was logged out. The next owner applies them regardless of its clock.
+    `old_logons_from`: 0, or the lowest MsgSeqNum of a Logon that is answered with 141=Y because of a venue-side reset.
     `begin_string`, `dialect`, `time_decimals`: the wire format of subsequent messages.
     `application_state`: opaque bytes that belong to `application`, the session's purpose. Empty for a new session.
     """
@@ -75,6 +76,7 @@ class SessionState(Payload, frozen=True, tag=Kind.SESSION_STATE.value):
     requeued_range: JournalRange | None
     applied_resets: dict[str, int]
     announced_resets: dict[str, int]
+    old_logons_from: int
     begin_string: str
     dialect: str
     time_decimals: int

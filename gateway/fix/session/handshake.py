@@ -126,11 +126,13 @@ class Handshake:
         """Answer a valid Logon.
 
         If the peer still uses sequence numbers from before a reset, the reply has 141=Y and the peer's Logon consumes
-        no sequence number.
+        no sequence number. Old numbers never decrease, so a later Logon with a lower MsgSeqNum shows that the peer has
+        followed the reset, even if its messages since then were lost.
         """
         state, fields = self._state, logon.fields
+        msg_seq_num = parse_seq_num(fields, Tag.MSG_SEQ_NUM)
         peer_expects = parse_seq_num(fields, Tag.NEXT_EXPECTED_MSG_SEQ_NUM)
-        is_unsolicited_reset = state.is_reset_unconfirmed and parse_seq_num(fields, Tag.MSG_SEQ_NUM) > 1
+        is_unsolicited_reset = state.is_reset_unconfirmed and msg_seq_num >= state.old_logons_from
         reset = self.requests_reset or is_unsolicited_reset
         acked_seq_num = 0
         if reset:
@@ -139,8 +141,10 @@ class Handshake:
             state.acknowledge(parse_seq_num(fields, Tag.LAST_MSG_SEQ_NUM_PROCESSED))
             state.acknowledge(peer_expects - 1)
         if is_unsolicited_reset:
+            state.old_logons_from = msg_seq_num
             state.report(logon)
         else:
+            state.old_logons_from = 0
             self._consume_or_queue(logon)
         state.heart_bt_int = int(fields[Tag.HEART_BT_INT])
         reply_seq_num = state.next_out

@@ -241,6 +241,8 @@ class MessageReceiver:
                 state.report(message)
                 self._handshake.logout_and_close(SessionRejectReason.SESSION_RESET.format(), now)
                 return
+            if msg_seq_num == 2:  # the peer follows a reset, and counts its Logon as message 1
+                state.old_logons_from = 0
             if msg_type == RESEND_REQUEST:
                 self._on_resend_request(msg_seq_num, message.fields, now)
                 message = message._replace(handled=True)

@@ -68,7 +68,12 @@ class Session:
         """The sequence numbers from which another Session can resume."""
         state = self._state
         return SequenceState(
-            state.sequence_index, state.next_in, state.next_out, state.acks.acked_seq_num, state.last_application
+            state.sequence_index,
+            state.next_in,
+            state.next_out,
+            state.acks.acked_seq_num,
+            state.last_application,
+            state.old_logons_from if state.is_reset_unconfirmed else 0,
         )
 
     @property
@@ -156,6 +161,10 @@ class Session:
         self._attach(connection.framing, now)
         frame = connection.framing.last_frame if self.settings.report_messages else b""
         self._handshake.on_first_logon(InboundMessage(logon.fields, frame=frame), connection.next_deadline)
+
+    def confirm_reset(self) -> None:
+        """Stop announcing this side's reset, because the driver has found a message with the new sequence numbers."""
+        self._state.old_logons_from = 0
 
     def validate_logon(self, logon: LogonReceived, now: Instant) -> Reason | None:
         """Return the reason for which `accept_logon` would reject a Logon, if any."""

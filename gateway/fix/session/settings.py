@@ -78,8 +78,6 @@ class SessionSettings:
     """Tags that are accepted in any message, with any value."""
     allow_sequence_reset: bool = True
     """Whether the peer may send a SequenceReset in reset mode."""
-    announce_reset: bool = False
-    """Whether an acceptor answers with 141=Y when a Logon still has a MsgSeqNum from before the last reset."""
     send_last_processed: bool = False
     """Whether Heartbeats, TestRequests, ResendRequests and Logouts carry LastMsgSeqNumProcessed(369)."""
     report_messages: bool = False

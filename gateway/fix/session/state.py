@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from gateway.fix.codec.fields import parse_seq_num
 from gateway.fix.dictionary.tags import Tag
@@ -16,12 +16,19 @@ from gateway.fix.session.sent_messages import SentEntry, SeqNumsReset
 from gateway.fix.session.settings import SessionSettings
 from gateway.fix.session.transitions import RECEIVING_STATES, SessionTrigger, State, next_state
 
+FIRST_OLD_LOGON: Final = 2
+"""A peer that knows of a reset logs on with MsgSeqNum 1."""
+
 
 class SequenceState(NamedTuple):
     """What a driver stores to resume a session: its sequence index and the next inbound and outbound MsgSeqNum.
 
     `sequence_index` increases by one with each reset. `acked_seq_num` is the last MsgSeqNum that the peer acknowledged.
     `last_application` is the MsgSeqNum of the last application message sent.
+
+    `old_logons_from` is 0 unless this side has reset the sequence numbers and the peer has not yet used the new ones.
+    A Logon with this MsgSeqNum or a higher one then counts as numbered from before the reset, and is answered with
+    141=Y. A driver that resets a session sets it to FIRST_OLD_LOGON.
     """
 
     sequence_index: int = 0
@@ -29,6 +36,7 @@ class SequenceState(NamedTuple):
     next_out: int = 1
     acked_seq_num: int = 0
     last_application: int = 0
+    old_logons_from: int = 0
 
 
 class SessionProgress(Protocol):
@@ -56,8 +64,11 @@ class ProtocolState:
 
     def __init__(self, settings: SessionSettings, numbers: SequenceState) -> None:
         self._settings = settings
-        self.sequence_index, self.next_in, self.next_out, acked_seq_num, self.last_application = numbers
-        self.acks = AckTracker(acked_seq_num)
+        self.sequence_index, self.next_in, self.next_out = numbers.sequence_index, numbers.next_in, numbers.next_out
+        self.last_application = numbers.last_application
+        self.old_logons_from = numbers.old_logons_from
+        """See SequenceState. It applies only while `is_reset_unconfirmed`."""
+        self.acks = AckTracker(numbers.acked_seq_num)
         self.resends = Resends()
         self.gap = self._create_gap()
         self.generation = 0
@@ -87,7 +98,7 @@ class ProtocolState:
     @property
     def is_reset_unconfirmed(self) -> bool:
         """Whether we reset the sequence numbers and the peer has not yet used the new ones."""
-        return self._settings.announce_reset and self.sequence_index > 1 and self.next_in == 1
+        return self.old_logons_from > 0 and self.next_in == 1
 
     def transition(self, trigger: SessionTrigger) -> None:
         """Advance the state machine. Raises IllegalTriggerError."""
@@ -125,7 +136,7 @@ class ProtocolState:
         """Reset both sequence numbers to 1. Return the last MsgSeqNum that the peer acknowledged."""
         acked_seq_num = self.acks.acked_seq_num
         self.next_in = self.next_out = 1
-        self.last_application = 0
+        self.last_application = self.old_logons_from = 0
         self.sequence_index += 1
         self.acks.clear()
         self.abandon_resends()

@@ -9,7 +9,7 @@ from gateway.fix.reject_reasons import Reason
 from gateway.fix.session.events import Event, LoggedOn, ResetReceived
 from gateway.fix.session.memory_store import MemoryStore
 from gateway.fix.session.settings import SessionSettings
-from gateway.fix.session.state import SequenceState
+from gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
 from gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from gateway.messages.gateway_rejects import GatewayRejectReason
@@ -103,7 +103,8 @@ class Venue:
     def __init__(
         self, limits: Limits = DEFAULT_LIMITS, piece: int = 0, sequence_index: int = 0, capacity: int = 100_000
     ) -> None:
-        self.session = create_session(b"XCHG", b"CL1", ORDER_ENTRY, SequenceState(sequence_index), limits)
+        numbers = SequenceState(sequence_index, old_logons_from=FIRST_OLD_LOGON if sequence_index > 1 else 0)
+        self.session = create_session(b"XCHG", b"CL1", ORDER_ENTRY, numbers, limits)
         self.store = MemoryStore(self.session, capacity)
         self.limits = limits
         self.piece = piece

@@ -193,7 +193,7 @@ def test_sessions_resynchronize_after_acceptor_reset() -> None:
     assert pair.member.send_stored(b"D", BODY, at(0)) == 2
     pair.exchange()
     pair.disconnect()
-    pair.venue = create_session(b"XCHG", b"CL1", ORDER_ENTRY, SequenceState(sequence_index=2))
+    pair.venue = create_session(b"XCHG", b"CL1", ORDER_ENTRY, SequenceState(2, old_logons_from=2))
     pair.at_member, pair.wire = [], []
     pair.connect()
     assert pair.at_member == [LoggedOn(2, True, 10, 0)]
