@@ -1,11 +1,12 @@
-"""A bounded window of a symbol partition's latest trades, which the matcher and the ledger keep for busts.
+"""A bounded window of a symbol partition's latest trades, which decoders keep for busts and corrections.
 
-An entry is an opaque payload that is decoded only during a lookup. Full pages are immutable snapshot parts, so a
+An entry is an opaque payload that only the owner decodes. Full pages are immutable snapshot parts, so a
 snapshot writes each entry once.
 """
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping
+from itertools import chain
 
 import msgspec
 
@@ -20,7 +21,19 @@ PAGE = 512
 TradeKey = tuple[int, int]
 """A trade's cause and number. Keys ascend in the order of the trades."""
 
-_decode_page = msgspec.msgpack.Decoder(list[bytes]).decode
+
+class Page(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """Consecutive entries, oldest first, and the symbol of each."""
+
+    symbols: list[str] = []
+    entries: list[bytes] = []
+
+    def newest_first(self) -> Iterator[tuple[str, bytes]]:
+        """Iterate over each symbol with its entry."""
+        return zip(reversed(self.symbols), reversed(self.entries), strict=True)
+
+
+_decode_page = msgspec.msgpack.Decoder(Page).decode
 
 
 class WindowSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -30,38 +43,41 @@ class WindowSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True
     floor: int
     first_page: int
     closed_pages: int
-    unpaged: list[bytes]
+    unpaged: Page
 
 
 class TradeWindow:
-    """The last `limit` entries, in the order of their keys. With a limit of 0 nothing is stored.
+    """The last `limit` entries, in the order of their keys.
 
     Entries are indexed from 0. The newest entry that has left the window is still stored, to tell an old key from an
-    unknown one.
+    unknown one. Entries are dropped a page at a time, and passed to `on_drop`.
     """
 
-    __slots__ = ("_first_page", "_floor", "_name", "_pages", "_read_key", "_unpaged", "limit")
+    __slots__ = ("_first_page", "_floor", "_name", "_on_drop", "_pages", "_read_key", "_unpaged", "limit")
 
-    def __init__(self, name: str, read_key: Callable[[bytes], TradeKey]) -> None:
+    def __init__(
+        self, name: str, read_key: Callable[[bytes], TradeKey], on_drop: Callable[[Page], None] | None = None
+    ) -> None:
         self._name = name
         self._read_key = read_key
-        self.limit = 0
+        self._on_drop = on_drop
+        self.limit = REMEMBERED_TRADES
         self._floor = 0
         """The index at which the window started when the limit last changed."""
         self._first_page = 0
         self._pages: list[bytes] = []
-        self._unpaged: list[bytes] = []
+        self._unpaged = Page()
 
-    def add(self, entry: bytes) -> None:
+    def add(self, symbol: str, entry: bytes) -> None:
         """Append an entry whose key is the highest."""
-        if self.limit:
-            unpaged = self._unpaged
-            unpaged.append(entry)
-            if len(unpaged) == PAGE:
-                page = msgspec.msgpack.encode(unpaged)
-                self._pages.append(bytes(memoryview(page)))  # the copy drops the encoder's spare capacity
-                unpaged.clear()
-                self._drop_pages()
+        unpaged = self._unpaged
+        unpaged.symbols.append(symbol)
+        unpaged.entries.append(entry)
+        if len(unpaged.entries) == PAGE:
+            page = msgspec.msgpack.encode(unpaged)
+            self._pages.append(bytes(memoryview(page)))  # the copy drops the encoder's spare capacity
+            self._unpaged = Page()
+            self._drop_pages()
 
     def set_limit(self, limit: int) -> None:
         """Change the size. A higher limit brings no entry back."""
@@ -80,10 +96,15 @@ class TradeWindow:
 
     def search(self, fragment: bytes) -> Iterator[bytes]:
         """Yield the stored entries that contain some bytes, newest first. Some may have left the window."""
-        yield from (entry for entry in reversed(self._unpaged) if fragment in entry)
+        yield from (entry for entry in reversed(self._unpaged.entries) if fragment in entry)
         for page in reversed(self._pages):
             if fragment in page:
-                yield from (entry for entry in reversed(_decode_page(page)) if fragment in entry)
+                yield from (entry for entry in reversed(_decode_page(page).entries) if fragment in entry)
+
+    def select(self, symbol: str) -> Iterator[bytes]:
+        """Yield the stored entries of an instrument, newest first. Some may have left the window."""
+        for page in chain([self._unpaged], map(_decode_page, reversed(self._pages))):
+            yield from (entry for own_symbol, entry in page.newest_first() if own_symbol == symbol)
 
     def state(self) -> WindowSnapshot:
         """Return the snapshot state that is not in a page."""
@@ -106,16 +127,18 @@ class TradeWindow:
 
     @property
     def _end(self) -> int:
-        return (self._first_page + len(self._pages)) * PAGE + len(self._unpaged)
+        return (self._first_page + len(self._pages)) * PAGE + len(self._unpaged.entries)
 
     def _drop_pages(self) -> None:
-        first_needed = max(self._first_page, (self._start - 1) // PAGE)
-        del self._pages[: first_needed - self._first_page]
-        self._first_page = first_needed
+        while self._first_page < (self._start - 1) // PAGE:
+            page = self._pages.pop(0)
+            self._first_page += 1
+            if self._on_drop is not None:
+                self._on_drop(_decode_page(page))
 
     def _entry_at(self, index: int) -> bytes:
         page, offset = divmod(index - self._first_page * PAGE, PAGE)
-        return (_decode_page(self._pages[page]) if page < len(self._pages) else self._unpaged)[offset]
+        return (_decode_page(self._pages[page]) if page < len(self._pages) else self._unpaged).entries[offset]
 
     def _key_at(self, index: int) -> TradeKey:
         return self._read_key(self._entry_at(index))

@@ -49,7 +49,8 @@ class BookedTrades:
         stream, key, entries = transaction.source, (trade.cause, trade.number), transaction.entries
         if type(trade) is not TradeBusted and type(trade) is not TradeCorrected:
             if self._limit:
-                (self._windows.get(stream) or self._open_window(stream)).add(encode((key, _strip_balances(entries))))
+                window = self._windows.get(stream) or self._open_window(stream)
+                window.add(trade.symbol, encode((key, _strip_balances(entries))))
             return
         first_new_fee = ENTRIES_BEFORE_FEES + len(self.find(stream, trade))
         standing = entries[ENTRIES_BEFORE_FEES : 2 * ENTRIES_BEFORE_FEES] + entries[first_new_fee:]

@@ -33,6 +33,7 @@ class Instrument:
     __slots__ = (
         "auction",
         "band_center",
+        "band_start",
         "base_asset",
         "book",
         "has_auction_orders",
@@ -45,6 +46,7 @@ class Instrument:
         "original_units",
         "phase",
         "price_band",
+        "prices_start",
         "protection",
         "quote_asset",
         "reference_price",
@@ -71,6 +73,10 @@ class Instrument:
         """In ticks. None if there is no band, or no trade since listing or resumption."""
         self.last_trade_price: int | None = None
         """In ticks. None until the first trade since the instrument was listed or its units or assets changed."""
+        self.prices_start = 0
+        """The position from which trades count for `last_trade_price`."""
+        self.band_start: int
+        """The position from which trades count for `band_center`."""
         self.protection: int | None = None
         """The distance of price protection, in ticks."""
         self.reference_price: int | None = None
@@ -82,7 +88,7 @@ class Instrument:
         self.lowest_price: int
         self.highest_price: int
         """The lowest and the highest limit price that the band allows now, in ticks."""
-        self.lift_band()
+        self.lift_band(0)
         self.phase = TradingPhase.CONTINUOUS
         self.auction: Auction | None = None
         """None unless the phase is an auction."""
@@ -97,8 +103,8 @@ class Instrument:
         """Iterate over all live orders: the bids and the asks in price-time priority, then the others by OrderID."""
         return chain(self.book.orders(), self.waiting.orders())
 
-    def apply_listing(self, listing: Listing) -> None:
-        """Take the settings of a listing. Before a change of units, empty the book and lift the band."""
+    def apply_listing(self, listing: Listing, position: int) -> None:
+        """Take the settings of the listing at a position. Before a change of units, empty the book and clear prices."""
         self.units, self.max_order_qty = listing.units, listing.max_order_qty
         self.base_asset, self.quote_asset = listing.base_asset, listing.quote_asset
         self.is_revised = self.units != self.original_units
@@ -107,15 +113,12 @@ class Instrument:
         self.book.bids.is_changed = True  # the reference price affects the indicative price
         self.price_band, self.volatility_auction_s = options.price_band_bps, options.volatility_auction_s
         if self.price_band is None or self.band_center is None:
-            self.lift_band()
+            self.lift_band(position)
         else:
             self.move_band(self.band_center)
 
     def enter_phase(self, phase: TradingPhase, end: int | None = None) -> None:
         """Change the trading phase, but no order. `end` is the time limit of an auction, in nanoseconds UTC."""
-        if self.phase is TradingPhase.HALTED and phase not in (TradingPhase.HALTED, TradingPhase.DELISTED):
-            # Otherwise one outlier trade would block orders at the true price (docs/members/rules.md, halts).
-            self.lift_band()
         self.phase = phase
         self.is_revised = phase is TradingPhase.DELISTED or self.units != self.original_units
         self.auction = Auction(end) if phase.is_auction else None
@@ -136,8 +139,22 @@ class Instrument:
             return None
         return self.highest_price if side is Side.BUY else self.lowest_price
 
-    def lift_band(self) -> None:
-        """Allow any price until the next trade."""
-        self.band_center = None
+    def restate_last_trade(self, cause: int, price: int | None) -> None:
+        """Set the prices that follow from the last trade that stands, given its cause and its price, or None."""
+        self.last_trade_price = price if cause >= self.prices_start else None
+        if price is not None and self.price_band is not None and cause >= self.band_start:
+            self.move_band(price)
+        else:
+            self.lift_band(self.band_start)
+        self.book.bids.is_changed = True  # the last trade price affects the indicative price
+
+    def clear_prices(self, position: int) -> None:
+        """Disregard the trades before a position, so that there is no last trade price and no band."""
+        self.last_trade_price, self.prices_start = None, position
+        self.lift_band(position)
+
+    def lift_band(self, position: int) -> None:
+        """Allow any price until there is a trade at or after a position."""
+        self.band_center, self.band_start = None, position
         self.lowest_price = 1
         self.highest_price = MAX_INT

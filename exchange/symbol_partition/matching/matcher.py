@@ -219,7 +219,7 @@ class Matcher:
             if isinstance(record, Listing | InstrumentDelisted):
                 self._listings.on_record(record)
             elif isinstance(record, LimitSet) and record.name == reference_data.REMEMBERED_TRADES:
-                self._market.trades.set_limit(record.value, self._tape.cause)
+                self._market.trades.window.set_limit(record.value)
             elif isinstance(record, ScheduleSet):
                 self._phases.on_schedule(record.schedule)
             self._market.apply_reference_data(record, now)

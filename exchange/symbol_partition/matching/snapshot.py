@@ -58,7 +58,7 @@ class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fiel
     """None if they equal `units`."""
     last_trade_price: int | None = None
     price_settings: tuple[int | None, int | None, int | None] | None = None
-    """Price protection, reference price and volatility auction. A 16th field would widen the stored map's header."""
+    """Price protection, reference price and volatility auction."""
     peaks: dict[int, int] = {}
     """The peak of each iceberg in the book, by order position."""
     waiting: list[tuple[int, int, int, OrderSnapshot]] = []
@@ -66,6 +66,8 @@ class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fiel
     auction_end: int | None = None
     indicated: tuple[int, str, str] | None = None
     """The last indicative price. Its volume and surplus are decimal text, because they can exceed 64 bits."""
+    prices_start: int = 0
+    band_start: int = 0
 
 
 class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -78,13 +80,13 @@ class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=T
     connections: ConnectionTracker
     remembered_orders: int
     stall_timeout_ns: int
+    trades: TradeHistorySnapshot
     budgets: dict[str, list[tuple[str, int | None, Amount]]] = {}
     """The asset, scale and amount of each budget, by participant. Reservations follow from the orders."""
     adopted_ids: dict[str, int] = {}
     """The number of adopted ClOrdIDs in the younger generation, for each participant that has any."""
     kill_switches: list[KillSwitchSet] = []
     limits: list[ParticipantLimitsSet] = []
-    trades: TradeHistorySnapshot | None = None
     amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]] = {}
     """Those of the older and of the younger generation, for each participant that has any."""
     schedule: tuple[Schedule, Period] | None = None
@@ -120,8 +122,7 @@ def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
         ids.younger.restore(participant, younger, parts)
         ids.younger.adopted = state.adopted_ids.get(participant, 0)
         ids.older.amended, ids.younger.amended = state.amended_orders.get(participant, ({}, {}))
-    if state.trades is not None:
-        market.trades.restore(state.trades, parts)
+    market.trades.restore(state.trades, parts)
     for participant, saved in state.budgets.items():
         budgets = market.budgets[participant] = Budgets()
         budgets.by_asset = {asset: Budget(asset, scale, int(amount)) for asset, scale, amount in saved}
@@ -181,6 +182,7 @@ def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
         instrument.phase, orders, None if assets == (instrument.symbol, DEFAULT_QUOTE_ASSET) else assets,
         None if instrument.original_units == instrument.units else instrument.original_units,
         instrument.last_trade_price, settings if any(settings) else None, peaks, waiting, auction.end, indicated,
+        instrument.prices_start, instrument.band_start,
     )  # fmt: skip
 
 
@@ -197,6 +199,7 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
     if state.last_price is not None:
         instrument.move_band(state.last_price)
     instrument.last_trade_price = state.last_trade_price
+    instrument.prices_start, instrument.band_start = state.prices_start, state.band_start
     if state.price_settings is not None:
         instrument.protection, instrument.reference_price, instrument.volatility_auction_s = state.price_settings
     for saved in state.orders:

@@ -128,7 +128,7 @@ class TapeWriter:
         )  # fmt: skip
         record = schema(self.cause, self._ordinal, self.now, self._trades, units, price, lots, maker_half, taker_half)
         payload = self._append(record, 2)
-        self._remember_trade(payload)
+        self._remember_trade(symbol, payload)
         return payload
 
     def write_canceled(self, order: Order, reason: CancelReason, requester: Requester | None = None) -> bytes:

@@ -18,7 +18,7 @@ from exchange.symbol_partition.matching.tape_writer import TapeWriter
 
 
 class AmendmentHandler:
-    """Changes the totals of a trade's two orders. Books, budgets and last prices stay as they are."""
+    """Changes the totals of a trade's two orders and the last trade price. Books, budgets and stops do not change."""
 
     def __init__(self, partition: str, market: Market, tape: TapeWriter) -> None:
         self._partition = partition
@@ -61,6 +61,8 @@ class AmendmentHandler:
         )  # fmt: skip
         self._market.trades.add_amendment(amended)
         self._tape.write_trade_amended(amended)
+        cause, last_price = self._market.trades.find_last_price(trade.symbol) or (0, None)
+        self._market.instruments[trade.symbol].restate_last_trade(cause, last_price)
 
     def _amend_order(self, half: TradeHalf, removed: int, notional_change: int) -> tuple[TradeHalf, OrdStatus]:
         """Take `removed` lots from an order's fills. Return the order's new state."""

@@ -57,9 +57,8 @@ class ListingHandler:
     def _list(self, delisted: Instrument | None, record: Listing) -> None:
         instrument = delisted or Instrument(record.symbol, record.units, record.max_order_qty, None)
         self._market.instruments[record.symbol] = instrument
-        instrument.lift_band()
-        instrument.last_trade_price = None
-        instrument.apply_listing(record)
+        instrument.clear_prices(self._tape.cause)
+        instrument.apply_listing(record, self._tape.cause)
         if delisted is not None or not isinstance(record, InstrumentAdded):
             instrument.enter_phase(TradingPhase.HALTED)
             self._tape.write_listing(instrument)
@@ -74,9 +73,8 @@ class ListingHandler:
                 instrument.enter_phase(TradingPhase.HALTED)
                 self._tape.write_phase(instrument)
             self._cancel_orders(instrument, CancelReason.INSTRUMENT_CHANGED)
-            instrument.lift_band()
-            instrument.last_trade_price = None
-        instrument.apply_listing(record)
+            instrument.clear_prices(self._tape.cause)
+        instrument.apply_listing(record, self._tape.cause)
         self._tape.write_listing(instrument)
 
     def _cancel_orders(self, instrument: Instrument, reason: CancelReason) -> None:

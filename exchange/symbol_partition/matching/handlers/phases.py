@@ -88,6 +88,9 @@ class PhaseHandler:
     def _change(self, instrument: Instrument, phase: TradingPhase, end: int | None = None) -> None:
         """Take an instrument to a phase, with any uncross. `end` is an auction's time limit, in nanoseconds UTC."""
         executor, price = self._executor, None
+        if instrument.phase is TradingPhase.HALTED:
+            # Otherwise one outlier trade would block orders at the true price (docs/members/rules.md, halts).
+            instrument.lift_band(self._tape.cause)
         if phase is TradingPhase.CONTINUOUS or (phase is TradingPhase.CLOSED and instrument.phase.is_auction):
             price = uncross(instrument, executor)
         elif phase.is_auction:
@@ -95,7 +98,7 @@ class PhaseHandler:
             cancel_collected(instrument, AT_THE_OPENING if is_closing else AT_THE_CLOSE, executor)
         instrument.enter_phase(phase, end)
         self._tape.write_phase(instrument)
-        if price is not None:  # after `enter_phase`, which lifts the band at the end of a halt
+        if price is not None:
             instrument.last_trade_price = price
             if instrument.price_band is not None:
                 instrument.move_band(price)

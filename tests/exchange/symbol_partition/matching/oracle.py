@@ -267,7 +267,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             return [] if new.phase == TradingPhase.CONTINUOUS else [published]
         if is_listed and old.units == new.units:
             new = replace(old, max_order_qty=record.max_order_qty, options=record.options)
-            new.band_center = old.band_center if old.band else None
+            new.band_trades = old.band_trades if old.band else []
         elif is_listed:
             tape = [] if old.halted else [self.publish_phase(old, TradingPhase.HALTED)]
             tape += self.cancel_all(symbol, CancelReason.INSTRUMENT_CHANGED)

@@ -17,7 +17,7 @@ class SlowAmendments(SlowBooks):
     def amend_trade(self, command: AmendTrade) -> list[Any]:
         key = command.trade_cause, command.trade_number
         gone = [trade.key for trade in self.trades if trade.has_left]
-        if self.window_start is None or key[0] < self.window_start or any(key <= each for each in gone):
+        if any(key <= each for each in gone):
             return [self.reject_command(RejectReason.TRADE_TOO_OLD)]
         trade = next((trade for trade in self.trades if trade.key == key), None)
         if trade is None:

@@ -110,7 +110,7 @@ class SlowAuctions(SlowTrading):
         tape: list[Any] = []
         price = None
         if instrument.halted:
-            instrument.band_center = None
+            instrument.band_trades = []
         if phase == CONTINUOUS or (phase == CLOSED and instrument.phase in AUCTIONS):
             price = self.indicate(instrument)[0]
             tape += self.uncross(instrument)

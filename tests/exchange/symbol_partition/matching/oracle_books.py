@@ -59,8 +59,9 @@ class SlowInstrument:
     options: InstrumentOptions
     first_units: Units
     phase: TradingPhase
-    last_price: int | None = None
-    band_center: int | None = None
+    trades: list["SlowTrade"] = field(default_factory=list)
+    band_trades: list["SlowTrade"] = field(default_factory=list)
+    """The trades since the band was last lifted."""
     ends_at: int | None = None
     indication: tuple[int | None, int, int] = NO_INDICATION
 
@@ -71,6 +72,14 @@ class SlowInstrument:
     @property
     def delisted(self) -> bool:
         return self.phase == TradingPhase.DELISTED
+
+    @property
+    def last_price(self) -> int | None:
+        return next((trade.price for trade in reversed(self.trades) if trade.lots), None)
+
+    @property
+    def band_center(self) -> int | None:
+        return next((trade.price for trade in reversed(self.band_trades) if trade.lots), None)
 
     @property
     def reference_price(self) -> int | None:
@@ -212,9 +221,7 @@ class SlowBooks:
         self.last_priority = 0
         self.trade_number = 0
         self.trades: list[SlowTrade] = []
-        """The trades since `window_start`, the position at which `remembered_trades` was first set."""
-        self.window_start: int | None = None
-        self.remembered_trades = 0
+        self.remembered_trades = 100_000
         self.ordinals: dict[tuple[int, int], int] = {}
         """The ordinal of each trade."""
         self.all_fills: list[tuple[SlowOrder, int, int]] = []
@@ -278,22 +285,20 @@ class SlowBooks:
 
     def fill(self, kind: type[Trade], maker: SlowOrder, taker: SlowOrder, price: int, lots: int) -> Trade:
         instrument = self.instruments[maker.symbol]
-        instrument.last_price = instrument.band_center = price
         for order in (maker, taker):
             order.fills.append((price, lots))
             order.last_report = order.half(), order.state
             self.all_fills.append((order, price, lots))
         self.trade_number += 1
         record = kind(*self.head(), self.trade_number, instrument.units, price, lots, maker.half(), taker.half())
-        if self.window_start is not None:
-            self.trades.append(SlowTrade(record, (maker, taker), price, lots))
-            self.set_trade_window(self.remembered_trades)
+        trade = SlowTrade(record, (maker, taker), price, lots)
+        for trades in (self.trades, instrument.trades, instrument.band_trades):
+            trades.append(trade)
+        self.set_trade_window(self.remembered_trades)
         return record
 
     def set_trade_window(self, length: int) -> None:
         self.remembered_trades = length
-        if self.window_start is None:
-            self.window_start = self.position
         for trade in self.trades[:-length]:
             trade.has_left = True
 

@@ -5,26 +5,54 @@ from typing import Any
 import pytest
 
 from exchange.records.trading.operator_commands import AmendTrade, PhaseSet
-from exchange.records.trading.reference_data import InstrumentChanged, InstrumentDelisted, LimitSet
-from exchange.records.trading.trade_tape import CommandRejected, Trade, TradingPhase
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, OrderType
+from exchange.records.trading.reference_data import (
+    InstrumentChanged,
+    InstrumentDelisted,
+    InstrumentOptions,
+    LimitSet,
+    ParticipantLimitsSet,
+)
+from exchange.records.trading.trade_tape import CommandRejected, OrderAccepted, OrderTriggered, Trade, TradingPhase
 from exchange.symbol_partition.user_partitioner import split_amendment
-from tests.exchange.symbol_partition.tape import BUY, SELL, SymbolPartition
+from tests.exchange.symbol_partition.tape import BUY, DAY, IOC, MARKET, SELL, UNITS, SymbolPartition
 
 
 class Partition(SymbolPartition):
     """Restarts before each amendment, so that every test also covers snapshots."""
 
-    def __init__(self, window: int | None = 10, remembered_orders: int | None = None) -> None:
+    def __init__(self, window: int = 10, remembered_orders: int | None = None) -> None:
         super().__init__(remembered_orders=remembered_orders)
-        if window is not None:
-            self.put("refdata", LimitSet("remembered_trades", window))
+        self.put("refdata", LimitSet("remembered_trades", window))
 
-    def sell(self, quantity: int, price: int = 100) -> Trade:
-        return self.order("BOLT-1", f"S{self.next_position}", SELL, quantity, price)[1]
+    def sell(self, quantity: int, price: int = 100, symbol: str = "ALFA") -> Trade:
+        return self.order("BOLT-1", f"S{self.next_position}", SELL, quantity, price, symbol=symbol)[1]
 
-    def trade(self) -> Trade:
-        self.order("ACME-1", f"B{self.next_position}", BUY, 10, 100)
-        return self.sell(10)
+    def trade(self, price: int = 100, symbol: str = "ALFA") -> Trade:
+        self.order("ACME-1", f"B{self.next_position}", BUY, 10, price, symbol=symbol)
+        return self.sell(10, price, symbol)
+
+    def cross_market_orders(self) -> list[int]:
+        """Halt ALFA and reopen it with two market orders, which trade at the reference price. Return the prices."""
+        self.halt()
+        self.put("operator", PhaseSet("ALFA", TradingPhase.REOPENING_AUCTION, 0, "jane", ""))
+        for session, side in (("ACME-1", BUY), ("BOLT-1", SELL)):
+            self.order(session, f"M{self.next_position}", side, 1, None, order_type=MARKET)
+        tape = self.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))
+        return [record.price for record in tape if isinstance(record, Trade)]
+
+    def set_band(self, basis_points: int) -> None:
+        self.put("refdata", InstrumentChanged("ALFA", UNITS, 1_000, options=InstrumentOptions(basis_points)))
+
+    def accepts(self, price: int) -> bool:
+        """Return whether a buy order at this price is accepted."""
+        (report, *_) = self.order("ACME-1", f"I{self.next_position}", BUY, 1, price, time_in_force=IOC)
+        return isinstance(report, OrderAccepted)
+
+    def sell_stop(self, stop_price: int) -> Any:
+        options = OrderOptions(stop_price=stop_price)
+        attributes = OrderAttributes(None, "ALFA", SELL, OrderType.STOP, DAY, 1, None, options)
+        return self.put("orders/CRUX/CRUX-1", NewOrder(1, 1, b"", f"T{self.next_position}", attributes))[0]
 
     def amend(self, trade: Trade, price: str | None = None, quantity: str | None = None, number: int = 1) -> Any:
         self.restart()
@@ -136,15 +164,12 @@ def test_invalid_correction_is_rejected(price: str | None, quantity: str | None,
 
 
 def test_unknown_old_and_busted_trades_have_their_own_errors() -> None:
-    partition = Partition(window=None)
-    early = partition.trade()
-    assert reject(partition.bust(early)) == "TRADE_TOO_OLD: sym-1-6-T1 precedes the window of remembered_trades"
-    partition.put("refdata", LimitSet("remembered_trades", 2))
-    assert partition.bust(early).reject_reason.name == "TRADE_TOO_OLD"
-    trade = partition.trade()
-    assert reject(partition.bust(trade, number=2)) == "UNKNOWN_TRADE: no trade has the ID sym-1-11-T2"
+    partition = Partition(window=1)
+    early, trade = partition.trade(), partition.trade()
+    assert reject(partition.bust(early)) == "TRADE_TOO_OLD: sym-1-7-T1 precedes the window of remembered_trades"
+    assert reject(partition.bust(trade, number=2)) == "UNKNOWN_TRADE: no trade has the ID sym-1-9-T2"
     assert partition.bust(trade).quantity == 0
-    assert reject(partition.amend(trade, "2")) == "TRADE_BUSTED: sym-1-11-T1 is busted already"
+    assert reject(partition.amend(trade, "2")) == "TRADE_BUSTED: sym-1-9-T1 is busted already"
 
 
 def test_window_is_exact_across_pages_and_changes_of_its_limit() -> None:
@@ -157,3 +182,82 @@ def test_window_is_exact_across_pages_and_changes_of_its_limit() -> None:
         partition.put("refdata", LimitSet("remembered_trades", limit))
     assert partition.bust(trades[1_535]).reject_reason.name == "TRADE_TOO_OLD"
     assert partition.bust(trades[1_536]).trade_cause == trades[1_536].cause
+
+
+def test_auction_reference_is_the_last_trade_that_stands() -> None:
+    partition = Partition()
+    partition.trade(100)
+    partition.bust(partition.trade(10))
+    assert partition.cross_market_orders() == [100]
+
+
+def test_auction_reference_follows_repeated_corrections_of_the_last_trade_only() -> None:
+    partition = Partition()
+    first, second, third = partition.trade(100), partition.trade(10), partition.trade(20)
+    partition.amend(second, "0.98")
+    partition.amend(second, "0.99", "3")
+    partition.bust(third)
+    partition.amend(first, "5")
+    assert partition.cross_market_orders() == [99]
+
+
+def test_bust_of_the_only_trade_leaves_no_reference_and_no_band() -> None:
+    partition = Partition()
+    partition.set_band(500)
+    partition.bust(partition.trade(10))
+    assert partition.accepts(1_000)
+    assert partition.cross_market_orders() == []
+
+
+def test_last_price_returns_to_a_trade_that_has_left_the_window_as_it_was_amended() -> None:
+    partition = Partition(window=10)
+    corrected, busted = partition.trade(100), partition.trade(50)
+    partition.amend(corrected, "1.01")
+    partition.bust(busted)
+    for _ in range(1_100):
+        partition.trade(7, "BETA")
+    partition.bust(partition.trade(10))
+    assert partition.cross_market_orders() == [101]
+
+
+def test_last_price_does_not_return_to_a_trade_in_other_units() -> None:
+    partition = Partition()
+    old = partition.trade(100)
+    partition.put("refdata", InstrumentChanged("ALFA", (5, 1, 1, 0), 1_000))
+    partition.amend(old, "1.01")
+    assert partition.cross_market_orders() == []
+
+
+def test_band_follows_the_trades_that_stand_since_the_last_halt() -> None:
+    partition = Partition()
+    partition.set_band(500)
+    first = partition.trade(100)
+    partition.bust(partition.trade(95))
+    assert [partition.accepts(price) for price in (94, 95, 105, 106)] == [False, True, True, False]
+    partition.amend(first, "2")
+    assert [partition.accepts(price) for price in (189, 190, 210, 211)] == [False, True, True, False]
+    partition.halt()
+    partition.resume()
+    partition.bust(partition.trade(10))
+    assert [partition.accepts(price) for price in (1, 1_000)] == [True, True]
+
+
+def test_bust_triggers_no_stop_but_new_stops_are_checked_against_the_restored_price() -> None:
+    partition = Partition()
+    partition.trade(100)
+    outlier = partition.trade(200)
+    assert isinstance(partition.sell_stop(150), OrderAccepted)
+    partition.bust(outlier)
+    assert partition.tick() == []
+    assert partition.sell_stop(150).reject_reason.name == "STOP_PRICE_REACHED"
+    partition.order("ACME-1", "B", BUY, 1, 100)
+    assert isinstance(partition.order("BOLT-1", "S", SELL, 1, 100)[2], OrderTriggered)
+
+
+def test_market_order_is_valued_at_the_last_trade_that_stands() -> None:
+    partition = Partition()
+    partition.trade(100)
+    partition.bust(partition.trade(10))
+    partition.put("refdata", ParticipantLimitsSet("ACME", (5, 0), None))
+    (reject,) = partition.order("ACME-1", "M", BUY, 6, None, order_type=MARKET)
+    assert reject.reject_reason.name == "NOTIONAL_TOO_LARGE"
