@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 import msgspec
 
 from exchange.decoding.snapshot import Part
+from exchange.market_data.standing_trades import StandingTrades
 from exchange.market_data.state import STATE_PART, InstrumentState, Level, MarketState, decode_state, encode_state
 from exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from exchange.records.record import Destination, Outputs
@@ -28,13 +29,14 @@ from exchange.records.trading.market_data import (
     MarketHeartbeat,
     PhaseChanged,
     PublicTrade,
-    PublicTradeAmended,
     TradingDayStarted,
 )
 from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, Side, TimeInForce
 from exchange.records.trading.reference_data import (
+    REMEMBERED_TRADES,
     TICK_INTERVAL_MS,
     CalendarRecord,
+    DayEndSet,
     InstrumentAdded,
     LimitSet,
     decode_reference_data,
@@ -66,6 +68,8 @@ VERSION = 4
 
 _INPUT_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, reference_data.STREAM)
 _HEARTBEAT_INTERVAL_MS = 1_000
+_MIDNIGHT = 0
+"""The day end of a venue that has none. Its orders do not expire, but its trade date and statistics change."""
 _RESTING_TIMES_IN_FORCE = (TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL)
 _PLAIN_TIMES_IN_FORCE = (*_RESTING_TIMES_IN_FORCE, TimeInForce.IMMEDIATE_OR_CANCEL, TimeInForce.FILL_OR_KILL)
 _PLAIN_TYPES = (OrderType.LIMIT, OrderType.MARKET)
@@ -126,6 +130,7 @@ class MarketDataDecoder:
         self.state = MarketState(partition)
         self._private = _PrivateState()
         self._awaited = _Awaited()
+        self._trades = StandingTrades()
         self._tick_interval_ms = BASE_TICK_MS
         self._outputs: list[tuple[Destination, bytes]] = []
         self._changed_levels: dict[tuple[Side, int], LevelUpdate] = {}
@@ -150,7 +155,7 @@ class MarketDataDecoder:
             if tick := try_decode(heartbeat.decode_heartbeat, payload):
                 self._on_tick(tick)
         elif stream == reference_data.STREAM:
-            self._on_reference_data(payload, sequencing_time)
+            self._on_reference_data(payload, position, sequencing_time)
         return self._outputs
 
     def reject_quarantined(
@@ -160,9 +165,10 @@ class MarketDataDecoder:
         return ((self._destination, encode(InputSkipped(position))),)
 
     def snapshot(self) -> Iterator[Part]:
-        """Yield the public state, which readers also restore, and the resting orders."""
+        """Yield the public state, which readers also restore, the resting orders and the window of trades."""
         yield Part(STATE_PART, False, lambda: encode_state(self.state))
         yield Part(_PRIVATE_PART, False, lambda: msgspec.msgpack.encode(self._private))
+        yield from self._trades.snapshot()
         if self._tick_interval_ms != BASE_TICK_MS:  # the snapshots of older logs keep their bytes
             yield Part(_CLOCK_PART, False, lambda: msgspec.msgpack.encode(self._tick_interval_ms))
         if self._awaited:
@@ -172,15 +178,18 @@ class MarketDataDecoder:
         """Restore the state from a snapshot. Raises ValueError if it is malformed."""
         self.state = decode_state(parts[STATE_PART])
         self._private = _decode_private_state(parts[_PRIVATE_PART])
+        self._trades.restore(parts)
         if _CLOCK_PART in parts:
             self._tick_interval_ms = msgspec.msgpack.decode(parts[_CLOCK_PART], type=int)
         if _AWAITED_PART in parts:
             self._awaited = msgspec.msgpack.decode(parts[_AWAITED_PART], type=_Awaited)
 
-    def _on_reference_data(self, payload: bytes, now: int) -> None:
+    def _on_reference_data(self, payload: bytes, position: int, now: int) -> None:
         record = decode_reference_data(payload)
         if isinstance(record, CalendarRecord):
-            self._private.day.set(record, now)
+            self._private.day.set(msgspec.structs.replace(record, time_of_day=record.time_of_day or _MIDNIGHT), now)
+        elif isinstance(record, LimitSet) and record.name == REMEMBERED_TRADES:
+            self._trades.set_limit(record.value, position)
         elif isinstance(record, LimitSet) and record.name == TICK_INTERVAL_MS and record.value in TICK_INTERVALS_MS:
             self._tick_interval_ms = record.value
         elif isinstance(record, InstrumentAdded) and record.symbol not in self.state.instruments:
@@ -200,7 +209,10 @@ class MarketDataDecoder:
             self._emit(MarketHeartbeat(tick.tick_time))
 
     def _roll_over(self, now: int) -> None:
+        if self._private.day.next_end is None:
+            self._private.day.set(DayEndSet(_MIDNIGHT), now)
         if self._private.day.roll_over(now):
+            self._trades.start_day()
             self._emit(TradingDayStarted(now))
 
     def _on_tape(self, record: TapePayload) -> None:
@@ -230,7 +242,8 @@ class MarketDataDecoder:
             outcome = record.price, record.volume, record.surplus, record.surplus_side
             self._emit(IndicationChanged(record.symbol, record.cause, record.transact_time, *outcome))
         elif isinstance(record, TradeAmended) and record.symbol in self.state.instruments:
-            self._emit(_publish_amendment(record))
+            trade, summary = _publish_amended_trade(record), self.state.instruments[record.symbol].summary
+            self._emit(self._trades.amend(record.symbol, record.cause, record.transact_time, trade, summary))
 
     def _end_event(self, now: int) -> None:
         if self.state.is_mid_event and not (self._private.expects_more or self._awaited):
@@ -301,7 +314,11 @@ class MarketDataDecoder:
                 self._awaited.orders.add(taker.order_position)
             else:
                 self._rest_remainder(instrument, taker.order_position, taker.attributes, taker.leaves_qty)
-        return PublicTrade(trade.cause, trade.number, trade.transact_time, trade.price, trade.quantity, aggressor)
+        public = PublicTrade(
+            trade.cause, trade.number, trade.transact_time, trade.price, trade.quantity, aggressor, trade.units
+        )
+        self._trades.add(instrument.definition.symbol, public)
+        return public
 
     def _fill_resting(self, instrument: InstrumentState, half: TradeHalf, quantity: int) -> None:
         """Lower a resting order's displayed quantity by a trade. An exhausted iceberg awaits its refill."""
@@ -394,11 +411,7 @@ def _public_side(side: Side) -> Side:
     return Side.BUY if side is Side.BUY else Side.SELL
 
 
-def _publish_amendment(record: TradeAmended) -> PublicTradeAmended:
+def _publish_amended_trade(record: TradeAmended) -> PublicTrade:
     aggressor = None if record.is_auction else _public_side(record.taker.attributes.side)
-    trade = PublicTrade(
-        record.trade_cause, record.trade_number, record.trade_time, record.price, record.quantity, aggressor
-    )
-    return PublicTradeAmended(
-        record.symbol, record.cause, record.transact_time, record.units, trade, record.old_quantity
-    )
+    terms = record.price, record.quantity, aggressor, record.units
+    return PublicTrade(record.trade_cause, record.trade_number, record.trade_time, *terms)

@@ -56,6 +56,7 @@ class InstrumentUpdate:
         self.is_new_day = False
         self.is_new_phase = False
         self._previous_indication = instrument.indication
+        self._old_close, self._old_previous_close = instrument.summary.close, instrument.summary.previous_close
         self._previous_levels: dict[Side, dict[int, Level | None]] = {Side.BUY: {}, Side.SELL: {}}
         self._changes: dict[int, list[LevelChange]] = {}
         self._sides: dict[int, set[Side]] = {}
@@ -65,6 +66,16 @@ class InstrumentUpdate:
     def is_new_statistics(self) -> bool:
         """Whether the statistics may have changed."""
         return bool(self.trades or self.amendments) or self.is_new_day
+
+    @property
+    def is_new_close(self) -> bool:
+        """Whether the closing price of the current trading day was set, changed or withdrawn."""
+        return self.instrument.summary.close != self._old_close
+
+    @property
+    def is_new_previous_close(self) -> bool:
+        """Whether the previous close was set, changed or withdrawn."""
+        return self.instrument.summary.previous_close != self._old_previous_close
 
     @property
     def is_new_indication(self) -> bool:
@@ -153,7 +164,7 @@ def apply_records(state: MarketState, records: Iterable[MarketDataRecord]) -> di
             update.is_new_definition = True
         elif isinstance(record, TradingDayStarted):
             for symbol, instrument in state.instruments.items():
-                if instrument.statistics is not None:
+                if instrument.summary.statistics is not None:
                     get_update(symbol).is_new_day = True
         state.apply(record)
         if isinstance(record, InstrumentDefined | InstrumentRedefined) and record.symbol not in updates:

@@ -6,6 +6,7 @@ message table decides which optional tags they have.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
+from itertools import compress
 from typing import Final
 
 from msgspec import UNSET
@@ -14,7 +15,6 @@ from exchange.market_data.state import InstrumentState, Level
 from exchange.market_data.updates import InstrumentUpdate, UpdateAction
 from exchange.records.trading.market_data import PublicTrade
 from exchange.records.trading.order_entry import Side
-from exchange.records.trading.reference_data import Units
 from exchange.records.trading.trade_tape import TradingPhase
 from gateway.fix.codec.fields import timestamp_text
 from gateway.fix.codec.messages import Message
@@ -31,6 +31,7 @@ from gateway.messages.value_texts import UNIT_TEXTS, UnitTexts
 _ENTRY_TYPE_OF_SIDE: Final = {Side.BUY: EntryType.BID, Side.SELL: EntryType.OFFER}
 _STATISTICS: Final = (EntryType.OPEN, EntryType.HIGH, EntryType.LOW, EntryType.VOLUME)
 _INDICATION: Final = (EntryType.AUCTION_PRICE, EntryType.IMBALANCE)
+_CLOSE_FLAG: Final = "286=0\x01"
 _CONTINUED: Final = "\x0158=CONTINUED"
 
 
@@ -54,8 +55,9 @@ class MarketDataEncoder:
         tags = {message.msg_type: frozenset(walk_tags(message.parts)) for message in messages(*edition)}
         self._snapshot_tags, self._increment_tags, self._list_tags = tags["W"], tags["X"], tags.get("y", frozenset())
         self._status_tags = tags["f"]
-        defined = next(field.values for field in fields(*edition) if field.number == 269)
-        self.entry_types: Mapping[bytes, EntryType] = {value.encode(): EntryType(value) for value in defined}
+        values = {field.number: field.values for field in fields(*edition)}
+        self._previous_close_flag = "286=4\x01" if "4" in values[286] else ""
+        self.entry_types: Mapping[bytes, EntryType] = {value.encode(): EntryType(value) for value in values[269]}
         """The entry types of this FIX version, by value."""
         self.entries_bytes = entries_bytes
         self._dropped_decimals = MICROSECONDS - wire_format.decimals
@@ -91,11 +93,14 @@ class MarketDataEncoder:
             head += f"779={self._format_time(instrument.time or now_ns)}\x01"
         if EntryType.TRADE in view.entry_types:
             head += _format_total_volume(instrument, self._snapshot_tags)
-            units, tags = instrument.trade_units, self._snapshot_tags
-            summary += [self._format_trade(instrument, it, units, "", tags) for it in instrument.trades[-1:]]
-        if instrument.statistics is not None:
+            last_trade = instrument.summary.trades[-1:]
+            summary += [self._format_trade(instrument, it, "", self._snapshot_tags) for it in last_trade]
+        if instrument.summary.statistics is not None:
             wanted = filter(view.entry_types.__contains__, _STATISTICS)
             summary += [f"269={entry_type}\x01{_format_statistic(entry_type, instrument)}" for entry_type in wanted]
+        if EntryType.CLOSE in view.entry_types:
+            closes = self._list_closes(instrument)
+            summary += [self._format_close(trade, "", flag) for trade, flag in closes if trade is not None]
         for entry_type in filter(view.entry_types.__contains__, _INDICATION):
             if values := _format_indication(entry_type, instrument):
                 summary.append(f"269={entry_type}\x01{values}")
@@ -127,11 +132,11 @@ class MarketDataEncoder:
         texts, symbol = UNIT_TEXTS[instrument.definition.units], f"55={instrument.definition.symbol}\x01"
         entries = []
         if EntryType.TRADE in wanted and (update.trades or update.amendments):
-            tags, units = self._increment_tags, instrument.definition.units
-            entries += ["279=0\x01" + self._format_trade(instrument, it, units, symbol, tags) for it in update.trades]
+            tags = self._increment_tags
+            entries += ["279=0\x01" + self._format_trade(instrument, it, symbol, tags) for it in update.trades]
             for amended in update.amendments:
                 action = UpdateAction.CHANGE if amended.trade.quantity else UpdateAction.DELETE
-                trade = self._format_trade(instrument, amended.trade, amended.units, symbol, tags)
+                trade = self._format_trade(instrument, amended.trade, symbol, tags)
                 entries.append(f"279={action}\x01{trade}")
             entries[-1] += _format_total_volume(instrument, tags)
         for action, side, level in update.level_changes(view.depth):
@@ -142,11 +147,14 @@ class MarketDataEncoder:
         if update.is_new_statistics:
             entries += [
                 f"279=2\x01269={entry_type}\x01{symbol}"
-                if instrument.statistics is None
+                if instrument.summary.statistics is None
                 else f"279=0\x01269={entry_type}\x01{symbol}{_format_statistic(entry_type, instrument)}"
                 for entry_type in _STATISTICS
                 if entry_type in wanted
             ]
+        if EntryType.CLOSE in wanted:
+            changed = compress(self._list_closes(instrument), (update.is_new_previous_close, update.is_new_close))
+            entries += [f"279={0 if it else 2}\x01{self._format_close(it, symbol, flag)}" for it, flag in changed]
         if update.is_new_indication:
             for entry_type in filter(wanted.__contains__, _INDICATION):
                 values = _format_indication(entry_type, instrument)
@@ -157,10 +165,20 @@ class MarketDataEncoder:
         parts = list(split_by_size(entries, self.entries_bytes))
         return [(INCREMENTAL_REFRESH, _encode_entries(part, is_continued=part is not parts[-1])) for part in parts]
 
-    def _format_trade(
-        self, instrument: InstrumentState, trade: PublicTrade, units: Units, symbol: str, tags: frozenset[int]
-    ) -> str:
-        texts = UNIT_TEXTS[units]
+    def _list_closes(self, instrument: InstrumentState) -> list[tuple[PublicTrade | None, str]]:
+        """Return the previous close and the day's close, each with its OpenCloseSettlFlag(286)."""
+        return [(instrument.summary.previous_close, self._previous_close_flag), (instrument.summary.close, _CLOSE_FLAG)]
+
+    def _format_close(self, trade: PublicTrade | None, symbol: str, flag: str) -> str:
+        """Format a closing price entry, with the price and time of the trade that set it unless there is none."""
+        if trade is None:
+            return f"269=5\x01{symbol}{flag}"
+        date, _, time = self._format_time(trade.time).partition("-")
+        price = UNIT_TEXTS[trade.units].prices[trade.price]
+        return f"269=5\x01{symbol}270={price}\x01272={date}\x01273={time}\x01{flag}"
+
+    def _format_trade(self, instrument: InstrumentState, trade: PublicTrade, symbol: str, tags: frozenset[int]) -> str:
+        texts = UNIT_TEXTS[trade.units]
         date, _, time = self._format_time(trade.time).partition("-")
         trade_id = f"278={instrument.format_trade_id(trade)}\x01" if 278 in tags else ""
         aggressor = f"2446={trade.aggressor}\x01" if 2446 in tags and trade.aggressor else ""
@@ -212,6 +230,8 @@ def affects_view(update: InstrumentUpdate, view: View) -> bool:
         return True
     if update.is_new_statistics and not wanted.isdisjoint(_STATISTICS):
         return True
+    if EntryType.CLOSE in wanted and (update.is_new_close or update.is_new_previous_close):
+        return True
     return any(_ENTRY_TYPE_OF_SIDE[side] in wanted for side in update.changed_sides(view.depth))
 
 
@@ -243,7 +263,7 @@ def _format_level(level: Level, texts: UnitTexts) -> str:
 
 
 def _format_statistic(entry_type: EntryType, instrument: InstrumentState) -> str:
-    day, texts = instrument.statistics, UNIT_TEXTS[instrument.trade_units]
+    day, texts = instrument.summary.statistics, UNIT_TEXTS[instrument.summary.units]
     assert day is not None
     if entry_type is EntryType.VOLUME:
         return f"271={texts.quantities[day.volume]}\x01"
@@ -266,5 +286,6 @@ def _format_total_volume(instrument: InstrumentState, tags: frozenset[int]) -> s
     """Format TotalVolumeTraded(387), which FIX 4.2 has instead of a volume entry."""
     if 387 not in tags:
         return ""
-    volume = 0 if instrument.statistics is None else instrument.statistics.volume
-    return f"387={UNIT_TEXTS[instrument.trade_units].quantities[volume]}\x01"
+    day = instrument.summary.statistics
+    volume, units = (0, instrument.definition.units) if day is None else (day.volume, instrument.summary.units)
+    return f"387={UNIT_TEXTS[units].quantities[volume]}\x01"

@@ -48,6 +48,7 @@ class EntryType(StrEnum):
     OFFER = "1"
     TRADE = "2"
     OPEN = "4"
+    CLOSE = "5"
     HIGH = "7"
     LOW = "8"
     IMBALANCE = "A"

@@ -27,7 +27,9 @@ def decoder_files() -> list[Path]:
         "exchange.clearing.state",
         "exchange.clearing.risk",
         "exchange.market_data.decoder",
+        "exchange.market_data.standing_trades",
         "exchange.market_data.state",
+        "exchange.market_data.summary",
     )
     return [path for name, path in modules().items() if within(name, *packages)]
 

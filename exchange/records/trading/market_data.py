@@ -24,6 +24,9 @@ LevelUpdate = tuple[Side, int, int | str, int]
 A quantity above 64 bits is stored as digits, like a Notional. Read it with `int()`.
 """
 
+PackedCandle = tuple[int, Notional, Notional, Notional, Notional, Notional, int]
+"""The start, open, high, low, close, volume and number of trades of a period, in the units of a TradeSummary."""
+
 
 class InstrumentDefined(Payload, frozen=True, tag=Kind.INSTRUMENT_DEFINED.value):
     """The public reference data of an instrument. This or an InstrumentRedefined is the first record about it."""
@@ -59,6 +62,12 @@ class PublicTrade(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid
     price: int
     quantity: int
     aggressor: Side | None
+    units: Units
+
+    @property
+    def key(self) -> tuple[int, int]:
+        """The cause and the number, which ascend in the order of a partition's trades."""
+        return self.cause, self.number
 
 
 class BookChanged(Payload, frozen=True, tag=Kind.BOOK_CHANGED.value):
@@ -100,14 +109,20 @@ class IndicationChanged(Payload, frozen=True, tag=Kind.INDICATION_CHANGED.value)
 
 
 class PublicTradeAmended(Payload, frozen=True, tag=Kind.PUBLIC_TRADE_AMENDED.value):
-    """A trade was corrected to `trade`, or busted if that has quantity 0. `units` are those of the trade."""
+    """A trade was corrected to `trade`, or busted if that has quantity 0. The rest is what follows from it.
+
+    `candles` has the trade's candle of each interval, by seconds. It and `statistics` are None without a trade.
+    `earlier_trade` enters the recent trades as their oldest, if a bust has made room for it.
+    """
 
     symbol: str
     cause: int
     time: int
-    units: Units
     trade: PublicTrade
-    old_quantity: int
+    candles: dict[int, PackedCandle | None]
+    statistics: PackedCandle | None
+    previous_close: PublicTrade | None
+    earlier_trade: PublicTrade | None
 
 
 class TradingDayStarted(Payload, frozen=True, tag=Kind.TRADING_DAY_STARTED.value):

@@ -148,6 +148,7 @@ _TABLE: Final = """
 278 MDEntryID STRING
 279 MDUpdateAction CHAR
 281 MDReqRejReason CHAR
+286 OpenCloseSettlFlag MULTIPLEVALUESTRING
 313 UnderlyingMaturityMonthYear MONTHYEAR
 315 UnderlyingPutOrCall INT
 316 UnderlyingStrikePrice PRICE

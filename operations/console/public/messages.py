@@ -73,7 +73,11 @@ class Indication(Response, frozen=True):
 
 
 class Instrument(Response, frozen=True):
-    """An instrument with its best prices. `statistics` is null before the first trade of the day."""
+    """An instrument with its best prices. `statistics` is null before the first trade of the day.
+
+    `close` is the closing price of the current trading day, and null until the instrument has closed. `previous_close`
+    is the closing price of the last earlier day that has a trade.
+    """
 
     symbol: str
     partition: str
@@ -86,6 +90,8 @@ class Instrument(Response, frozen=True):
     bid: Level | None
     ask: Level | None
     statistics: Statistics | None
+    close: Decimal | None
+    previous_close: Decimal | None
     indication: Indication | None
 
 
@@ -168,12 +174,14 @@ class Unsubscribe(Request, frozen=True, tag="unsubscribe"):
 
 
 class Snapshot(Book, frozen=True, tag="snapshot"):
-    """The first message of a subscription: the book, the statistics and the latest trades.
+    """The first message of a subscription: the book, the statistics, the closing prices and the latest trades.
 
     It is sent again when the instrument moves to another partition.
     """
 
     statistics: Statistics | None
+    close: Decimal | None
+    previous_close: Decimal | None
     trades: list[Trade]
 
 
@@ -202,6 +210,8 @@ class Update(Response, frozen=True, tag="update"):
     trades: list[Trade]
     amended_trades: list[Trade]
     statistics: Statistics | None
+    close: Decimal | None
+    previous_close: Decimal | None
     indication: Indication | None
 
 

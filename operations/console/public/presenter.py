@@ -7,11 +7,11 @@ from typing import NamedTuple, cast
 from msgspec import UNSET
 from msgspec.structs import asdict
 
-from exchange.market_data.state import CANDLES_KEPT, Candle, InstrumentState, Level, MarketState
+from exchange.market_data.state import InstrumentState, Level, MarketState
+from exchange.market_data.summary import Candle
 from exchange.market_data.updates import InstrumentUpdate, LevelChange, UpdateAction
 from exchange.records.trading.market_data import PublicTrade
 from exchange.records.trading.order_entry import Side
-from exchange.records.trading.reference_data import Units
 from exchange.records.trading.trade_tape import TradingPhase
 from operations.console.public import messages
 from operations.history.record_text import price_text, quantity_text, time_text
@@ -53,6 +53,7 @@ class InstrumentPresenter:
 
     def __init__(self, instrument: InstrumentState, partition: MarketState, is_stale: bool) -> None:
         self._instrument = instrument
+        self._summary = instrument.summary
         self._partition = partition
         self._is_stale = is_stale
         self._symbol = instrument.definition.symbol
@@ -74,6 +75,8 @@ class InstrumentPresenter:
             bid=next(map(self._present_level, instrument.bids.top(1)), None),
             ask=next(map(self._present_level, instrument.asks.top(1)), None),
             statistics=self._present_statistics(),
+            close=_format_price(self._summary.close),
+            previous_close=_format_price(self._summary.previous_close),
             indication=self._present_indication(),
         )
 
@@ -93,23 +96,31 @@ class InstrumentPresenter:
 
     def present_trades(self, limit: int) -> messages.Trades:
         """Return the latest `limit` trades."""
-        trades, units = self._instrument.trades[-limit:], self._instrument.trade_units
-        return messages.Trades(self._symbol, [self._present_trade(trade, units) for trade in trades])
+        return messages.Trades(self._symbol, list(map(self._present_trade, self._summary.trades[-limit:])))
 
     def present_candles(self, interval: messages.Interval, limit: int) -> messages.Candles:
         """Return the latest `limit` candles."""
         seconds, stored_seconds = _INTERVALS[interval]
-        stored = self._instrument.candles[stored_seconds]
+        summary = self._summary
+        # Candles after the last trade are from before venue time was set back.
+        now = summary.trades[-1].time if summary.trades else 0
+        stored = (candle for candle in summary.candles[stored_seconds] if candle.start <= now)
         merged = _merge_candles(stored, seconds * 1_000_000_000)
-        if seconds > stored_seconds and len(stored) == CANDLES_KEPT[stored_seconds]:
-            del merged[0]  # its first part may have been dropped
+        if seconds > stored_seconds and merged and merged[0].start <= summary.last_dropped.get(stored_seconds, -1):
+            del merged[0]  # its first part has been dropped
         candles = [messages.Candle(time_text(each.start), *self._format_candle(each)) for each in merged[-limit:]]
         return messages.Candles(self._symbol, interval, candles)
 
     def present_snapshot(self, depth: int) -> messages.Snapshot:
         """Return the first message of a subscription."""
         book, trades = self.present_book(depth), self.present_trades(_SNAPSHOT_TRADES).trades
-        return messages.Snapshot(**asdict(book), statistics=self._present_statistics(), trades=trades)
+        return messages.Snapshot(
+            **asdict(book),
+            statistics=self._present_statistics(),
+            close=_format_price(self._summary.close),
+            previous_close=_format_price(self._summary.previous_close),
+            trades=trades,
+        )
 
     def present_update(self, update: InstrumentUpdate, depth: int) -> messages.Update | None:
         """Return the message for subscribers to this depth, or None if nothing has changed for them."""
@@ -123,9 +134,11 @@ class InstrumentPresenter:
             time=time_text(self._instrument.time),
             status=self._status,
             changes=list(map(self._present_change, changes)),
-            trades=[self._present_trade(trade, self._units) for trade in update.trades],
-            amended_trades=[self._present_trade(each.trade, each.units) for each in update.amendments],
+            trades=list(map(self._present_trade, update.trades)),
+            amended_trades=[self._present_trade(each.trade) for each in update.amendments],
             statistics=self._present_statistics(),
+            close=_format_price(self._summary.close),
+            previous_close=_format_price(self._summary.previous_close),
             indication=self._present_indication(),
         )
 
@@ -138,17 +151,17 @@ class InstrumentPresenter:
     def _present_change(self, change: LevelChange) -> messages.Change:
         return messages.Change(_ACTIONS[change.action], _SIDES[change.side], *self._format_level(change.level))
 
-    def _present_trade(self, trade: PublicTrade, units: Units) -> messages.Trade:
+    def _present_trade(self, trade: PublicTrade) -> messages.Trade:
         return messages.Trade(
             id=self._instrument.format_trade_id(trade),
             time=time_text(trade.time),
-            price=price_text(trade.price, units),
-            quantity=quantity_text(trade.quantity, units),
+            price=price_text(trade.price, trade.units),
+            quantity=quantity_text(trade.quantity, trade.units),
             aggressor=None if trade.aggressor is None else _SIDES[trade.aggressor],
         )
 
     def _format_candle(self, candle: Candle) -> tuple[str, str, str, str, str, int]:
-        prices, units = (candle.open, candle.high, candle.low, candle.close), self._instrument.trade_units
+        prices, units = (candle.open, candle.high, candle.low, candle.close), self._summary.units
         first, high, low, last = (price_text(price, units) for price in prices)
         return first, high, low, last, quantity_text(candle.volume, units), candle.trades
 
@@ -164,13 +177,17 @@ class InstrumentPresenter:
         )
 
     def _present_statistics(self) -> messages.Statistics | None:
-        day = self._instrument.statistics
+        day = self._summary.statistics
         return None if day is None else messages.Statistics(*self._format_candle(day))
 
 
 def present_phase(phase: TradingPhase) -> messages.Status:
     """Return the name that a trading phase has in the API."""
     return cast(messages.Status, phase.name.lower())
+
+
+def _format_price(trade: PublicTrade | None) -> str | None:
+    return None if trade is None else price_text(trade.price, trade.units)
 
 
 def _merge_candles(candles: Iterable[Candle], interval_ns: int) -> list[Candle]:

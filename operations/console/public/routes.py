@@ -8,7 +8,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from exchange.market_data.state import CANDLES_KEPT, RECENT_TRADES
+from exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES
 from operations.console.public import messages
 from operations.console.public.messages import Depth, Interval, Request, Symbol
 from operations.console.public.presenter import Market

@@ -64,7 +64,7 @@ export function subscribe(symbol, depth, onChange, signal) {
 }
 
 function applyUpdate(book, update) {
-  const { changes, trades, amended_trades, book_sequence, position, time, status, statistics, indication } = update;
+  const { changes, trades, amended_trades, book_sequence } = update;
   for (const { action, side, price, quantity, orders } of changes) {
     const name = side === "buy" ? "bids" : "asks";
     book[name] = book[name].filter((level) => level.price !== price);
@@ -78,5 +78,6 @@ function applyUpdate(book, update) {
     if (trade) Object.assign(trade, Number(amended.quantity) ? { ...amended, note: "Corrected" } : { note: "Busted" });
     book.amendedAt = book_sequence;
   }
-  Object.assign(book, { book_sequence, position, time, status, statistics, indication });
+  const { position, time, status, statistics, close, previous_close, indication } = update;
+  Object.assign(book, { book_sequence, position, time, status, statistics, close, previous_close, indication });
 }

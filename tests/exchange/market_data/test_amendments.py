@@ -1,74 +1,264 @@
-"""The effect of busts and corrections on recent trades, statistics and candles."""
+"""Statistics, closing prices, candles and recent trades follow the trades that stand."""
 
 import random
+from collections import defaultdict
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any
 
 import pytest
-from msgspec.structs import astuple, replace
+from msgspec.structs import astuple
 
-from exchange.market_data.state import RECENT_TRADES, InstrumentState
-from exchange.records.trading.market_data import InstrumentDefined, PublicTrade, PublicTradeAmended
+from exchange.decoding import trade_window
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.market_data.state import STATE_PART, decode_state
+from exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle, TradeSummary
+from exchange.records.codec import MAX_INT, encode
+from exchange.records.trading.market_data import PublicTrade
+from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.records.trading.reference_data import (
+    CalendarSet,
+    InstrumentAdded,
+    InstrumentChanged,
+    LimitSet,
+    ParticipantAdded,
+    Units,
+)
+from exchange.records.trading.trade_tape import Trade, TradeAmended, TradingPhase
+from exchange.records.trading.zone_offsets import UTC
+from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
+from tests.exchange.market_data.test_decoder import STREAM, Market
+from tests.exchange.symbol_partition.tape import BUY, GTC, LIMIT, SELL, UNITS, EmptyPartition
+from tests.records import in_units
 
-UNITS = (1, 2, 1, 0)
 SECOND = 10**9
+DAY_NS = 86_400 * SECOND
 
 
-def traded(*trades: PublicTrade) -> InstrumentState:
-    instrument = InstrumentState("sym-1", InstrumentDefined("ALFA", UNITS, 1_000, None, "ALFA", "USD"))
-    for trade in trades:
-        instrument.add_trade(trade)
-    return instrument
+class Venue(Market):
+    """ALFA and BETA trade, and trading days end at midnight because no day end is set."""
+
+    def __init__(self, window: int = 100_000) -> None:
+        super().__init__()
+        for symbol in ("ALFA", "BETA"):
+            self.put("refdata", InstrumentAdded(symbol, UNITS, MAX_INT))
+        self.put("refdata", ParticipantAdded("ACME", "user-1"))
+        self.put("refdata", LimitSet("remembered_trades", window))
+
+    def trade(self, price: int, quantity: int = 1, symbol: str = "ALFA") -> Any:
+        """Enter a sell and a buy order, and return the last tape record."""
+        for side in (SELL, BUY):
+            attributes = OrderAttributes(None, symbol, side, LIMIT, GTC, quantity, price)
+            order = NewOrder(1, 1, b"", f"C{self.next_position}", attributes)
+            tape = self.put(STREAM, in_units(order, self.matcher.instruments[symbol].units))
+        return tape[-1]
+
+    def amend(self, trade: Trade, price: str | None = None, quantity: str | None = None) -> Any:
+        return self.put("operator", AmendTrade(trade.cause, trade.number, price, quantity, "jane", ""))[0]
+
+    def bust(self, trade: Trade) -> None:
+        assert self.amend(trade, quantity="0").quantity == 0
+
+    def enter(self, phase: TradingPhase) -> list[Any]:
+        return self.put("operator", PhaseSet("ALFA", phase, 0, "jane", ""))
+
+    def wait(self, duration_ns: int) -> None:
+        self.time_offset += duration_ns
+        self.put("clock", None)
+
+    def restart(self) -> None:
+        """Restart the matcher, the decoder and the reader from snapshots."""
+        super().restart()
+        self.publish()
+        assert self.state == self.decoder.state
+        snapshot = encode_snapshot(self.decoder.snapshot())
+        self.decoder = MarketDataDecoder("sym-1")
+        self.decoder.restore(decode_snapshot(snapshot))
+        assert encode_snapshot(self.decoder.snapshot()) == snapshot
+        self.state = decode_state(decode_snapshot(snapshot)[STATE_PART])
+
+    def summary(self, symbol: str = "ALFA") -> TradeSummary:
+        self.publish()
+        return self.state.instruments[symbol].summary
+
+    def day(self) -> tuple[int, ...] | None:
+        """Return ALFA's open, high, low, last, volume and number of trades."""
+        statistics = self.summary().statistics
+        return statistics and astuple(statistics)[1:]
+
+    def closes(self) -> tuple[int | None, int | None]:
+        """Return ALFA's previous close and close after a restart."""
+        self.restart()
+        previous, close = self.summary().previous_close, self.summary().close
+        return previous and previous.price, close and close.price
 
 
-def amend(instrument: InstrumentState, trade: PublicTrade, price: int, quantity: int) -> PublicTrade:
-    amended = replace(trade, price=price, quantity=quantity)
-    instrument.amend_trade(PublicTradeAmended("ALFA", 0, 0, UNITS, amended, trade.quantity))
-    return amended
+def test_busted_low_leaves_the_statistics_after_more_trades_than_are_recent() -> None:
+    venue = Venue()
+    outlier = venue.trade(100, 7)
+    for _ in range(RECENT_TRADES + 100):
+        venue.trade(1_000)
+    venue.restart()
+    venue.bust(outlier)
+    assert venue.day() == (1_000, 1_000, 1_000, 1_000, 600, 600)
+    assert [candles[0].low for candles in venue.summary().candles.values()] == [1_000, 1_000, 1_000]
 
 
-def day_of(instrument: InstrumentState) -> tuple[int, ...] | None:
-    """Return the open, high, low, last, volume and number of trades."""
-    return instrument.statistics and astuple(instrument.statistics)[1:]
+def test_bust_of_the_only_trade_leaves_nothing() -> None:
+    venue = Venue()
+    venue.bust(venue.trade(100))
+    assert venue.summary() == TradeSummary(UNITS)
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_amending_recent_trades_gives_the_state_of_the_trades_that_stand(seed: int) -> None:
-    choice, time, trades = random.Random(seed), 0, []
-    for cause in range(3 * RECENT_TRADES):
-        time += choice.choice((0, SECOND, 20 * SECOND))
-        trades.append(PublicTrade(cause, 1, time, choice.randrange(1, 10**6), choice.randrange(1, 9), None))
-    instrument = traded(*trades)
-    for at in choice.sample(range(-400, 0), 150):
-        trades[at] = amend(instrument, trades[at], choice.randrange(1, 10**6), choice.randrange(trades[at].quantity))
-    expected = traded(*(trade for trade in trades if trade.quantity))
-    assert day_of(instrument) == day_of(expected)
-    assert instrument.trades == expected.trades[-len(instrument.trades) :]
-    for seconds, candles in instrument.candles.items():
-        assert candles == expected.candles[seconds][-len(candles) :]
+def test_correction_is_exact_across_a_change_of_units_and_beyond_64_bits() -> None:
+    venue = Venue()
+    first = venue.trade(900, 7)
+    venue.trade(MAX_INT, MAX_INT)
+    venue.put("refdata", InstrumentChanged("ALFA", (5, 3, 1, 1), 1_000))
+    venue.put("operator", InstrumentResumed("ALFA", "", ""))
+    venue.trade(2_001, 3)
+    venue.amend(first, "8", "5")
+    assert venue.summary().units == (1, 3, 1, 1)
+    assert venue.day() == (8_000, 10 * MAX_INT, 8_000, 10_005, 10 * MAX_INT + 53, 3)
 
 
-@pytest.mark.parametrize(("second", "high"), [(0, 100), (1, 900)])
-def test_old_trade_leaves_the_high_only_if_it_was_alone_in_its_second(second: int, high: int) -> None:
-    outlier = PublicTrade(0, 1, second * SECOND, 900, 7, None)
-    instrument = traded(outlier, *(PublicTrade(cause, 1, SECOND, 100, 1, None) for cause in range(1, 601)))
-    amend(instrument, outlier, 900, 0)
-    assert day_of(instrument) == (high, high, 100, 100, 600, 600)
+def test_bust_is_followed_although_a_lower_limit_precedes_its_tape_record() -> None:
+    venue = Venue()
+    outlier = venue.trade(1)
+    for _ in range(trade_window.PAGE + 10):
+        venue.trade(100)
+    bust = encode(AmendTrade(outlier.cause, 1, None, "0", "jane", ""))
+    ((_, tape_record),) = EmptyPartition.put_bytes(venue, "operator", bust)
+    venue.put("refdata", LimitSet("remembered_trades", 1))
+    venue.unread += venue.decode("tape", tape_record)
+    assert venue.day() == (100, 100, 100, 100, 522, 522)
 
 
-def test_trade_of_an_earlier_day_changes_only_its_candles() -> None:
-    old = PublicTrade(1, 1, SECOND, 900, 7, None)
-    instrument = traded(old)
-    instrument.statistics = None
-    instrument.add_trade(PublicTrade(2, 1, 2 * SECOND, 100, 1, None))
-    amend(instrument, old, 900, 0)
-    assert day_of(instrument) == (100, 100, 100, 100, 1, 1)
-    assert list(map(astuple, instrument.candles[60])) == [(0, 100, 100, 100, 100, 1, 1)]
+def test_closing_price_is_that_of_the_closing_auction_and_follows_its_amendments() -> None:
+    venue = Venue()
+    venue.trade(100)
+    venue.enter(TradingPhase.CLOSING_AUCTION)
+    venue.trade(103)
+    assert venue.closes() == (None, None)
+    auction_trade = venue.enter(TradingPhase.CLOSED)[0]
+    assert venue.closes() == (None, 103)
+    venue.amend(auction_trade, "1.02")
+    assert venue.closes() == (None, 102)
+    venue.wait(DAY_NS)
+    assert venue.closes() == (102, None)
+    venue.bust(auction_trade)
+    assert venue.closes() == (100, None)
 
 
-def test_amendment_is_converted_from_the_units_of_its_trade() -> None:
-    trade = PublicTrade(1, 1, SECOND, 900, 7, None)
-    instrument = traded(trade)
-    instrument.redefine(replace(instrument.definition, units=(1, 3, 1, 1)))
-    trade = amend(instrument, trade, 800, 5)
-    assert day_of(instrument) == (8_000, 8_000, 8_000, 8_000, 50, 1)
-    amend(instrument, trade, 800, 0)
-    assert (day_of(instrument), instrument.trades, instrument.candles[1]) == (None, [], [])
+def test_closing_price_survives_a_halt_but_not_a_reopening() -> None:
+    venue = Venue()
+    venue.trade(100)
+    venue.enter(TradingPhase.CLOSED)
+    venue.put("operator", InstrumentHalted("ALFA", "jane", ""))
+    assert venue.closes() == (None, 100)
+    venue.put("operator", InstrumentResumed("ALFA", "jane", ""))
+    assert venue.closes() == (None, None)
+
+
+@pytest.mark.parametrize("has_calendar", [False, True])
+def test_previous_close_is_the_last_trade_of_the_last_day_that_has_one(has_calendar: bool) -> None:
+    venue = Venue()
+    if has_calendar:
+        venue.put("refdata", CalendarSet(None, UTC, True))
+    first = venue.trade(100)
+    venue.wait(DAY_NS)
+    venue.wait(DAY_NS)
+    assert venue.closes() == (100, None)
+    second = venue.trade(110)
+    venue.wait(DAY_NS)
+    venue.trade(120)
+    assert venue.closes() == (110, None)
+    venue.bust(second)
+    assert venue.closes() == (100, None)
+    venue.bust(first)
+    assert (venue.closes(), venue.day()) == ((None, None), (120, 120, 120, 120, 1, 1))
+
+
+def test_candles_continue_after_time_is_set_back() -> None:
+    summary, year = TradeSummary(), 365 * 86_400
+    for cause, second in enumerate((*range(year, year + CANDLES_KEPT[1]), 5, 6, 6)):
+        summary.add(PublicTrade(cause, 1, second * SECOND, 100, 1, None, UNITS))
+    assert [(candle.start // SECOND, candle.trades) for candle in summary.candles[1][:3]] == [(5, 1), (6, 2), (year, 1)]
+    assert len(summary.candles[1]) == CANDLES_KEPT[1]
+
+
+@dataclass
+class ExpectedTrade:
+    """A trade with its current price and quantity. `day` counts trading days."""
+
+    record: Trade
+    day: int
+    price: Decimal
+    quantity: Decimal
+
+
+def to_decimals(terms: Any, units: Units) -> tuple[Decimal, Decimal]:
+    return Decimal(terms.price * units[0]).scaleb(-units[1]), Decimal(terms.quantity * units[2]).scaleb(-units[3])
+
+
+def summarize(trades: list[ExpectedTrade]) -> tuple[Any, ...]:
+    prices = [trade.price for trade in trades]
+    return prices[0], max(prices), min(prices), prices[-1], sum(trade.quantity for trade in trades), len(trades)
+
+
+def assert_summarizes(summary: TradeSummary, standing: list[ExpectedTrade], day: int) -> None:
+    def read(candle: Candle) -> tuple[Any, ...]:
+        prices = (Decimal(it).scaleb(-summary.units[1]) for it in (candle.open, candle.high, candle.low, candle.close))
+        return *prices, Decimal(candle.volume).scaleb(-summary.units[3]), candle.trades
+
+    today = [trade for trade in standing if trade.day == day]
+    assert (summary.statistics and read(summary.statistics)) == (summarize(today) if today else None)
+    close, earlier = summary.previous_close, [trade.price for trade in standing if trade.day < day]
+    assert ([to_decimals(close, close.units)[0]] if close else []) == earlier[-1:]
+    assert [(it.cause, *to_decimals(it, it.units)) for it in summary.trades] == [
+        (it.record.cause, it.price, it.quantity) for it in standing[-RECENT_TRADES:]
+    ]
+    for seconds, candles in summary.candles.items():
+        periods = defaultdict(list)
+        for trade in standing:
+            periods[trade.record.transact_time // (seconds * SECOND) * seconds * SECOND].append(trade)
+        assert [(it.start, read(it)) for it in candles] == [(start, summarize(it)) for start, it in periods.items()]
+
+
+@pytest.mark.parametrize(
+    ("seed", "page", "window", "steps"), [*((seed, 4, 2 + 3 * seed, 400) for seed in range(6)), (6, 512, 900, 2_500)]
+)
+def test_summary_equals_that_of_the_trades_that_stand(
+    seed: int, page: int, window: int, steps: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(trade_window, "PAGE", page)
+    venue, choice, trades = Venue(window), random.Random(seed), []
+    for step in range(steps):
+        kind = choice.random()
+        if kind < 0.08:
+            venue.wait(choice.choice((SECOND,) * 4 + (40 * SECOND, 2_000 * SECOND, DAY_NS // 2)))
+        elif kind < 0.09:
+            units = choice.choice((UNITS, (5, 3, 1, 1), (1, 1, 10, 0)))
+            venue.put("refdata", InstrumentChanged("BETA", units, 1_000))
+            venue.put("operator", InstrumentResumed("BETA", "", ""))
+        elif kind < 0.11 and page < 512:
+            venue.put("refdata", LimitSet("remembered_trades", choice.randint(1, 2 * window)))
+            venue.restart()
+        elif kind < (0.5 if page < 512 else 0.16) and trades:
+            trade = choice.choice(trades[-choice.choice((2, window)) :])
+            terms = choice.choice(((None, "0"), (None, "0"), (str(choice.randint(1, 12)), None), ("3", "1")))
+            if isinstance(amended := venue.amend(trade.record, *terms), TradeAmended):
+                trade.price, trade.quantity = to_decimals(amended, amended.units)
+        else:
+            record = venue.trade(
+                choice.randint(1, 1_000), choice.randint(1, 9), choice.choice(("ALFA",) * 4 + ("BETA",))
+            )
+            trades.append(ExpectedTrade(record, record.transact_time // DAY_NS, *to_decimals(record, record.units)))
+        if page < 512 or step % 50 == 49:
+            for symbol in ("ALFA", "BETA"):
+                standing = [trade for trade in trades if trade.quantity and trade.record.symbol == symbol]
+                assert_summarizes(venue.summary(symbol), standing, venue.now // DAY_NS)
+                if symbol == "ALFA":
+                    last_price = venue.matcher.instruments[symbol].last_trade_price
+                    assert last_price == (100 * standing[-1].price if standing else None)

@@ -6,7 +6,8 @@ from typing import Any
 import pytest
 
 from exchange.market_data.decoder import MarketDataDecoder
-from exchange.market_data.state import CANDLES_KEPT, RECENT_TRADES, Candle, MarketState
+from exchange.market_data.state import MarketState
+from exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle
 from exchange.market_data.updates import InstrumentUpdate, apply_records
 from exchange.records.codec import MAX_INT, encode
 from exchange.records.record import Outputs
@@ -239,21 +240,21 @@ def test_statistics_and_candles_summarize_trades(market: Market) -> None:
         trade(market, quantity, price)
     market.time_offset += 2 * SECOND
     trade(market, 4, 101)
-    instrument = market.publish()["ALFA"].instrument
-    assert instrument.statistics == Candle(1_750_000_000_000_004_000, 100, 104, 98, 101, 10, 4)
-    assert instrument.candles[1] == [
+    summary = market.publish()["ALFA"].instrument.summary
+    assert summary.statistics == Candle(1_750_000_000_000_004_000, 100, 104, 98, 101, 10, 4)
+    assert summary.candles[1] == [
         Candle(1_750_000_000 * SECOND, 100, 104, 98, 98, 6, 3),
         Candle(1_750_000_002 * SECOND, 101, 101, 101, 101, 4, 1),
     ]
-    assert instrument.candles[60] == [Candle(1_749_999_960 * SECOND, 100, 104, 98, 101, 10, 4)]
+    assert summary.candles[60] == [Candle(1_749_999_960 * SECOND, 100, 104, 98, 101, 10, 4)]
 
 
 def test_trade_history_is_bounded(market: Market) -> None:
     for _ in range(CANDLES_KEPT[1] + 5):
         market.time_offset += SECOND
         trade(market, 1, 100)
-    instrument = market.publish()["ALFA"].instrument
-    assert (len(instrument.trades), len(instrument.candles[1])) == (RECENT_TRADES, CANDLES_KEPT[1])
+    summary = market.publish()["ALFA"].instrument.summary
+    assert (len(summary.trades), len(summary.candles[1])) == (RECENT_TRADES, CANDLES_KEPT[1])
 
 
 def test_end_of_day_resets_statistics_and_removes_day_orders(market: Market) -> None:
@@ -264,7 +265,7 @@ def test_end_of_day_resets_statistics_and_removes_day_orders(market: Market) -> 
     market.time_offset += 86_400 * SECOND
     market.put("clock", None)
     update = market.publish()["ALFA"]
-    assert (update.is_new_day, update.instrument.statistics, market.state.is_mid_event) == (True, None, False)
+    assert (update.is_new_day, update.instrument.summary.statistics, market.state.is_mid_event) == (True, None, False)
     assert update.instrument.bids.top() == [(98, 10, 1)]
 
 
@@ -312,8 +313,8 @@ def test_history_stays_exact_across_changes_of_units(market: Market) -> None:
         market.put(STREAM, in_units(order, (25, 3, 10, 0)))
     restored = MarketDataDecoder("sym-1")
     restored.restore(decode_snapshot(encode_snapshot(market.decoder.snapshot())))
-    alfa = restored.state.instruments["ALFA"]
-    assert (alfa.definition.units, alfa.trade_units) == ((25, 3, 10, 0), (5, 3, 1, 0))
-    assert [(each.price, each.quantity) for each in alfa.trades] == [(2002, 3), (2005, 20)]
+    alfa = restored.state.instruments["ALFA"].summary
+    assert alfa.units == (1, 3, 1, 0)
+    assert [(it.price, it.quantity, it.units) for it in alfa.trades] == [(1001, 3, UNITS), (401, 2, (25, 3, 10, 0))]
     for candle in (alfa.statistics, *(candles[-1] for candles in alfa.candles.values())):
-        assert (candle.open, candle.high, candle.low, candle.close, candle.volume) == (2002, 2005, 2002, 2005, 23)
+        assert (candle.open, candle.high, candle.low, candle.close, candle.volume) == (10010, 10025, 10010, 10025, 23)

@@ -1,6 +1,7 @@
 """Market data requests and messages, without I/O. Every strict message is validated with the stock dictionary."""
 
 import random
+import re
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
@@ -23,6 +24,7 @@ from exchange.records.trading.market_data import (
     TradingDayStarted,
 )
 from exchange.records.trading.order_entry import Side
+from exchange.records.trading.reference_data import Units
 from exchange.records.trading.trade_tape import TradingPhase
 from gateway.fix.codec.fields import FieldViolation
 from gateway.fix.codec.messages import ApplicationMessage, Message
@@ -45,21 +47,22 @@ from tests.gateway.messages.test_stock_dictionary import Members, stock_of
 
 NOW = 1_767_603_600_123_456_000
 """2026-01-05 09:00:00.123456 UTC."""
+UNITS = (1, 2, 1, 0)
 BOOK = "267=2|269=0|269=1|"
 ALFA = "146=1|55=ALFA|"
 STATISTICS = "269=4|269=7|269=8|"
 
 
 def define(symbol: str) -> InstrumentDefined:
-    return InstrumentDefined(symbol, (1, 2, 1, 0), 1_000, None, symbol, "USD")
+    return InstrumentDefined(symbol, UNITS, 1_000, None, symbol, "USD")
 
 
 def level(side: Side, price: int, quantity: int, symbol: str = "ALFA") -> BookChanged:
     return BookChanged(symbol, 7, NOW, ((side, price, quantity, min(quantity, 1)),), None, True)
 
 
-def trade(price: int, quantity: int, number: int = 0) -> BookChanged:
-    return BookChanged("ALFA", 7, NOW, (), PublicTrade(7, number, NOW, price, quantity, Side.SELL), True)
+def trade(price: int, quantity: int, number: int = 0, units: Units = UNITS) -> BookChanged:
+    return BookChanged("ALFA", 7, NOW, (), PublicTrade(7, number, NOW, price, quantity, Side.SELL, units), True)
 
 
 class Client:
@@ -148,7 +151,7 @@ def test_fix_4_2_has_milliseconds_and_volume_in_387() -> None:
         "35=X|262=M1|268=1|279=0|269=2|278=sym-1-7-T1|55=ALFA|270=9.91|271=5|272=20260105|273=09:00:00.123|387=8|"
     ]
     assert client.request("V", f"262=M2|263=0|264=1|267=1|269=B|{ALFA}") == [
-        "35=Y|262=M2|281=8|58=MD_UNSUPPORTED_ENTRY_TYPE: MDEntryType(269) is not supported (B; allowed: 0 1 2 4 7 8)|"
+        "35=Y|262=M2|281=8|58=MD_UNSUPPORTED_ENTRY_TYPE: MDEntryType(269) is not supported (B; allowed: 0 1 2 4 5 7 8)|"
     ]
 
 
@@ -419,7 +422,7 @@ def test_subscriptions_continue_across_a_change_of_units_and_report_a_delisting(
         f"{head}58=tick size 0.05; largest order 70; quoted in USD|",
         "35=f|324=S1|55=ALFA|325=Y|326=2|",
     ]
-    assert client.publish(trade(200, 2, 1)) == [
+    assert client.publish(trade(200, 2, 1, changed.units)) == [
         "35=X|262=M1|268=3|279=0|269=2|278=sym-1-7-T1|55=ALFA|270=10.00|271=20|272=20260105|273=09:00:00.123456|"
         "279=0|269=8|55=ALFA|270=9.91|279=0|269=B|55=ALFA|271=23|"
     ]
@@ -481,16 +484,36 @@ def test_indication_entries_are_set_and_cleared() -> None:
 
 @pytest.mark.parametrize("version", Version)
 def test_correction_changes_a_trade_and_bust_deletes_it(version: Version) -> None:
-    def amend(price: int, quantity: int, old_quantity: int) -> list[str]:
-        amended = PublicTrade(7, 1, NOW, price, quantity, None)
-        (update,) = client.publish(PublicTradeAmended("ALFA", 9, NOW, (1, 2, 1, 0), amended, old_quantity))
+    def amend(price: int, quantity: int) -> list[str]:
+        amended = PublicTrade(7, 1, NOW, price, quantity, None, UNITS)
+        statistics = (NOW, price, price, price, price, quantity, 1) if quantity else None
+        (update,) = client.publish(PublicTradeAmended("ALFA", 9, NOW, amended, {}, statistics, None, None))
         return [field for field in update.split("|") if field[:4] in ("279=", "278=", "270=", "271=")]
 
     client = Client(version)
     client.publish(trade(995, 3, 1))
     client.request("V", f"262=M|263=1|264=0|267=2|269=2|269=7|{ALFA}")
-    assert amend(990, 2, 3) == ["279=1", "278=sym-1-7-T1", "270=9.90", "271=2", "279=0", "270=9.90"]
-    assert amend(990, 0, 2) == ["279=2", "278=sym-1-7-T1", "270=9.90", "271=0", "279=2"]
+    assert amend(990, 2) == ["279=1", "278=sym-1-7-T1", "270=9.90", "271=2", "279=0", "270=9.90"]
+    assert amend(990, 0) == ["279=2", "278=sym-1-7-T1", "270=9.90", "271=0", "279=2"]
+
+
+@pytest.mark.parametrize("version", Version)
+def test_closing_price_becomes_the_previous_close(version: Version) -> None:
+    def entries(sent: list[str]) -> list[str]:
+        return [re.sub(r"273=09:00:00[.0-9]*\|", "", message.partition("|268=")[2]) for message in sent]
+
+    client, previous = Client(version), "" if version is Version.FIX_4_2 else "286=4|"
+    assert entries(client.request("V", f"262=M|263=1|264=0|267=1|269=5|{ALFA}")) == ["0|"]
+    assert client.publish(trade(995, 3)) == []
+    assert entries(client.publish(enter(TradingPhase.CLOSED))) == ["1|279=0|269=5|55=ALFA|270=9.95|272=20260105|286=0|"]
+    assert entries(client.publish(TradingDayStarted(NOW))) == [
+        f"2|279=0|269=5|55=ALFA|270=9.95|272=20260105|{previous}279=2|269=5|55=ALFA|286=0|"
+    ]
+    assert client.publish(TradingDayStarted(NOW), enter(TradingPhase.CONTINUOUS), trade(990, 1, 1)) == []
+    client.publish(enter(TradingPhase.CLOSED))
+    assert entries(client.request("V", f"262=N|263=0|264=0|267=1|269=5|{ALFA}")) == [
+        f"2|269=5|270=9.95|272=20260105|{previous}269=5|270=9.90|272=20260105|286=0|"
+    ]
 
 
 @pytest.mark.parametrize("version", Version)

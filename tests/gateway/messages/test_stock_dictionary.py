@@ -162,6 +162,7 @@ STRICT = {
         "267 is NoMDEntryTypes NUMINGROUP, not NoMDEntryTypes INT",
         "268 is NoMDEntries NUMINGROUP, not NoMDEntries INT",
         "272 is MDEntryDate UTCDATEONLY, not MDEntryDate UTCDATE",
+        "286 is OpenCloseSettlFlag MULTIPLEVALUESTRING, not OpenCloseSettleFlag CHAR",
         "369 is LastMsgSeqNumProcessed SEQNUM, not LastMsgSeqNumProcessed INT",
         "383 is MaxMessageSize LENGTH, not MaxMessageSize INT",
     ],
@@ -206,6 +207,7 @@ STRICT = {
         "y requires 320 322 560",
         "18 is ExecInst MULTIPLEVALUESTRING, not ExecInst MULTIPLECHARVALUE",
         "277 is TradeCondition MULTIPLEVALUESTRING, not TradeCondition MULTIPLESTRINGVALUE",
+        "286 is OpenCloseSettlFlag MULTIPLEVALUESTRING, not OpenCloseSettlFlag MULTIPLECHARVALUE",
     ],
 }
 """The known differences for each version. Outbound messages have only tags that the version defines for them."""

@@ -178,17 +178,18 @@ function tradingStatus(instrument) {
   return status(severity, toLabel(instrument.status));
 }
 
-/** The change since the day's first trade. */
+/** The change since the previous close or, without one, since the day's first trade. */
 function change(instrument, withAmount) {
   if (!hasTraded(instrument)) return el("span.change.muted", "No trades");
   const { open, last } = instrument.statistics;
+  const base = instrument.previous_close ?? open;
   const [direction, sign] = [
     ["down", "−"],
     ["muted", ""],
     ["up", "+"],
-  ][Math.sign(last - open) + 1];
-  const size = Math.abs(last - open);
-  const percent = Number(open) ? `${sign}${((100 * size) / Math.abs(open)).toFixed(2)}%` : "–";
+  ][Math.sign(last - base) + 1];
+  const size = Math.abs(last - base);
+  const percent = Number(base) ? `${sign}${((100 * size) / Math.abs(base)).toFixed(2)}%` : "–";
   return el(`span.change.${direction}`, withAmount ? `${sign}${formatLike(size, last)} (${percent})` : percent);
 }
 
@@ -224,10 +225,14 @@ function indicationFacts({ price, volume, imbalance, imbalance_side }) {
   ]);
 }
 
-function dayStatistics({ statistics, tick, lot, partition, position }) {
+function dayStatistics({ statistics, close, previous_close, tick, lot, partition, position }) {
   const rows = { Open: "open", High: "high", Low: "low", Last: "last", Volume: "volume", Trades: "trades" };
   return [
     facts(Object.entries(rows).map(([term, name]) => [term, grouped(statistics?.[name])])),
+    facts([
+      ["Close", grouped(close)],
+      ["Previous close", grouped(previous_close)],
+    ]),
     facts([
       ["Tick size", tick],
       ["Lot size", lot],

@@ -22,15 +22,17 @@ from operations.console.public.messages import Status, Subscribe
 from operations.console.public.presenter import Market, present_phase
 from operations.console.public.subscriptions import WebSocketSubscriber, send_updates
 
+UNITS = (1, 0, 1, 0)
+
 
 def trade(second: int, price: int) -> BookChanged:
     time = second * 10**9
-    return BookChanged("ALFA", second, time, (), PublicTrade(second, 0, time, price, 2, Side.BUY), True)
+    return BookChanged("ALFA", second, time, (), PublicTrade(second, 0, time, price, 2, Side.BUY, UNITS), True)
 
 
-def build_market(*records: BookChanged) -> Market:
+def build_market(*records: BookChanged | TradingDayStarted) -> Market:
     state = MarketState("sym-1")
-    apply_records(state, (InstrumentDefined("ALFA", (1, 0, 1, 0), 1000, None, "ALFA", "USD"), *records))
+    apply_records(state, (InstrumentDefined("ALFA", UNITS, 1000, None, "ALFA", "USD"), *records))
     return Market(state.instruments, {"sym-1": state}, ())
 
 
@@ -48,6 +50,23 @@ def test_partly_dropped_candle_is_omitted() -> None:
     assert (first.start, first.trades) == ("1970-01-01T00:00:05.000000Z", 5)
 
 
+def test_candles_ahead_of_the_last_trade_are_omitted() -> None:
+    market = build_market(trade(5, 10), trade(10**7, 11), trade(6, 12))
+    assert [candle.close for candle in market.get_presenter("ALFA").present_candles("1s", 10).candles] == ["10", "12"]
+
+
+def test_instrument_snapshot_and_update_have_the_closing_prices() -> None:
+    market, sent = build_market(trade(5, 10), TradingDayStarted(6 * 10**9), trade(7, 11)), []
+    session = WebSocketSubscriber(sent.append, 1)
+    snapshot = json.loads(session.handle(Subscribe("ALFA"), market))
+    assert (snapshot["previous_close"], snapshot["close"]) == ("10", None)
+    closed = PhaseChanged("ALFA", 8, 0, TradingPhase.CLOSED)
+    send_updates([session], apply_records(market.partitions["sym-1"], [closed]), market)
+    assert [(update["previous_close"], update["close"]) for update in map(json.loads, sent)] == [("10", "11")]
+    instrument = market.get_presenter("ALFA").present_instrument()
+    assert (instrument.previous_close, instrument.close) == ("10", "11")
+
+
 def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
     market, sent = build_market(trade(5, 10)), []
     session = WebSocketSubscriber(sent.append, 1)
@@ -57,7 +76,7 @@ def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
         {
             "sequence": 2, "type": "update", "symbol": "ALFA", "book_sequence": 2, "previous_book_sequence": 1,
             "position": 6, "time": "1970-01-01T00:00:10.000000Z", "status": "continuous", "changes": [], "trades": [],
-            "amended_trades": [], "statistics": None, "indication": None,
+            "amended_trades": [], "statistics": None, "close": None, "previous_close": "10", "indication": None,
         }
     ]  # fmt: skip
 
@@ -69,7 +88,7 @@ def test_update_has_the_phase_the_indication_and_busted_trades() -> None:
     for record in (
         PhaseChanged("ALFA", 6, 0, TradingPhase.CLOSING_AUCTION),
         IndicationChanged("ALFA", 7, 0, 11, 30, 5, Side.SELL),
-        PublicTradeAmended("ALFA", 8, 0, (1, 0, 1, 0), PublicTrade(5, 0, 5 * 10**9, 10, 0, None), 2),
+        PublicTradeAmended("ALFA", 8, 0, PublicTrade(5, 0, 5 * 10**9, 10, 0, None, UNITS), {}, None, None, None),
     ):
         send_updates([session], apply_records(market.partitions["sym-1"], [record]), market)
     phase, indicated, busted = map(json.loads, sent)

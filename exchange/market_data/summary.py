@@ -1,0 +1,163 @@
+"""What market data derives from one instrument's trades: statistics, closing prices, candles and the latest trades.
+
+Times are in nanoseconds UTC. A trade has its own units, and a candle those of its TradeSummary.
+"""
+
+from bisect import bisect_left
+from itertools import chain
+from operator import attrgetter
+
+import msgspec
+
+from exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended
+from exchange.records.trading.reference_data import Units
+from exchange.records.trading.trade_tape import pack_notional
+
+RECENT_TRADES = 500
+"""The number of trades kept per instrument."""
+CANDLES_KEPT = {1: 900, 60: 1_440, 3_600: 720}
+"""The number of candles kept per instrument, by interval in seconds. An interval without trades has no candle."""
+
+_SECOND_NS = 1_000_000_000
+_get_start = attrgetter("start")
+
+
+class Candle(msgspec.Struct, array_like=True, gc=False):
+    """The trades of a period that begins at `start`. `volume` is their total quantity, and `trades` counts them."""
+
+    start: int
+    open: int
+    high: int
+    low: int
+    close: int
+    volume: int = 0
+    trades: int = 0
+
+    @classmethod
+    def opened_at(cls, start: int, price: int) -> "Candle":
+        """Return an empty candle whose first trade will be at `price`."""
+        return cls(start, price, price, price, price)
+
+    @classmethod
+    def unpack(cls, packed: PackedCandle) -> "Candle":
+        """Return the candle that a record holds."""
+        return cls(*map(int, packed))
+
+    def pack(self) -> PackedCandle:
+        """Return the form that a record holds."""
+        first, high, low, last, volume = map(pack_notional, (self.open, self.high, self.low, self.close, self.volume))
+        return self.start, first, high, low, last, volume, self.trades
+
+    def add(self, price: int, quantity: int) -> None:
+        """Include the period's next trade."""
+        self.close = price
+        if price > self.high:
+            self.high = price
+        elif price < self.low:
+            self.low = price
+        self.volume += quantity
+        self.trades += 1
+
+    def scale(self, price_factor: int, quantity_factor: int) -> None:
+        """Convert the candle to smaller units."""
+        self.open, self.high, self.low, self.close = (
+            price * price_factor for price in (self.open, self.high, self.low, self.close)
+        )
+        self.volume *= quantity_factor
+
+
+class TradeSummary(msgspec.Struct):
+    """A summary of the trades that stand.
+
+    - `units`: those of `statistics` and `candles`. They are powers of ten, with the most decimals of any trade so far.
+    - `statistics`: the current trading day as one candle that starts at its first trade, or None before that trade.
+    - `is_closed`: whether the instrument has closed in the current trading day, and has not opened again.
+    - `previous_close`: the last trade before the current trading day.
+    - `trades`, `candles`: the latest ones, oldest first. `candles` has the keys of CANDLES_KEPT.
+    - `last_dropped`: by interval, the start of the last candle that was dropped for its age.
+    """
+
+    units: Units = (1, 0, 1, 0)
+    statistics: Candle | None = None
+    is_closed: bool = False
+    previous_close: PublicTrade | None = None
+    trades: list[PublicTrade] = []
+    candles: dict[int, list[Candle]] = msgspec.field(default_factory=lambda: {each: [] for each in CANDLES_KEPT})
+    last_dropped: dict[int, int] = {}
+
+    @property
+    def close(self) -> PublicTrade | None:
+        """The trade that has set the closing price of the current trading day, if any."""
+        return self.trades[-1] if self.is_closed and self.statistics is not None else None
+
+    def start_day(self) -> None:
+        """Start a trading day. A day without trades leaves the previous close as it is."""
+        if self.statistics is not None:
+            self.previous_close = self.trades[-1]
+        self.statistics, self.is_closed = None, False
+
+    def add(self, trade: PublicTrade) -> None:
+        """Include the instrument's next trade."""
+        self.refine_units(trade.units)
+        price, quantity = self.convert(trade)
+        if self.statistics is None:
+            self.statistics = Candle.opened_at(trade.time, price)
+        self.statistics.add(price, quantity)
+        self.trades.append(trade)
+        del self.trades[:-RECENT_TRADES]
+        for seconds in self.candles:
+            start = find_period(trade.time, seconds).start
+            (self.find_candle(seconds, start) or self._open_candle(seconds, start, price)).add(price, quantity)
+
+    def amend(self, record: PublicTradeAmended) -> None:
+        """Take the values that follow from a bust or correction."""
+        amended = record.trade
+        trades = chain([record.earlier_trade], (amended if it.key == amended.key else it for it in self.trades))
+        self.trades = [it for it in trades if it is not None and it.quantity]
+        self.statistics = None if record.statistics is None else Candle.unpack(record.statistics)
+        self.previous_close = record.previous_close
+        for seconds, packed in record.candles.items():
+            if old := self.find_candle(seconds, find_period(amended.time, seconds).start):
+                index = self.candles[seconds].index(old)
+                self.candles[seconds][index : index + 1] = [] if packed is None else [Candle.unpack(packed)]
+
+    def find_candle(self, seconds: int, start: int) -> Candle | None:
+        """Return the candle of an interval that begins at `start`, or None if none is kept."""
+        candles = self.candles[seconds]
+        if candles and candles[-1].start == start:
+            return candles[-1]
+        index = bisect_left(candles, start, key=_get_start)
+        return candles[index] if index < len(candles) and candles[index].start == start else None
+
+    def convert(self, trade: PublicTrade) -> tuple[int, int]:
+        """Return a trade's price and quantity in `units`, which must have at least its decimals."""
+        tick, tick_decimals, lot, lot_decimals = trade.units
+        return (
+            trade.price * tick * 10 ** (self.units[1] - tick_decimals),
+            trade.quantity * lot * 10 ** (self.units[3] - lot_decimals),
+        )
+
+    def refine_units(self, other: Units) -> None:
+        """Give `units` at least the decimals of other units."""
+        _, price_decimals, _, quantity_decimals = self.units
+        if other[1] > price_decimals or other[3] > quantity_decimals:
+            self.units = 1, max(price_decimals, other[1]), 1, max(quantity_decimals, other[3])
+            for candle in filter(None, chain([self.statistics], *self.candles.values())):
+                candle.scale(10 ** (self.units[1] - price_decimals), 10 ** (self.units[3] - quantity_decimals))
+
+    def _open_candle(self, seconds: int, start: int, price: int) -> Candle:
+        candles, candle = self.candles[seconds], Candle.opened_at(start, price)
+        if len(candles) == CANDLES_KEPT[seconds]:
+            if candles[-1].start > start:  # venue time was set back, and the candles ahead of it must not fill the list
+                candles.pop()
+            else:
+                self.last_dropped[seconds] = candles.pop(0).start
+        candles.insert(bisect_left(candles, start, key=_get_start), candle)
+        return candle
+
+
+def find_period(time: int, seconds: int) -> range:
+    """Return the times that share a candle of an interval with `time`."""
+    length = seconds * _SECOND_NS
+    start = time - time % length
+    return range(start, start + length)
