@@ -1,10 +1,12 @@
 """Loads a drop-copy config and merges it with its venue profile."""
 
+import re
 import tomllib
 from collections.abc import Mapping
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, get_args
+from urllib.parse import quote
 
 from pydantic import BaseModel, ValidationError
 
@@ -12,15 +14,19 @@ from backoffice.config.model import DropCopyConfig
 from backoffice.errors import InvalidInputError, reason_of
 
 _PROFILES = Path(__file__).with_name("profiles")
+_SQLITE = "sqlite:///"
+_RELATIVE_SQLITE = re.compile(f"{_SQLITE}(?!:memory:)[^/?]")
 
 
 def load_config(file: Path, overrides: Mapping[str, Any] | None = None) -> DropCopyConfig:
     """Load a config. `overrides` has the shape of the file; its values take precedence unless they are None.
 
+    Paths in the file are relative to it, and a database in `overrides` is relative to the working directory.
     Raises InvalidInputError with one line per problem, naming the file, the key and what is allowed.
     """
-    defaults = {"database": f"sqlite:///data/{file.stem}/dropcopy.db", "profile": {"name": "generic"}}
-    tables = _merge(defaults, _read(file), overrides or {})
+    tables, target = _read(file), file.resolve()
+    tables["database"] = _locate_database(tables.get("database"), target)
+    tables = _merge({"profile": {"name": "generic"}}, tables, overrides or {})
     if not isinstance(tables["profile"], dict):
         raise InvalidInputError(f'{file}: profile: not a table; allowed: [profile] with name = "..."')
     name, names = tables["profile"]["name"], sorted(path.stem for path in _PROFILES.glob("*.toml"))
@@ -28,9 +34,19 @@ def load_config(file: Path, overrides: Mapping[str, Any] | None = None) -> DropC
         raise InvalidInputError(f"{file}: profile.name: {name!r} is not allowed; allowed: {', '.join(names)}")
     tables["profile"] = _merge(_read(_PROFILES / "generic.toml"), _read(_PROFILES / f"{name}.toml"), tables["profile"])
     try:
-        return DropCopyConfig.model_validate(tables, context=file.parent)
+        return DropCopyConfig.model_validate(tables, context=target.parent)
     except ValidationError as error:
         raise InvalidInputError("\n".join(f"{file}: {_describe(problem)}" for problem in error.errors())) from None
+
+
+def _locate_database(url: object, file: Path) -> object:
+    """Return the default database, or the configured one with a relative SQLite path made absolute."""
+    if url is None:  # the same rule as for a venue's data directory
+        root = file.parent.parent if file.parent.name == "config" else file.parent
+        return _SQLITE + quote(bytes(root / "data" / file.stem / "dropcopy.db"))
+    if isinstance(url, str) and _RELATIVE_SQLITE.match(url):
+        return f"{_SQLITE}{quote(bytes(file.parent))}/{url.removeprefix(_SQLITE)}"
+    return url
 
 
 def _read(file: Path) -> dict[str, Any]:

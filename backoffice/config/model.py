@@ -47,7 +47,7 @@ def _resolve_file(path: Path, info: ValidationInfo) -> Path:
 
 HostPort = Annotated[Address, BeforeValidator(_parse_address)]
 File = Annotated[Path, AfterValidator(_resolve_file)]
-"""An input file, relative to the config's directory."""
+"""A file or directory, relative to the config's directory."""
 Name = Annotated[str, Field(pattern=r"^[ -~]+$")]
 Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 
@@ -186,7 +186,7 @@ class Booking(Table):
 class Reporting(Table):
     """`[reporting]`: enables the Parquet copy."""
 
-    directory: Path
+    directory: File
 
 
 class Monitoring(Table):

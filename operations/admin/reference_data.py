@@ -47,17 +47,18 @@ def plan_start(venue: Venue, published: PublishedData, defer_changes: bool = Fal
     return plan
 
 
-async def publish_reference_data(venue: Venue, data_dir: Path, defer_changes: bool = False) -> None:
+async def publish_reference_data(venue: Venue, data_dir: Path, defer_changes: bool = False) -> bool:
     """Publish the missing reference data to the ledger and every symbol partition, and wait until it is settled.
 
-    All partitions are checked before anything is published. Raises ConfigError as `plan_start` does, and
-    UnreachableError if the sequencer does not respond.
+    Return whether the venue is new: its log had no reference data. All partitions are checked before anything is
+    published. Raises ConfigError as `plan_start` does, and UnreachableError if the sequencer does not respond.
     """
     async with operator_peer(venue, data_dir) as peer:
         published = await lock_published(venue, peer, venue.symbol_partitions)
         plan = plan_start(venue, published, defer_changes)
         missing = {name: [*records, *plan.takeovers.get(name, ())] for name, records in plan.records.items()}
         ledger = await read_ledger_records(venue, peer)
+        is_new = not ledger and not any(published.records.values())
         assets = await find_missing_assets(venue, data_dir, ledger, plan.listings.values())
         await publish_ledger_records(peer, [*missing_limits(venue, ledger), *assets])
         await copy_kill_switches(peer, published.records)
@@ -74,6 +75,7 @@ async def publish_reference_data(venue: Venue, data_dir: Path, defer_changes: bo
     for table in venue.instruments:
         if published.is_moving(table.symbol):
             log.warning("instrument is not listed until a reload completes its move", symbol=table.symbol)
+    return is_new
 
 
 async def _halt_additions_after_loss(peer: OperatorPeer, published: Mapping[str, Sequence[RefdataRecord]]) -> None:

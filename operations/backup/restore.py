@@ -13,7 +13,7 @@ from operations.config.process_plan import sequencer_dir
 from operations.config.venue import Venue
 from operations.errors import CheckFailedError, ConfigErrors, UsageError
 from operations.history.record_text import time_text
-from operations.supervisor.data_directory import BACKUP_MARKER, RESTORE_MARKER, is_backup, prepare_data_dir
+from operations.supervisor.data_directory import BACKUP_MARKER, RESTORE_MARKER, check_outside_backups, prepare_data_dir
 from operations.supervisor.node import lock_data_dir
 
 
@@ -28,8 +28,7 @@ def restore_backup(venue: Venue, backup: Path, data_dir: Path, attribution: Attr
     _check_config(venue, backup, manifest)
     if time.time_ns() <= manifest.last_time:  # new ids are derived from the clock
         raise UsageError(f"{backup}: ends at {time_text(manifest.last_time)}, which is ahead of the clock; correct it")
-    if any(map(is_backup, (data_dir, *data_dir.resolve().parents))):
-        raise UsageError(f"--data {data_dir}: is in a backup; choose another directory")
+    check_outside_backups(data_dir)
     marker = data_dir / RESTORE_MARKER
     sequencers = [sequencer_dir(venue, data_dir, process.name) for process in venue.processes_in_family("sequencer")]
     with lock_data_dir(data_dir):

@@ -55,7 +55,7 @@ from operations.cli.parameters import (
 )
 from operations.cli.replay_command import replay
 from operations.cli.reporting_commands import export, surveillance
-from operations.cli.venue_command import run
+from operations.cli.venue_command import describe_data, run
 from operations.config.loader import load_venue
 from operations.config.process_plan import OPERATOR, default_data_dir, entry_module, plan_processes, run_dir
 from operations.config.venue import BOTS, Venue
@@ -134,8 +134,9 @@ def process(
     data_dir = prepare_data_dir(venue, data, venue.processes[name].node if name in venue.processes else None)
     if name == OPERATOR:
         set_up_logging(OPERATOR)
-        uvloop.run(publish_reference_data(venue, data_dir, defer_changes))
+        is_new = uvloop.run(publish_reference_data(venue, data_dir, defer_changes))
         uvloop.run(activate_installed(venue, data_dir))
+        print(*describe_data(venue, data_dir, is_new), sep="\n")
         return
     if defer_changes:
         raise UsageError(f"--defer-changes: applies only to the process {OPERATOR}")

@@ -6,7 +6,7 @@ import uvloop
 
 from exchange.telemetry.log import hide_routine_events, set_up_logging
 from operations.cli.parameters import Bots, Config, Data, Host, Node, PlainTcp, PortBase
-from operations.cli.venue_command import list_endpoints, print_banner
+from operations.cli.venue_command import describe_data, list_endpoints, print_banner
 from operations.config.loader import load_venue
 from operations.config.process_plan import join_address
 from operations.errors import UsageError
@@ -18,7 +18,7 @@ from operations.supervisor.local_cluster import (
     run_local_cluster,
     server_process_name,
 )
-from operations.supervisor.nats_server import find_server, write_server_config
+from operations.supervisor.nats_server import STORE, find_server, write_server_config
 
 
 def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, bots: Bots = False) -> None:
@@ -33,6 +33,7 @@ def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, b
     program = find_server()
     data_dir = prepare_data_dir(venue, data)
     bot_plan = launch.plan_bots(venue, data_dir) if bots else None
+    is_new = not any((data_dir / node / STORE).exists() for node in venue.server_nodes)
 
     def announce(pids: Mapping[str, int]) -> None:
         lines = list_endpoints(venue, None, bots)
@@ -42,7 +43,7 @@ def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, b
                 lines[-1] += (
                     f", NATS server pid {pids[server_process_name(name)]} on {join_address(node.host, node.nats_port)}"
                 )
-        lines += [f"  NATS             {program}", f"  data             {data_dir.resolve()}"]
+        lines += [f"  NATS             {program}", *describe_data(venue, data_dir, is_new)]
         lines += [f"To watch a failover, kill -9 a node, its server or both. They restart after {RESTART_DELAY_S} s."]
         print_banner(venue.name, lines)
 

@@ -22,7 +22,10 @@ DeferChanges = Annotated[
     bool,
     typer.Option("--defer-changes", help="Keep the published instruments and day end until `ordinal admin reload`."),
 ]
-Data = Annotated[Path | None, typer.Option("--data", help="Data directory. Default: ./data/<name of the config>.")]
+Data = Annotated[
+    Path | None,
+    typer.Option("--data", help="Data directory. Default: data/NAME next to NAME.toml, or next to config/."),
+]
 PortBase = Annotated[int | None, typer.Option("--port-base", help="Shift every port: with 9100, 9001 becomes 9101.")]
 Host = Annotated[str | None, typer.Option("--host", help="Listen address. Overrides the config.")]
 PlainTcp = Annotated[

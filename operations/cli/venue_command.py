@@ -2,6 +2,7 @@
 
 import errno
 import sys
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -48,10 +49,13 @@ def run(
         data_dir = prepare_data_dir(venue, data, node)
         bot_plan = launch.plan_bots(venue, data_dir, node) if bots else None
         name = venue.name if node is None else f"node {node} of {venue.name}"
-        lines = [*list_endpoints(venue, node, bots), f"  data             {data_dir.resolve()}"]
+
+        def announce(is_new: bool) -> None:
+            print_banner(name, [*list_endpoints(venue, node, bots), *describe_data(venue, data_dir, is_new)])
+
         hide_routine_events(True)
         set_up_logging(NODE if node is None else f"{NODE}-{node}")
-        uvloop.run(run_venue(venue, data_dir, lambda _: print_banner(name, lines), bot_plan, node, defer_changes))
+        uvloop.run(run_venue(venue, data_dir, announce, bot_plan, node, defer_changes))
     except CommandError as error:
         if sys.stdout.isatty() and not sys.stderr.isatty():  # stderr is redirected, so also show the error here
             print("\n".join(map(printable, error.lines)))
@@ -87,6 +91,13 @@ def list_endpoints(venue: Venue, node: str | None, bots: bool) -> list[str]:
     if bots:
         lines += [f"  bots             trading {', '.join(table.symbol for table in venue.bot_instruments)}"]
     return lines
+
+
+def describe_data(venue: Venue, data_dir: Path, is_new: bool) -> list[str]:
+    """Return the banner's lines that name the data directory, and say whether the venue is new or continues."""
+    source = "the log in this directory" if venue.jetstream is None else "the cluster's log"
+    history = "NEW VENUE: no earlier log was found, so IDs start again" if is_new else f"continued from {source}"
+    return [f"  data             {data_dir.resolve()}", f"  history          {history}"]
 
 
 def print_banner(name: str, lines: list[str]) -> None:

@@ -85,6 +85,8 @@ def load_venue(
     config, and the TLS files need not exist.
     """
     text = add_standard_layout(_parse(file))
+    if file.is_symlink():  # a config must mean the same under every name, so its paths are relative to the target
+        file = file.resolve()
     errors = ConfigErrors(file)
     venue = _read_tables(text, errors)
     if venue is not None and venue.tls is not None and not is_backup:

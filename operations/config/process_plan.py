@@ -53,8 +53,13 @@ _ENTRY_MODULES = {
 
 
 def default_data_dir(config: Path) -> Path:
-    """Return the data directory to use without `--data`."""
-    return Path("data") / config.stem
+    """Return the data directory to use without `--data`. It does not depend on the working directory.
+
+    It is `data/NAME` next to the config `NAME.toml`, or next to the config's directory if that is named `config`.
+    """
+    file = config.resolve()
+    root = file.parent.parent if file.parent.name == "config" else file.parent
+    return root / "data" / file.stem
 
 
 def run_dir(data_dir: Path) -> Path:

@@ -33,10 +33,16 @@ def is_backup(directory: Path) -> bool:
     return os.path.exists(directory / BACKUP_MARKER)  # noqa: PTH110 - Path.exists raises for an unreadable directory
 
 
+def check_outside_backups(data_dir: Path) -> None:
+    """Raise UsageError if a directory is a backup or lies in one, as the default of a backup's own config does."""
+    if any(map(is_backup, (data_dir, *data_dir.resolve().parents))):
+        raise UsageError(f"--data {data_dir}: is in a backup; choose another directory")
+
+
 def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -> Path:
     """Return `data` or the default directory, which has a subdirectory per node, and mark it as the engine's.
 
-    Raises UsageError if the directory belongs to the other engine, is a backup, is partly restored, or is not writable.
+    Raises UsageError if the directory belongs to the other engine, is in a backup, is partly restored, or is read-only.
     """
     if data is None:
         default = prepare_data_dir(venue, default_data_dir(venue.file))
@@ -47,6 +53,7 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
             raise UsageError(f"--data {data}: belongs to the {JETSTREAM} engine, but {venue.file} uses local; {remedy}")
         if is_backup(data):
             raise UsageError(f"--data {data}: is a backup, and would issue ids again; use ordinal restore")
+        check_outside_backups(data)
         if os.path.exists(data / RESTORE_MARKER):  # noqa: PTH110
             raise UsageError(f"--data {data}: its restore was interrupted; repeat ordinal restore")
         return data

@@ -51,12 +51,14 @@ _POLL_S = 0.25
 async def run_venue(
     venue: Venue,
     data_dir: Path,
-    announce: Callable[[Venue], None],
+    announce: Callable[[bool], None],
     bots: BotPlan | None = None,
     node: str | None = None,
     defer_changes: bool = False,
 ) -> None:
     """Run the venue until SIGTERM, SIGINT or SIGHUP. Once every process is ready, start `bots` and call `announce`.
+
+    `announce` receives whether this start has created the venue.
 
     On JetStream, run only the processes of `node`. Raises UsageError if `data_dir`, a port or `node` is in use or the
     reference data was changed, CheckFailedError if a process fails during start-up, and UnreachableError if the NATS
@@ -195,7 +197,7 @@ class _Node:
         policy, reason_path = RestartPolicy(limits.crashes_per_minute), plan.status_path.with_suffix(".reason")
         return SupervisedProcess(BOTS, command, plan.status_path, reason_path, policy, limits.hang_timeout_s)
 
-    async def run(self, announce: Callable[[Venue], None]) -> None:
+    async def run(self, announce: Callable[[bool], None]) -> None:
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._on_signal)
@@ -237,25 +239,29 @@ class _Node:
             self._force_stop.set()  # a second signal skips the grace period
         self._stop_requested.set()
 
-    async def _open(self, announce: Callable[[Venue], None]) -> None:
+    async def _open(self, announce: Callable[[bool], None]) -> None:
+        is_new = False
         for group in self._group_by_rank(start_rank):
             family = self._configs[group[0].name].family
             if family == INDEXER:
-                await self._join_cluster(group[0])
+                is_new |= await self._join_cluster(group[0])
                 continue
             await asyncio.gather(*(self._start(process) for process in group))
             if family == "sequencer":
-                await publish_reference_data(self._venue, self._data_dir, self._defer_changes)
+                is_new |= await publish_reference_data(self._venue, self._data_dir, self._defer_changes)
                 await activate_installed(self._venue, self._data_dir)
         self._is_open = True
-        self._log.info("venue open", data=str(self._data_dir))
+        self._log.info("venue open", data=str(self._data_dir), new=is_new)
         hide_routine_events(False)
         if self._bots is not None:
             self._tasks.append(asyncio.ensure_future(self._bots.keep_running()))
-        announce(self._venue)
+        announce(is_new)
 
-    async def _join_cluster(self, indexer: SupervisedProcess) -> None:
-        """Wait for the logs, then publish the reference data and the activations that no other node has published."""
+    async def _join_cluster(self, indexer: SupervisedProcess) -> bool:
+        """Wait for the logs, then publish the reference data and the activations that no other node has published.
+
+        Return whether this node has created the venue.
+        """
         wait_s = self._venue.limits.select(SupervisionLimits).cluster_wait_s
         try:
             async with asyncio.timeout(wait_s):
@@ -265,10 +271,11 @@ class _Node:
             message = f"the NATS cluster is unavailable after {wait_s} s (cluster_wait_s): {reason}"
             raise UnreachableError(f"{self._venue.file}: {message}; start its servers") from None
         deadline = time.monotonic() + wait_s
+        is_new = False
         while True:
             try:
                 # Both steps claim their streams before reading them, so concurrent nodes take turns.
-                await publish_reference_data(self._venue, self._data_dir, self._defer_changes)
+                is_new |= await publish_reference_data(self._venue, self._data_dir, self._defer_changes)
                 # A restarted node must not replace the version that the replicas on other nodes are running.
                 await activate_installed(self._venue, self._data_dir, only_new=True)
             except (UnreachableError, CheckFailedError) as error:
@@ -278,7 +285,7 @@ class _Node:
                 self._log.warning("start-up delayed", reason=error.lines[0])  # by an election, or by another node
                 await asyncio.sleep(_POLL_S)
             else:
-                return
+                return is_new
 
     async def _start_added_processes(self) -> None:
         """Start the processes that a reload adds, in the usual start order."""

@@ -1,5 +1,6 @@
 """Loading a drop-copy config, and the reset calendar."""
 
+from contextlib import closing
 from datetime import datetime
 from decimal import Decimal
 
@@ -7,6 +8,7 @@ import pytest
 
 from backoffice.config.calendar import SECOND, ResetCalendar
 from backoffice.config.loader import load_config
+from backoffice.database.store import Database
 from backoffice.errors import InvalidInputError
 from tests.backoffice.rig import CONFIG, NOW, make_config
 
@@ -15,6 +17,29 @@ def test_a_config_overrides_single_keys_of_its_profile():
     profile = make_config(profile={"name": "shared-exec-ids", "reset": {"time": "17:30"}}).profile
     assert (profile.exec_ids, profile.gap_fills_only_admin) == ("reused", False)
     assert (profile.reset.days, str(profile.reset.time)) == (("friday",), "17:30:00")
+
+
+@pytest.mark.parametrize(
+    ("file", "configured", "override", "expected"),
+    [
+        ("a?%41/c.toml", None, None, "a?%41/data/c/dropcopy.db"),
+        ("a/config/c.toml", None, None, "a/data/c/dropcopy.db"),
+        ("a?%41/c.toml", "sqlite:///db/fills.db", None, "a?%41/db/fills.db"),
+        ("a/c.toml", "sqlite:///{tmp_path}/fills.db", None, "fills.db"),
+        ("a/c.toml", "sqlite:///fills.db", "sqlite:///other.db", "other.db"),
+    ],
+)
+def test_paths_are_relative_to_the_config(file, configured, override, expected, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    target = tmp_path / file
+    target.parent.mkdir(parents=True)
+    database = f'database = "{configured.format(tmp_path=tmp_path)}"\n' if configured else ""
+    target.write_text(database + CONFIG.read_text() + '[reporting]\ndirectory = "copy"\n')
+    (tmp_path / "link.toml").symlink_to(file)
+    for name in (target, tmp_path / "link.toml"):
+        config = load_config(name, {"database": override})
+        with closing(Database(config.database)) as opened:
+            assert (opened.file, config.reporting.directory) == (tmp_path / expected, target.with_name("copy"))
 
 
 def test_rates_are_read_exactly(tmp_path):

@@ -137,6 +137,19 @@ def test_venue_does_not_run_in_a_backup(ordinal: Command) -> None:
     assert ordinal("run", "venue.toml", "--data", "backup") == (
         2, "--data backup: is a backup, and would issue ids again; use ordinal restore\n",
     )  # fmt: skip
+    assert ordinal("run", "backup/config/venue.toml") == (
+        2, f"--data {Path.cwd()}/backup/data/venue: is in a backup; choose another directory\n",
+    )  # fmt: skip
+
+
+def test_backup_and_restore_follow_a_link_to_the_config(ordinal: Command, tmp_path: Path) -> None:
+    write_demo(tmp_path / "real", ('credentials = "demo.credentials.toml"', ""))
+    Path("real/demo.credentials.toml").rename("real/venue.credentials.toml")
+    Path("link.toml").symlink_to("real/venue.toml")
+    assert ordinal("restore", "link.toml", "backup")[0] == 0
+    assert Path("real/data/venue", SEGMENT).is_file()
+    assert ordinal("backup", "link.toml", "second")[0] == 0
+    assert sorted(file.name for file in Path("second/config").iterdir()) == ["venue.credentials.toml", "venue.toml"]
 
 
 def test_restore_overwrites_no_log(ordinal: Command, tmp_path: Path) -> None:

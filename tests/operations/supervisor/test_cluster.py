@@ -29,6 +29,7 @@ def test_trial_trades_across_nodes_and_stops_in_order(tmp_path: Path) -> None:
         assert re.findall(r"FIX order entry +(\S+)", venue.printed) == [f"127.0.0.1:{base + it}" for it in (1, 11)]
         pids = re.findall(r"pid (\d+)", venue.printed)
         assert len(pids) == 6
+        assert "history          NEW VENUE" in venue.printed
         wait_until_healthy(base + 82)
         assert trade(base + 1, "ACME-1", "sell ALFA 100 @ 10.50\n") == ["#1 accepted: sell 100 ALFA @ 10.50 day"]
         # The second order keeps the client connected until the fill has arrived.
@@ -50,6 +51,7 @@ def test_trial_trades_across_nodes_and_stops_in_order(tmp_path: Path) -> None:
         False,
         True,
     ]
+    assert sorted(event["new"] for event in venue.events() if event["event"] == "venue open") == [False, False, True]
 
 
 def test_trial_starts_nothing_if_a_server_port_is_taken(tmp_path: Path) -> None:

@@ -1,14 +1,20 @@
-"""Each node has its own data directory, and a directory belongs to one engine."""
+"""The config determines the data directory. Each node has its own, and a directory belongs to one engine."""
 
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+from bench.loopback_ports import free_port_base
+from bench.venue_config import PORT_OFFSETS
 from operations.cli.app import run_command
 from operations.config.loader import load_venue
+from operations.config.process_plan import default_data_dir
 from operations.supervisor.data_directory import prepare_data_dir
-from tests.operations.running_demo import ordinal
-from tests.operations.venues import CLUSTER, DEMO, write_cluster, write_demo
+from tests.operations.running_demo import ORDINAL, ordinal
+from tests.operations.venues import CLUSTER, CONFIGS, DEMO, write_cluster, write_demo
 
 REMEDY = "a venue cannot change its engine, so choose another directory"
 
@@ -18,6 +24,62 @@ def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.parametrize(
+    ("config", "expected"),
+    [
+        ("venue.toml", "data/venue"),
+        ("acme/other.toml", "acme/data/other"),
+        ("acme/config/venue.toml", "acme/data/venue"),
+        ("acme/config/../venue.toml", "acme/data/venue"),
+        ("link.toml", "acme/data/venue"),
+        ("linked/venue.toml", "acme/data/venue"),
+    ],
+)
+def test_default_directory_follows_the_config(config: str, expected: str, tmp_path: Path) -> None:
+    Path("acme/config").mkdir(parents=True)
+    Path("link.toml").symlink_to("acme/venue.toml")
+    Path("linked").symlink_to("acme/config")
+    assert default_data_dir(Path(config)) == tmp_path / expected
+
+
+def test_shipped_configs_keep_their_data_in_the_repository_root() -> None:
+    assert default_data_dir(CONFIGS / "demo.toml") == CONFIGS.parent.resolve() / "data/demo"
+
+
+@contextmanager
+def run_until_open(*arguments: str, cwd: Path) -> Iterator[list[str]]:
+    """Run a venue in the working directory `cwd`, and yield its banner's lines about the data."""
+    with subprocess.Popen([ORDINAL, "run", *arguments], cwd=cwd, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            banner = []
+            for line in process.stdout:
+                if line == "Ctrl-C stops it\n":
+                    break
+                banner.append(line.strip())
+            yield banner[-2:]
+        finally:
+            process.terminate()
+
+
+def test_venue_continues_from_any_working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    home, elsewhere = tmp_path / "home", tmp_path / "elsewhere"
+    config = write_demo(home)
+    ports = ("--port-base", str(free_port_base(PORT_OFFSETS)))
+    data = f"data             {home}/data/venue"
+    with run_until_open("venue.toml", *ports, cwd=home) as banner:
+        assert banner == [data, "history          NEW VENUE: no earlier log was found, so IDs start again"]
+    elsewhere.mkdir()
+    (elsewhere / "link.toml").symlink_to(config)
+    monkeypatch.chdir(elsewhere)
+    with run_until_open(str(config), *ports, cwd=elsewhere) as banner:
+        assert banner == [data, "history          continued from the log in this directory"]
+        assert run_command(["admin", "link.toml", "instrument", "halt", "ALFA", *ports]) == 0
+    monkeypatch.setenv("ORDINAL_CONFIG", "../home/venue.toml")
+    assert run_command(["book", "ALFA"]) == 0
+    assert run_command(["export", "--out", "day"]) == 0
+    assert sorted(path.name for path in elsewhere.iterdir()) == ["day", "link.toml"]
+
+
 @pytest.mark.parametrize("command", ["run --node n1", "run-cluster", "process gateway-1", "nats-config --node n1"])
 def test_local_data_is_rejected_after_the_config_changes_to_jetstream(
     command: str, capsys: pytest.CaptureFixture[str]
@@ -25,15 +87,15 @@ def test_local_data_is_rejected_after_the_config_changes_to_jetstream(
     Path("data/venue/log").mkdir(parents=True)
     name, *options = command.split()
     assert run_command([name, str(write_cluster(Path())), *options]) == 2
-    expected = f"--data data/venue: belongs to the local engine, but venue.toml uses jetstream; {REMEDY}\n"
-    assert capsys.readouterr().err == expected
+    expected = f"data/venue: belongs to the local engine, but venue.toml uses jetstream; {REMEDY}\n"
+    assert capsys.readouterr().err == f"--data {Path.cwd()}/{expected}"
 
 
 @pytest.mark.parametrize("command", ["run", "process sequencer", "run --data data/venue/n1"])
 def test_jetstream_data_is_rejected_after_the_config_changes_to_local(
     command: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert prepare_data_dir(load_venue(write_cluster(Path())), None, "n1") == Path("data/venue/n1")
+    assert prepare_data_dir(load_venue(write_cluster(Path())), None, "n1") == Path.cwd() / "data/venue/n1"
     name, *options = command.split()
     assert run_command([name, str(write_demo(Path())), *options]) == 2
     assert capsys.readouterr().err.endswith(f": belongs to the jetstream engine, but venue.toml uses local; {REMEDY}\n")

@@ -32,6 +32,7 @@ def test_a_venue_opens_prints_its_endpoints_and_stops_in_order(tmp_path: Path) -
         f"  health           http://127.0.0.1:{base + 80}/health/ready\n"
         f"  console          http://127.0.0.1:{base + 80}/\n"
         f"  data             {venue.data}\n"
+        "  history          NEW VENUE: no earlier log was found, so IDs start again\n"
         "Ctrl-C stops it\n"
     )
     started = [event["child"] for event in venue.events() if event["event"] == "process started"]
