@@ -214,7 +214,12 @@ class FixConnection(asyncio.Protocol):
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.remove(task)
-        error = None if task.cancelled() else task.exception()
+        try:
+            error = task.exception()
+        except asyncio.CancelledError:
+            # Raising it makes the task drop its traceback. Since Python 3.14, the frames of `asyncio.wait` in it refer
+            # back to the task, and a gateway has no garbage collector to free that cycle and this connection with it.
+            return
         if error is not None:
             self.failed(error)
 

@@ -33,6 +33,8 @@ class Api:
     def __init__(self, venue: LedgerVenue, stack: AsyncExitStack) -> None:
         self.venue = venue
         self._stack = stack
+        self._writers: list[asyncio.StreamWriter] = []
+        """Kept, because newer versions of Python close the connection of a writer that is no longer referenced."""
 
     def start(self, port: int = 0, tls: TlsEntry | None = None, **limits: int) -> None:
         config_path = write_process_config(observer_config(demo_venue(), self.venue.directory))
@@ -58,6 +60,7 @@ class Api:
 
     async def send(self, data: bytes) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         reader, writer = await asyncio.open_connection("127.0.0.1", self.port)
+        self._writers.append(writer)
         self._stack.callback(writer.transport.abort)
         writer.write(data)
         return reader, writer
