@@ -216,7 +216,7 @@ class MarketDataDecoder:
             self._emit(TradingDayStarted(now))
 
     def _on_tape(self, record: TapePayload) -> None:
-        was_expected, self._private.expects_more = self._private.expects_more, False
+        self._private.expects_more = False
         if record.cause != self._awaited.cause:  # nothing is still awaited, unless a tape record was skipped
             self._awaited = _Awaited(record.cause)
         if isinstance(record, _BookRecord):
@@ -225,8 +225,7 @@ class MarketDataDecoder:
                 self._on_book_record(instrument, record)
                 return
         if isinstance(record, InstrumentStateChanged) and record.symbol in self.state.instruments:
-            # The remainder of the order that starts a volatility auction belongs to the same event.
-            self._private.expects_more = was_expected and record.phase is TradingPhase.VOLATILITY_AUCTION
+            self._awaited.orders.clear()  # the order that starts a volatility auction may join it undisplayed
             if not self._awaited.phase:
                 self._end_event(record.transact_time)
             self._emit(PhaseChanged(record.symbol, record.cause, record.transact_time, record.phase))

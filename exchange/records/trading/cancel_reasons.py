@@ -11,7 +11,7 @@ class CancelReason(IntEnum):
     IMMEDIATE_REMAINDER = 2
     """The unfilled remainder of an immediate-or-cancel order."""
     MARKET_REMAINDER = 3
-    """The unfilled remainder of a market order. Market orders never rest."""
+    """The unfilled remainder of a market order. Market orders rest only in an auction."""
     FILL_OR_KILL = 4
     """A fill-or-kill order that could not be filled completely. It has no fills."""
     OPERATOR = 5
@@ -28,6 +28,8 @@ class CancelReason(IntEnum):
     """The order was valid only for an auction, which has ended."""
     STOP_OUTSIDE_BAND = 11
     """The limit price of a stop-limit order was outside the price band when the order was triggered."""
+    AUCTION_NOT_STARTED = 12
+    """The order could trade further only in a volatility auction, which it may not start."""
     INSTRUMENT_CHANGED = 60
     """The operator changed the instrument's tick size, lot size or assets."""
     DELISTED = 61

@@ -20,11 +20,22 @@ BASIS_POINTS = 10_000
 """100%, in basis points."""
 
 
+class Starter(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The order that started a volatility auction on the trading day `date`, which is a number YYYYMMDD."""
+
+    participant: str
+    cl_ord_id: str
+    date: int
+    met_own_order: bool
+    """Whether the best opposite order was the same participant's."""
+
+
 class Auction(msgspec.Struct, gc=False):
     """An auction in progress. `end` is its time limit in nanoseconds UTC, and `indicated` its last published price."""
 
     end: int | None = None
     indicated: AuctionPrice | None = None
+    starter: Starter | None = None
 
 
 class Instrument:
@@ -34,6 +45,7 @@ class Instrument:
         "auction",
         "band_center",
         "band_start",
+        "barred",
         "base_asset",
         "book",
         "has_auction_orders",
@@ -82,6 +94,8 @@ class Instrument:
         self.reference_price: int | None = None
         """The configured reference price, in ticks."""
         self.volatility_auction_s: int | None = None
+        self.barred: dict[str, int] = {}
+        """The trading day, as YYYYMMDD, on which a participant may start no further volatility auction."""
         self.waiting = WaitingOrders()
         self.has_stops = False
         """False only if no stop has yet to execute. Derived, for speed."""
@@ -93,7 +107,7 @@ class Instrument:
         self.auction: Auction | None = None
         """None unless the phase is an auction."""
         self.has_auction_orders = False
-        """False only if the book holds no at-the-opening or at-the-close order. Derived, for speed."""
+        """False only if the book holds no market, at-the-opening or at-the-close order. Derived, for speed."""
         self.book = book = Book()
         sides = {_BUY: (book.bids, book.asks), _SELL: (book.asks, book.bids)}
         self.sides = {side: sides[book_side] for side, book_side in BOOK_SIDES.items()}

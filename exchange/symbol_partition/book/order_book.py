@@ -26,7 +26,7 @@ FILL_OR_KILL_LEVELS = 1_000
 class Order:
     """An accepted order. `position` is the log position of the record that entered it, and forms the OrderID.
 
-    `price` is the limit in ticks: for a stop order that of its price protection, and 0 if there is none. `leaves` is
+    `price` is the limit in ticks: for a stop or market order its price bound, and 0 if there is none. `leaves` is
     the unfilled lots, and `notional` the sum of price times quantity over its fills. While the order rests, only the
     book may change these.
     """
@@ -295,6 +295,10 @@ class BookSide:
                 best = ladder.last_run
             if not quantity or not best or (limit is not None and best[-1] < sign * limit):
                 return fills
+
+    def is_within(self, price: int, limit: int | None) -> bool:
+        """Return whether an incoming order with this limit, or None for any, accepts a price of this side."""
+        return limit is None or self.sign * price >= self.sign * limit
 
     def best(self) -> int | None:
         """Return the best price in ticks, or None if this side is empty."""

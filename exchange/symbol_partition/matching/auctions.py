@@ -1,20 +1,20 @@
 """The uncross and the indicative price of one instrument (docs/members/rules.md, auctions)."""
 
-from collections.abc import Container
-
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.symbol_partition.auction_price import AuctionPrice, Interest, find_auction_price
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import BookSide, Order
 from exchange.symbol_partition.matching.executor import Executor
+from exchange.symbol_partition.matching.market import Market
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
-from exchange.symbol_partition.order_rules import AT_THE_CLOSE, AT_THE_OPENING
+from exchange.symbol_partition.matching.volatility import update_bars
+from exchange.symbol_partition.order_rules import AT_THE_CLOSE, AT_THE_OPENING, MARKET
 
 
-def uncross(instrument: Instrument, executor: Executor) -> int | None:
+def uncross(market: Market, instrument: Instrument, executor: Executor) -> int | None:
     """Execute the collected orders and cancel those that cannot rest. Return the price, or None if nothing traded."""
     book, waiting = instrument.book, instrument.waiting
-    outcome = _find_outcome(instrument)
+    outcome, has_two_parties = _find_outcome(instrument), False
     if outcome is not None:
         price, volume, _ = outcome
         buy = sell = None
@@ -24,11 +24,13 @@ def uncross(instrument: Instrument, executor: Executor) -> int | None:
             assert buy is not None and sell is not None
             lots = min(buy.leaves, sell.leaves)
             executor.trade_in_auction(instrument, buy, sell, price, lots)
+            has_two_parties |= buy.participant != sell.participant
             volume -= lots
         for order in (buy, sell):  # all earlier orders are filled
             if order is not None and order.leaves and order.max_floor:
                 executor.show_full_peak(order)
-    for order in _find_in_book(instrument, (AT_THE_OPENING, AT_THE_CLOSE)) + _list_market_orders(instrument):
+    update_bars(market, instrument, has_two_parties)
+    for order in _list_collected(instrument):
         executor.cancel(order, CancelReason.AUCTION_REMAINDER)
     instrument.has_auction_orders = False
     return None if outcome is None else outcome.price
@@ -36,9 +38,9 @@ def uncross(instrument: Instrument, executor: Executor) -> int | None:
 
 def cancel_collected(instrument: Instrument, time_in_force: int, executor: Executor) -> None:
     """Cancel the at-the-opening or at-the-close orders that were collected for an auction that had no uncross."""
-    market_orders = [it for it in _list_market_orders(instrument) if it.attributes.time_in_force == time_in_force]
-    for order in _find_in_book(instrument, (time_in_force,)) + market_orders:
-        executor.cancel(order, CancelReason.AUCTION_REMAINDER)
+    for order in _list_collected(instrument):
+        if order.attributes.time_in_force == time_in_force:
+            executor.cancel(order, CancelReason.AUCTION_REMAINDER)
 
 
 def indicate(instrument: Instrument, tape: TapeWriter) -> None:
@@ -78,11 +80,12 @@ def _count_lots(side: BookSide) -> int:
     return sum(level.lots for level in side.levels())
 
 
-def _find_in_book(instrument: Instrument, times_in_force: Container[int]) -> list[Order]:
-    orders = instrument.book.orders() if instrument.has_auction_orders else ()
-    return [order for order in orders if order.attributes.time_in_force in times_in_force]
-
-
-def _list_market_orders(instrument: Instrument) -> list[Order]:
-    waiting = instrument.waiting
-    return sorted([*waiting.market_buys.orders(), *waiting.market_sells.orders()], key=lambda order: order.position)
+def _list_collected(instrument: Instrument) -> list[Order]:
+    """Return the orders that last only for the auction: those in the book, then the market orders outside it."""
+    in_book = [
+        order
+        for order in (instrument.book.orders() if instrument.has_auction_orders else ())
+        if order.attributes.order_type == MARKET or order.attributes.time_in_force in (AT_THE_OPENING, AT_THE_CLOSE)
+    ]
+    outside = [*instrument.waiting.market_buys.orders(), *instrument.waiting.market_sells.orders()]
+    return in_book + sorted(outside, key=lambda order: order.position)

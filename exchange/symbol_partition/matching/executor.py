@@ -8,17 +8,19 @@ from collections.abc import Sequence
 from msgspec import structs
 from msgspec.structs import force_setattr
 
+from exchange.records.codec import MAX_INT
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, SelfTradeMode
 from exchange.records.trading.trade_tape import AuctionTrade, Requester, TradingPhase
+from exchange.symbol_partition.acceptance import IMMEDIATE
 from exchange.symbol_partition.book.instrument import Instrument
 from exchange.symbol_partition.book.order_book import BookSide, MakerFill, Order
 from exchange.symbol_partition.book.waiting_orders import OrderQueue
 from exchange.symbol_partition.matching.market import Market
 from exchange.symbol_partition.matching.price_protection import find_price_bound
-from exchange.symbol_partition.matching.self_trade import can_fill, find_mode, has_same_owner
+from exchange.symbol_partition.matching.self_trade import can_fill, find_mode, has_same_owner, list_own_orders
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
-from exchange.symbol_partition.matching.volatility import interrupt_if_crossing, restrict_to_band
+from exchange.symbol_partition.matching.volatility import may_start_auction, restrict_to_band, start_auction
 from exchange.symbol_partition.order_rules import (
     AT_THE_CLOSE,
     FILL_OR_KILL,
@@ -36,7 +38,7 @@ MAX_STOPS_PER_RECORD = 1_000
 """The maximum number of triggered stops that one input record executes. The rest stay queued."""
 
 SCANNING_STOP_WEIGHT = 20
-"""The number of stops that one counts as if its FOK or MinQty check may visit every resting order."""
+"""The number of stops that one counts as if its self-trade prevention may visit every resting order."""
 
 MAX_REFILLS = 100
 """The number of iceberg refills in one input record after which orders trade with hidden quantity directly."""
@@ -72,22 +74,21 @@ class Executor:
                 self.rest(instrument, order)
                 return
         if instrument.phase is not _CONTINUOUS or time_in_force == AT_THE_CLOSE:
-            self.rest(instrument, order)
+            if _can_join_auction(attributes):
+                self.rest(instrument, order)
+            else:  # a triggered stop, because such an order is otherwise rejected
+                self._cancel_remainder(order, _find_shortfall_reason(attributes))
             return
         _, opposite = instrument.sides[attributes.side]
-        own_limit = limit
-        if instrument.volatility_auction_s:
-            limit = restrict_to_band(instrument, opposite, limit)
-        if time_in_force == FILL_OR_KILL and not can_fill(order, opposite, limit, order.leaves):
-            self._cancel_remainder(order, CancelReason.FILL_OR_KILL)
-            return
+        band_limit = restrict_to_band(instrument, opposite, limit) if instrument.volatility_auction_s else limit
         options, traded = attributes.options, 0
-        if options is None and not opposite.icebergs:
-            if fills := opposite.match(limit, order.leaves):
-                self._apply_fills(instrument, order, fills)
-        elif options is not None and options.min_qty and not can_fill(order, opposite, limit, options.min_qty):
-            self._cancel_remainder(order, CancelReason.MIN_QTY_NOT_MET)
+        minimum = order.leaves if time_in_force == FILL_OR_KILL else 0 if options is None else options.min_qty
+        if minimum and not can_fill(order, opposite, band_limit, min(minimum, order.leaves)):
+            self._cancel_remainder(order, _find_shortfall_reason(attributes))
             return
+        if options is None and not opposite.icebergs:
+            if fills := opposite.match(band_limit, order.leaves):
+                self._apply_fills(instrument, order, fills)
         else:
             cum_qty = order.cum_qty
             if not self._match_singly(instrument, order, opposite, limit):
@@ -95,10 +96,10 @@ class Executor:
             traded = order.cum_qty - cum_qty
         if not order.leaves:
             return
-        if instrument.volatility_auction_s:
-            interrupt_if_crossing(instrument, opposite, own_limit, self._tape)
-            self._market.add_deadline(0)
-        if attributes.order_type == MARKET:
+        interrupts = instrument.volatility_auction_s and _can_join_auction(attributes)
+        if interrupts and not self._interrupt_if_crossing(instrument, order, opposite, limit):
+            return
+        if attributes.order_type == MARKET and instrument.phase is _CONTINUOUS:
             self._cancel_remainder(order, CancelReason.MARKET_REMAINDER)
         elif time_in_force == IMMEDIATE_OR_CANCEL:
             self._cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
@@ -150,9 +151,11 @@ class Executor:
             instrument.has_stops = True
         elif attributes.time_in_force == AT_THE_CLOSE and instrument.phase is not TradingPhase.CLOSING_AUCTION:
             instrument.waiting.at_the_close.append(order)
-        elif attributes.order_type == MARKET:
+        elif not order.price:
             instrument.waiting.add_market_order(order)
         else:
+            if attributes.order_type == MARKET:  # it joins an auction with its price bound as its limit
+                instrument.has_auction_orders = True
             side, _ = instrument.sides[attributes.side]
             side.add(order)
             if max_floor := order.max_floor:
@@ -179,20 +182,20 @@ class Executor:
         self._tape.write_displayed(order)
 
     def run_stops(self, instrument: Instrument) -> None:
-        """In continuous trading, execute the triggered stops in order, including those that they trigger."""
+        """Execute the triggered stops in order, including those that they trigger. In an auction, they join it."""
+        if instrument.phase is not _CONTINUOUS and instrument.auction is None:
+            return
         self._reset_counts()
         triggered = instrument.waiting.triggered
-        while self._stops < MAX_STOPS_PER_RECORD and instrument.phase is _CONTINUOUS:
-            if (order := triggered.first()) is None:
-                break
-            self._stops += SCANNING_STOP_WEIGHT if _scans_orders(order) else 1
+        while self._stops < MAX_STOPS_PER_RECORD and (order := triggered.first()) is not None:
+            self._stops += SCANNING_STOP_WEIGHT if _scans_orders(order, instrument) else 1
             triggered.remove(order)
             self._market.reserve(order, order.leaves, 0)
             self._market.participants[order.participant].remove_live(order)
             order_type = MARKET if order.attributes.order_type == STOP else LIMIT
             order.attributes = structs.replace(order.attributes, order_type=order_type)
             self._tape.write_triggered(order)
-            if validate_market_state(order.attributes.price, instrument) is None:
+            if instrument.auction is not None or validate_market_state(order.attributes.price, instrument) is None:
                 self.execute(order)
             else:
                 self._cancel_remainder(order, CancelReason.STOP_OUTSIDE_BAND)
@@ -252,14 +255,17 @@ class Executor:
     def _match_singly(self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None) -> bool:
         """Match one resting order at a time, with refills and self-trade prevention. Return False if it cancels."""
         self._reset_counts()
-        mode, sign = find_mode(taker), opposite.sign
-        while taker.leaves and (maker := opposite.first()) is not None:
-            if limit is not None and sign * maker.price < sign * limit:
-                break
+        mode = find_mode(taker)
+        lowest, highest = 1, MAX_INT
+        if instrument.volatility_auction_s:  # the band as it is now, because each trade moves it
+            lowest, highest = instrument.lowest_price, instrument.highest_price
+        while taker.leaves and (maker := opposite.first()) is not None and opposite.is_within(maker.price, limit):
             if mode is not None and has_same_owner(taker, maker):
                 if not self._prevent_self_trade(taker, maker, mode):
                     return False
                 continue
+            if not lowest <= maker.price <= highest:
+                break
             displayed = maker.displayed
             lots = min(taker.leaves, displayed if self._refills < MAX_REFILLS else maker.leaves)
             self._apply_fills(instrument, taker, (opposite.fill(maker, maker.price, lots),))
@@ -269,6 +275,23 @@ class Executor:
                     self._refills += 1
                     opposite.remove(maker)
                     self.place(instrument, maker)
+        return True
+
+    def _interrupt_if_crossing(
+        self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None
+    ) -> bool:
+        """Start a volatility auction if only the band has stopped the order. Return False if it is canceled instead."""
+        maker = opposite.first()
+        if maker is None or not opposite.is_within(maker.price, limit):
+            return True
+        if not may_start_auction(self._market, instrument, taker, self._tape.now):
+            self._cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
+            return False
+        if (mode := find_mode(taker)) is not None:  # now, because the uncross prevents no self-trade
+            for own, ahead in list_own_orders(taker, opposite, limit):
+                if ahead < taker.leaves and not self._prevent_self_trade(taker, own, mode):
+                    return False
+        start_auction(self._market, instrument, taker, maker, self._tape)
         return True
 
     def _prevent_self_trade(self, taker: Order, maker: Order, mode: SelfTradeMode) -> bool:
@@ -337,11 +360,24 @@ class Executor:
         ids.remember(order.cl_ord_id, order.position, terminal_record, self._market.remembered_orders)
 
 
-def _scans_orders(order: Order) -> bool:
-    """Return whether an order has a minimum quantity that must be checked order by order instead of level by level."""
+def _scans_orders(order: Order, instrument: Instrument) -> bool:
+    """Return whether self-trade prevention may check ahead, for a minimum quantity or for a volatility auction."""
     options = order.attributes.options
     has_minimum = order.attributes.time_in_force == FILL_OR_KILL or (options is not None and options.min_qty > 0)
-    return has_minimum and find_mode(order) is not None
+    may_interrupt = instrument.volatility_auction_s is not None and instrument.phase is _CONTINUOUS
+    return (has_minimum or may_interrupt) and find_mode(order) is not None
+
+
+def _can_join_auction(attributes: OrderAttributes) -> bool:
+    return attributes.time_in_force not in IMMEDIATE and not (attributes.options and attributes.options.min_qty)
+
+
+def _find_shortfall_reason(attributes: OrderAttributes) -> CancelReason:
+    """Return the reason for canceling an IOC, FOK or MinQty order that cannot trade."""
+    if attributes.time_in_force == FILL_OR_KILL:
+        return CancelReason.FILL_OR_KILL
+    has_minimum = attributes.options is not None and attributes.options.min_qty > 0
+    return CancelReason.MIN_QTY_NOT_MET if has_minimum else CancelReason.IMMEDIATE_REMAINDER
 
 
 def _is_plain(attributes: OrderAttributes) -> bool:

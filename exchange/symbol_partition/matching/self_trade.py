@@ -6,7 +6,7 @@ from exchange.records.trading.order_entry import SelfTradeMode
 from exchange.symbol_partition.book.order_book import FILL_OR_KILL_LEVELS, BookSide, Order
 
 FILL_OR_KILL_ORDERS = 10_000
-"""The maximum number of resting orders checked for a FOK or MinQty order with self-trade prevention."""
+"""The maximum number of resting orders that self-trade prevention checks ahead: for FOK, MinQty or an auction."""
 
 
 def find_mode(taker: Order) -> SelfTradeMode | None:
@@ -26,6 +26,19 @@ def has_same_owner(taker: Order, maker: Order) -> bool:
     return ours.self_trade_id is None or (theirs is not None and theirs.self_trade_id == ours.self_trade_id)
 
 
+def list_own_orders(taker: Order, opposite: BookSide, limit: int | None) -> list[tuple[Order, int]]:
+    """Return the owner's orders that an incoming order could reach in an uncross, each with the others' lots ahead."""
+    own, ahead = [], 0
+    for maker in islice(opposite.orders(), FILL_OR_KILL_ORDERS):
+        if ahead >= taker.leaves or not opposite.is_within(maker.price, limit):
+            break
+        if has_same_owner(taker, maker):
+            own.append((maker, ahead))
+        else:
+            ahead += maker.leaves
+    return own
+
+
 def can_fill(taker: Order, opposite: BookSide, limit: int | None, quantity: int) -> bool:
     """Return whether an incoming order would trade `quantity` lots before self-trade prevention stops or reduces it."""
     mode = find_mode(taker)
@@ -33,7 +46,7 @@ def can_fill(taker: Order, opposite: BookSide, limit: int | None, quantity: int)
         return opposite.can_fill(limit, quantity)
     visits = FILL_OR_KILL_ORDERS
     for level in islice(opposite.levels(), FILL_OR_KILL_LEVELS):
-        if limit is not None and opposite.sign * level.price < opposite.sign * limit:
+        if not opposite.is_within(level.price, limit):
             break
         # A refill goes behind the owner's order, so hidden quantity counts only if the taker gets past that order.
         hidden, maker = 0, level.next

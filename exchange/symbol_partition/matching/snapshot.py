@@ -15,7 +15,7 @@ from exchange.records.trading.phases import Schedule
 from exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, ParticipantLimitsSet, Units
 from exchange.records.trading.trade_tape import Notional, TradingPhase, pack_notional
 from exchange.symbol_partition.auction_price import AuctionPrice
-from exchange.symbol_partition.book.instrument import Auction, Instrument
+from exchange.symbol_partition.book.instrument import Auction, Instrument, Starter
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.budgets import Budget, Budgets
 from exchange.symbol_partition.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
@@ -39,6 +39,7 @@ class OrderSnapshot(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fi
     attributes: OrderAttributes
     leaves: int
     notional: Notional
+    price: int
 
 
 class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -61,13 +62,15 @@ class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fiel
     """Price protection, reference price and volatility auction."""
     peaks: dict[int, int] = {}
     """The peak of each iceberg in the book, by order position."""
-    waiting: list[tuple[int, int, int, OrderSnapshot]] = []
-    """The orders outside the book, in queue order: (index of the queue, key in it, Order.price, order)."""
+    waiting: list[tuple[int, int, OrderSnapshot]] = []
+    """The orders outside the book, in queue order: (index of the queue, key in it, order)."""
     auction_end: int | None = None
     indicated: tuple[int, str, str] | None = None
     """The last indicative price. Its volume and surplus are decimal text, because they can exceed 64 bits."""
     prices_start: int = 0
     band_start: int = 0
+    starter: Starter | None = None
+    barred: dict[str, int] = {}
 
 
 class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -160,7 +163,7 @@ def _encode_state(market: Market) -> bytes:
 def _snapshot_order(order: Order) -> OrderSnapshot:
     return OrderSnapshot(
         order.participant, order.session, order.route, order.position, order.cl_ord_id, order.attributes, order.leaves,
-        pack_notional(order.notional),
+        pack_notional(order.notional), order.price,
     )  # fmt: skip
 
 
@@ -169,7 +172,7 @@ def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
     orders = [_snapshot_order(order) for order in book.orders()]
     peaks = dict(sorted((order.position, order.peak) for order in book.bids.icebergs | book.asks.icebergs))
     waiting = [
-        (index, order.level.price, order.price, _snapshot_order(order))
+        (index, order.level.price, _snapshot_order(order))
         for index, queue in enumerate(instrument.waiting.queues)
         for order in queue.orders()
     ]
@@ -183,6 +186,7 @@ def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
         None if instrument.original_units == instrument.units else instrument.original_units,
         instrument.last_trade_price, settings if any(settings) else None, peaks, waiting, auction.end, indicated,
         instrument.prices_start, instrument.band_start,
+        auction.starter, instrument.barred,
     )  # fmt: skip
 
 
@@ -193,6 +197,9 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
     instrument.enter_phase(state.phase, state.auction_end)
     if instrument.auction is not None and state.indicated is not None:
         instrument.auction.indicated = AuctionPrice(state.indicated[0], *map(int, state.indicated[1:]))
+    if instrument.auction is not None:
+        instrument.auction.starter = state.starter
+    instrument.barred = state.barred
     instrument.has_auction_orders = state.phase is not TradingPhase.CONTINUOUS
     if state.assets is not None:
         instrument.base_asset, instrument.quote_asset = state.assets
@@ -203,20 +210,20 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
     if state.price_settings is not None:
         instrument.protection, instrument.reference_price, instrument.volatility_auction_s = state.price_settings
     for saved in state.orders:
-        order = _restore_order(market, instrument, saved, saved.attributes.price or 0)
+        order = _restore_order(market, instrument, saved)
         side, _ = instrument.sides[order.attributes.side]
         side.add(order)
         if order.position in state.peaks:
             side.show(order, state.peaks[order.position])
-    for index, key, price, saved in state.waiting:
-        instrument.waiting.queues[index].append(_restore_order(market, instrument, saved, price), key)
+    for index, key, saved in state.waiting:
+        instrument.waiting.queues[index].append(_restore_order(market, instrument, saved), key)
     instrument.has_stops = instrument.waiting.has_stops()
 
 
-def _restore_order(market: Market, instrument: Instrument, saved: OrderSnapshot, price: int) -> Order:
+def _restore_order(market: Market, instrument: Instrument, saved: OrderSnapshot) -> Order:
     structs.force_setattr(saved.attributes, "symbol", instrument.symbol)  # one string for all orders
     order = Order(saved.participant, saved.session, saved.route, saved.position, saved.cl_ord_id, saved.attributes)
-    order.price, order.leaves, order.notional = price, saved.leaves, int(saved.notional)
+    order.price, order.leaves, order.notional = saved.price, saved.leaves, int(saved.notional)
     market.participants[order.participant].add_live(order)
     market.reserve(order, 0, order.leaves)
     market.track_expiry(order)

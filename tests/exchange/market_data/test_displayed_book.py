@@ -47,7 +47,9 @@ class RandomMarket(Market):
         super().__init__()
         self.choice = random.Random(seed)
         self.trades: list[Trade] = []
-        options = InstrumentOptions(300, volatility_auction_s=1 if seed % 2 else None)
+        options = InstrumentOptions(
+            300, protection_ticks=5 if seed % 3 else None, volatility_auction_s=seed % 2 or None
+        )
         self.put("refdata", InstrumentAdded("ALFA", UNITS, 10_000, options=options))
         self.put("refdata", LimitSet("remembered_trades", 100))
         for participant in ("ACME", "BOLT"):

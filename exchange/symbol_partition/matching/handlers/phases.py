@@ -92,7 +92,7 @@ class PhaseHandler:
             # Otherwise one outlier trade would block orders at the true price (docs/members/rules.md, halts).
             instrument.lift_band(self._tape.cause)
         if phase is TradingPhase.CONTINUOUS or (phase is TradingPhase.CLOSED and instrument.phase.is_auction):
-            price = uncross(instrument, executor)
+            price = uncross(self._market, instrument, executor)
         elif phase.is_auction:
             is_closing = phase is TradingPhase.CLOSING_AUCTION
             cancel_collected(instrument, AT_THE_OPENING if is_closing else AT_THE_CLOSE, executor)
@@ -107,7 +107,7 @@ class PhaseHandler:
             while (order := waiting.at_the_close.first()) is not None:
                 waiting.at_the_close.remove(order)
                 executor.place(instrument, order)
-        elif phase is TradingPhase.CONTINUOUS and instrument.has_stops:
+        if instrument.has_stops:
             if price is not None:
                 waiting.trigger(price)
             executor.run_stops(instrument)

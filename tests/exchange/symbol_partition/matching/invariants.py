@@ -129,8 +129,9 @@ class ReportChecker:
         """Check that neither hidden quantity nor an untriggered stop is displayed."""
         reported = self.live(record)
         _, _, _, order_type, _, _, price, options = reported.attributes
-        assert order_type in (OrderType.LIMIT, OrderType.MARKET_TO_LIMIT)
-        assert (record.symbol, record.price) == (reported.symbol, price)
+        assert order_type not in TRIGGERED_TYPES
+        assert record.symbol == reported.symbol
+        assert record.price == price or (price is None and not self.is_continuous(record.symbol))
         assert 0 < record.quantity <= min(reported.leaves, (options and options.max_floor) or reported.leaves)
 
     def apply_restatement(self, record: OrderTriggered | OrderReduced) -> None:
@@ -138,7 +139,7 @@ class ReportChecker:
         reported = self.live(record)
         expected = list(reported.attributes)
         if isinstance(record, OrderTriggered):
-            assert self.is_continuous(reported.symbol)
+            assert self.is_continuous(reported.symbol) or self.phases[reported.symbol].is_auction
             expected[3] = TRIGGERED_TYPES[expected[3]]
         else:
             assert reported.traded < record.attributes.quantity < reported.quantity
@@ -246,7 +247,9 @@ def check_book(matcher: Matcher, reports: ReportChecker) -> None:
                 assert level.lots == sum(order.leaves for order in orders) > 0
             assert prices == sorted(set(prices), reverse=True)
             for order in side.orders():
-                assert order.price == order.attributes.price
+                assert order.price == order.attributes.price or (
+                    order.attributes.price is None and not reports.is_continuous(symbol)
+                )
                 assert order.attributes.order_type not in TRIGGERED_TYPES
         for order in instrument.orders():
             assert order.leaves > 0

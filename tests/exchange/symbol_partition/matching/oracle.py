@@ -509,6 +509,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if order.price is None:
             new.price = None
         if self.loses_priority(order, new):
+            new.book_price = None
+            new.stop_bound = None
             self.protect_stop(new)
         return new
 
@@ -622,7 +624,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         orders = []
         for symbol in self.instruments:
             for side in (BUY, SELL):
-                orders += sorted(self.queue(symbol, side), key=lambda order: (sign(side) * order.price, order.position))
+                orders += sorted(self.queue(symbol, side), key=lambda order: (sign(side) * order.limit, order.position))
             orders += self.outside_book(symbol)
         return orders
 

@@ -121,11 +121,9 @@ class SlowAuctions(SlowTrading):
         if phase == CLOSING_AUCTION:
             for order in sorted(self.live(instrument.symbol, Place.AWAITING_CLOSE), key=lambda order: order.priority):
                 tape += self.rest(order)
-        if phase == CONTINUOUS:
-            if price is not None:
-                self.trigger_stops(instrument, price)
-            tape += self.execute_stops(instrument)
-        return tape
+        if price is not None:
+            self.trigger_stops(instrument, price)
+        return tape + self.execute_stops(instrument)
 
     def cancel_remainders(
         self, instrument: SlowInstrument, times_in_force: tuple[int, ...], order_type: int | None = None
@@ -152,7 +150,7 @@ class SlowAuctions(SlowTrading):
             return price, min(demand, supply), demand - supply
 
         reference = instrument.reference_price
-        limits = {order.price for order in buys + sells} - {None}
+        limits = {order.limit for order in buys + sells} - {None}
         candidates = [at(price) for price in sorted(limits or {reference} - {None})]
         most = max((volume for _, volume, _ in candidates), default=0)
         if most == 0:
@@ -185,6 +183,12 @@ class SlowAuctions(SlowTrading):
             if order.leaves and order.terms.max_floor:
                 order.peak = order.terms.max_floor
                 tape.append(self.display(order))
+        if any(buy.participant != sell.participant for buy, sell in zip(traded[::2], traded[1::2], strict=True)):
+            self.bars = {bar: day for bar, day in self.bars.items() if bar[0] != instrument.symbol}
+        elif instrument.starter is not None:
+            order, cl_ord_id, met, day = instrument.starter
+            if met.participant == order.participant or not order.leaves or order.cl_ord_id != cl_ord_id:
+                self.bars[instrument.symbol, order.participant] = day
         return tape
 
     def publish_indications(self) -> list[Any]:

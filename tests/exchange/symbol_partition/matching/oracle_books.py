@@ -64,6 +64,8 @@ class SlowInstrument:
     """The trades since the band was last lifted."""
     ends_at: int | None = None
     indication: tuple[int | None, int, int] = NO_INDICATION
+    starter: "tuple[SlowOrder, str, SlowOrder, int] | None" = None
+    """The order that started the volatility auction, its ClOrdID then, the order that it met, and the trading day."""
 
     @property
     def halted(self) -> bool:
@@ -119,6 +121,8 @@ class SlowOrder:
     priority: int = 0
     place: Place = Place.INCOMING
     peak: int = 0
+    book_price: int | None = None
+    """The price bound with which a market order has joined an auction."""
     stop_bound: int | None = None
     """The bound that price protection gave to a stop order when it was entered or replaced."""
     fills: list[tuple[int, int]] = field(default_factory=list)
@@ -130,6 +134,10 @@ class SlowOrder:
     @property
     def terms(self) -> OrderOptions:
         return self.options or NO_TERMS
+
+    @property
+    def limit(self) -> int | None:
+        return self.price or self.book_price
 
     @property
     def cum_qty(self) -> int:
@@ -164,7 +172,7 @@ class SlowOrder:
 
     def accepts_price(self, price: int, limit: int | None = None) -> bool:
         """Return whether `price` is within the order's limit price or, if it has none, within `limit`."""
-        limit = limit if self.price is None else self.price
+        limit = self.limit or limit
         return limit is None or (price <= limit if self.side == BUY else price >= limit)
 
     def identity(self) -> tuple[Any, ...]:
@@ -259,7 +267,7 @@ class SlowBooks:
     def queue(self, symbol: str, side: int) -> list[SlowOrder]:
         """Return one side of the book in price-time priority."""
         resting = [order for order in self.live(symbol, Place.BOOK) if book_of(order) == (symbol, side)]
-        return sorted(resting, key=lambda order: (sign(side) * order.price, order.priority))
+        return sorted(resting, key=lambda order: (sign(side) * order.limit, order.priority))
 
     def opposite(self, order: SlowOrder) -> list[SlowOrder]:
         return self.queue(order.symbol, SELL if order.side == BUY else BUY)
@@ -276,7 +284,7 @@ class SlowBooks:
         order.place, order.priority = place, self.last_priority
 
     def display(self, order: SlowOrder) -> OrderDisplayed:
-        return OrderDisplayed(*self.head(), order.position, order.symbol, order.side, order.price, order.displayed)
+        return OrderDisplayed(*self.head(), order.position, order.symbol, order.side, order.limit, order.displayed)
 
     def mark_canceled(self, order: SlowOrder, requester: Requester | None, reason: CancelReason) -> OrderCanceled:
         order.terminal_status = CANCELED
@@ -305,7 +313,7 @@ class SlowBooks:
     def publish_phase(
         self, instrument: SlowInstrument, phase: TradingPhase, duration_s: int = 0
     ) -> InstrumentStateChanged:
-        instrument.phase, instrument.indication = phase, NO_INDICATION
+        instrument.phase, instrument.indication, instrument.starter = phase, NO_INDICATION, None
         instrument.ends_at = self.now + duration_s * SECOND if duration_s else None
         return InstrumentStateChanged(*self.head(), instrument.symbol, phase)
 

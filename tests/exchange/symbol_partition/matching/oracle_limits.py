@@ -65,8 +65,8 @@ class SlowLimits(SlowBooks):
 
     def credit_price(self, order: SlowOrder) -> int | None:
         """Return the price at which an order is checked, or None if it has no bound."""
-        if order.price is not None:
-            return order.price
+        if order.limit is not None:
+            return order.limit
         if order.order_type == STOP:
             return order.stop_bound
         return None if self.waits(order) else self.price_bound(order)
@@ -92,9 +92,9 @@ class SlowLimits(SlowBooks):
         limits, instrument = self.limits.get(order.participant), self.instruments[order.symbol]
         if limits and limits.max_notional is not None:
             makers = self.opposite(order)
-            price = order.price or order.terms.stop_price or (makers and makers[0].price) or instrument.reference_price
+            price = order.price or order.terms.stop_price or (makers and makers[0].limit) or instrument.reference_price
             if makers and order.side != BUY:
-                price = max(price, makers[0].price)
+                price = max(price, makers[0].limit)
             mantissa, decimals = limits.max_notional
             if value(order.units, price or 0, order.quantity) * 10**decimals > mantissa:
                 yield RejectReason.NOTIONAL_TOO_LARGE

@@ -9,11 +9,13 @@ from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.trade_tape import OrderReduced, OrderTriggered, Trade
 from tests.exchange.symbol_partition.matching.oracle_books import (
     AT_THE_CLOSE,
+    AUCTIONS,
     BUY,
     FILL_OR_KILL,
     IMMEDIATE_OR_CANCEL,
     LIMIT,
     MARKET,
+    SECOND,
     STOP,
     STOP_LIMIT,
     UNSOLICITED,
@@ -39,8 +41,14 @@ class SlowTrading(SlowLimits):
         """The number of stops that the current input has executed."""
         self.refills = 0
         """The number of refills that the current input has caused."""
+        self.bars: dict[tuple[str, str], int] = {}
+        """By symbol and participant, the trading day on which it may start no volatility auction."""
         self.reached: Counter[str] = Counter()
         """How often each rule applied that leaves no record of its own on the tape."""
+
+    def trade_date(self) -> int:
+        """Return the current trading day as the number YYYYMMDD."""
+        raise NotImplementedError
 
     def place_order(self, order: SlowOrder) -> list[Any]:
         """Process an accepted order, or one that a replace has cost its priority."""
@@ -57,7 +65,7 @@ class SlowTrading(SlowLimits):
 
     def rest(self, order: SlowOrder, traded: int = 0) -> list[Any]:
         """Put an order at the back of its queue. `traded` is the quantity that it has just traded on entry."""
-        if order.price is None:
+        if order.limit is None:
             self.move(order, Place.AUCTION_QUEUE)
             return []
         self.move(order, Place.BOOK)
@@ -72,24 +80,48 @@ class SlowTrading(SlowLimits):
         band = instrument.band if instrument.options.volatility_auction_s else None
         order.place, filled_before = Place.INCOMING, order.cum_qty
         is_fill_or_kill = order.time_in_force == FILL_OR_KILL
-        minimum = order.leaves if is_fill_or_kill else order.terms.min_qty
-        if minimum and self.count_tradable(order, bound, band) < minimum:
+        minimum = order.leaves if is_fill_or_kill else min(order.terms.min_qty, order.leaves)
+        in_auction = instrument.phase != TradingPhase.CONTINUOUS
+        if minimum and (in_auction or self.count_tradable(order, bound, band) < minimum):
             reason = CancelReason.FILL_OR_KILL if is_fill_or_kill else CancelReason.MIN_QTY_NOT_MET
             return [self.mark_canceled(order, UNSOLICITED, reason)]
-        tape = self.match(order, bound, band)
+        can_join = not minimum and order.time_in_force != IMMEDIATE_OR_CANCEL
+        if in_auction and not can_join:
+            return [self.mark_canceled(order, UNSOLICITED, CancelReason.IMMEDIATE_REMAINDER)]
+        tape = [] if in_auction else self.match(order, bound, band)
+        if order.leaves and can_join and not in_auction and self.reachable(order, bound, None):
+            tape += self.interrupt(order, bound)
         if order.leaves == 0:
             if order.terminal_status is None:
                 self.use(order.participant, order.cl_ord_id, order.position)
             return tape
-        if any(order.accepts_price(maker.price, bound) for maker in self.opposite(order)):
-            duration_s = instrument.options.volatility_auction_s
-            tape.append(self.publish_phase(instrument, TradingPhase.VOLATILITY_AUCTION, duration_s))
-        if order.order_type == MARKET:
+        if order.order_type == MARKET and instrument.phase != TradingPhase.CONTINUOUS:
+            order.book_price = bound
+            self.reached["market order joins" if bound is None else "bounded order joins"] += 1
+        elif order.order_type == MARKET:
             self.reached["price bound"] += bool(self.opposite(order))
             return [*tape, self.mark_canceled(order, UNSOLICITED, CancelReason.MARKET_REMAINDER)]
         if order.time_in_force == IMMEDIATE_OR_CANCEL:
             return [*tape, self.mark_canceled(order, UNSOLICITED, CancelReason.IMMEDIATE_REMAINDER)]
         return tape + self.rest(order, order.cum_qty - filled_before)
+
+    def interrupt(self, order: SlowOrder, bound: int | None) -> list[Any]:
+        """Start a volatility auction for an order that the band has stopped, or cancel the order."""
+        instrument, makers = self.instruments[order.symbol], self.reachable(order, bound, None)
+        duration_s = instrument.options.volatility_auction_s
+        is_barred = self.bars.get((order.symbol, order.participant)) == self.trade_date()
+        if is_barred or 0 < order.terms.expire_time <= self.now + duration_s * SECOND:
+            return [self.mark_canceled(order, UNSOLICITED, CancelReason.AUCTION_NOT_STARTED)]
+        tape, ahead = [], 0
+        for maker in makers[:FILL_OR_KILL_ORDERS] if prevention_of(order) else []:
+            if not is_own(order, maker):
+                ahead += maker.leaves
+            elif ahead < order.leaves:
+                tape += self.prevent(order, maker)
+        if order.leaves:
+            tape.append(self.publish_phase(instrument, TradingPhase.VOLATILITY_AUCTION, duration_s))
+            instrument.starter = order, order.cl_ord_id, makers[0], self.trade_date()
+        return tape
 
     def reachable(self, order: SlowOrder, bound: int | None, band: range | None) -> list[SlowOrder]:
         """Return the opposite orders up to the first whose price the order may not trade at."""
@@ -120,11 +152,13 @@ class SlowTrading(SlowLimits):
 
     def match(self, taker: SlowOrder, bound: int | None, band: range | None) -> list[Any]:
         tape: list[Any] = []
-        while taker.leaves and (makers := self.reachable(taker, bound, band)):
+        while taker.leaves and (makers := self.reachable(taker, bound, None)):
             maker = makers[0]
             if prevention_of(taker) and is_own(taker, maker):
                 tape += self.prevent(taker, maker)
                 continue
+            if band is not None and maker.price not in band:
+                break
             lots = min(taker.leaves, maker.displayed if self.refills < MAX_REFILLS else maker.leaves)
             self.reached["refill bound"] += lots > maker.displayed
             tape.append(self.fill(Trade, maker, taker, maker.price, lots))
@@ -165,13 +199,15 @@ class SlowTrading(SlowLimits):
 
     def execute_stops(self, instrument: SlowInstrument) -> list[Any]:
         tape: list[Any] = []
-        while instrument.phase == TradingPhase.CONTINUOUS and (queued := self.live(instrument.symbol, Place.TRIGGERED)):
+        is_open = instrument.phase in (TradingPhase.CONTINUOUS, *AUCTIONS)
+        while is_open and (queued := self.live(instrument.symbol, Place.TRIGGERED)):
             if self.stops_executed >= MAX_STOPS_PER_RECORD:
                 self.reached["stop bound"] += 1
                 break
             order = min(queued, key=lambda order: order.priority)
             has_minimum = order.time_in_force == FILL_OR_KILL or order.terms.min_qty
-            self.stops_executed += 20 if has_minimum and prevention_of(order) else 1
+            may_interrupt = instrument.options.volatility_auction_s and instrument.phase == TradingPhase.CONTINUOUS
+            self.stops_executed += 20 if (has_minimum or may_interrupt) and prevention_of(order) else 1
             order.order_type = MARKET if order.order_type == STOP else LIMIT
             tape.append(OrderTriggered(*self.report(order)))
             if order.price is not None and instrument.rejects_price(order.price):

@@ -137,6 +137,8 @@ class RandomProgram:
             self.steps[self.enter] = 400
         if self.steps[self.connect_or_disconnect]:
             self.steps[self.tick] = 20
+        self.is_volatile = self.one_in(4)
+        """Whether the band is so narrow that volatility auctions are frequent."""
         self.fencing_token = self.instance_id = 1
         self.spread = choice.choice((2, 4, 8))
         self.first_price = choice.choice((100, 100, 10, 2**62))  # four lots at 2**62 exceed 64 bits
@@ -526,6 +528,8 @@ class RandomProgram:
         return 0, "credit", GrantBudget("BOLT", asset, amount, SCALES[asset])
 
     def draw_instrument_options(self) -> InstrumentOptions:
+        if self.is_volatile:
+            return InstrumentOptions(100, protection_ticks=self.choice.choice((None, 15)), volatility_auction_s=2)
         return InstrumentOptions(
             self.choice.choice(BANDS),
             protection_ticks=self.choice.choice((None, None, 1, 3, 15)),

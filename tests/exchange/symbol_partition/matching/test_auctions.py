@@ -39,9 +39,7 @@ from exchange.records.trading.zone_offsets import UTC
 from tests.exchange.symbol_partition.tape import (
     BUY,
     DAY,
-    FOK,
     GTC,
-    IOC,
     SELL,
     UNITS,
     EmptyPartition,
@@ -226,29 +224,3 @@ def test_indicated_volume_can_exceed_64_bits() -> None:
     for number in range(10):
         venue.order(str(number), (BUY, SELL)[number % 2], 2**62, 1)
     assert venue.tick_at(1) == [f"indicated {5 * 2**62}@1 none 0"]
-
-
-def banded_venue() -> Venue:
-    """Return a venue whose band is 90 to 110."""
-    venue = Venue(price_band_bps=1_000, volatility_auction_s=HOUR)
-    venue.tick_at(1)
-    venue.order("X", BUY, 1, 100)
-    venue.order("Y", SELL, 1, 100)
-    return venue
-
-
-def test_order_beyond_the_band_starts_a_volatility_auction() -> None:
-    venue = banded_venue()
-    venue.order("A", SELL, 1, 110)
-    venue.order("B", SELL, 2, 115)
-    venue.order("S", BUY, 1, None, stop_price=110)
-    assert venue.order("C", BUY, 2, 120, FOK) == ["Accepted C", "FILL_OR_KILL C"]
-    assert venue.order("D", BUY, 2, 120) == ["Accepted D", "Trade A/D 1@110", "VOLATILITY_AUCTION", "displayed 1@120"]
-    assert venue.tick_at(1.5) == ["indicated 1@115 SELL 1"]
-    assert venue.tick_at(2.1) == ["AuctionTrade D/B 1@115", "CONTINUOUS", "Triggered S", "Trade B/S 1@115"]
-
-
-def test_resting_order_outside_the_band_does_not_trade_continuously() -> None:
-    venue = banded_venue()
-    venue.order("A", SELL, 1, 80)
-    assert venue.order("B", BUY, 1, 100, IOC) == ["Accepted B", "VOLATILITY_AUCTION", "IMMEDIATE_REMAINDER B"]

@@ -617,7 +617,7 @@ def test_unsupported_snapshot_format_is_rejected() -> None:
 
 
 def test_snapshot_layout_is_stable() -> None:
-    order = ("ACME", "ACME-1", b"57=DESK\x01", 3, "A1", (None, "ALFA", BUY, LIMIT, DAY, 10, 990, None), 6, 3960)
+    order = ("ACME", "ACME-1", b"57=DESK\x01", 3, "A1", (None, "ALFA", BUY, LIMIT, DAY, 10, 990, None), 6, 3960, 990)
     instrument = {"symbol": "ALFA", "units": UNITS, "max_order_qty": 1_000, "price_band": 150, "last_price": 990}
     connection = {"fencing_token": 1, "gateway": "gateway-1", "cancels": True, "connections": [(1, 2)]}
     expected = {

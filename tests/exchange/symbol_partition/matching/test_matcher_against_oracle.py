@@ -55,6 +55,7 @@ EXPECTED_OUTCOMES = (
     *map(repr, (*KINDS, *REJECTS, *CANCELS, *TradingPhase)),
     *(mode.name for mode in SelfTradeMode),
     "refill", "minimum with prevention", "price bound", "level bound", "order bound", "refill bound", "stop bound",
+    "market order joins", "bounded order joins",
 )  # fmt: skip
 
 
