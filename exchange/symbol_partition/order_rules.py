@@ -86,22 +86,22 @@ def validate_replace_attributes(
     price: int | None,
     quantity: int | None,
     instrument: Instrument,
-    live: OrderAttributes | None = None,
+    current: OrderAttributes | None = None,
 ) -> RejectReason | None:
     """Validate a replace for a known instrument. Return the reject reason, or None if it is valid.
 
-    `time_in_force`, `price` and `quantity` are None if unchanged. `live` holds the attributes of the order that the
-    request identifies, if it is live.
+    `time_in_force`, `price` and `quantity` are None if unchanged. `current` holds the attributes of the order that
+    the request identifies, if any.
     """
-    if live is None:
+    if current is None:
         if order_type == MARKET or order_type not in TIMES_IN_FORCE:
             return RejectReason.UNSUPPORTED_ORDER_TYPE
         if time_in_force is not None and time_in_force not in RESTING and time_in_force not in _AUCTION_ONLY:
             return RejectReason.UNSUPPORTED_TIME_IN_FORCE
-    elif order_type != live.order_type and (order_type, live.order_type) != (LIMIT, MARKET_TO_LIMIT):
+    elif order_type != current.order_type:
         return RejectReason.UNSUPPORTED_ORDER_TYPE
-    elif time_in_force not in (None, live.time_in_force) and (
-        time_in_force not in RESTING or live.time_in_force in _AUCTION_ONLY
+    elif time_in_force not in (None, current.time_in_force) and (
+        time_in_force not in RESTING or current.time_in_force in _AUCTION_ONLY
     ):
         return RejectReason.UNSUPPORTED_TIME_IN_FORCE
     # A value that the order keeps was validated on entry. One tick and one lot are always valid and stand in for it.

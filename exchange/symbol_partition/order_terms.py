@@ -2,7 +2,7 @@
 
 from msgspec import structs
 
-from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, Side
+from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, ReplaceOrder, Side
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import TradingPhase
 from exchange.symbol_partition.acceptance import IMMEDIATE, RESTING, validate_phase
@@ -20,6 +20,8 @@ from exchange.symbol_partition.order_rules import (
 
 NO_OPTIONS = OrderOptions()
 
+_TYPES_BEFORE_TRIGGER = {MARKET: STOP, LIMIT: STOP_LIMIT}
+
 
 def validate_terms(attributes: OrderAttributes, named: OrderOptions, now: int, today: int) -> RejectReason | None:
     """Check that an order's options fit its type and time in force. Return the reject reason, or None.
@@ -35,7 +37,7 @@ def validate_terms(attributes: OrderAttributes, named: OrderOptions, now: int, t
         return RejectReason.UNSUPPORTED_TERM
     if order_type == STOP_LIMIT and options.min_qty and time_in_force in RESTING:  # an IOC order that was replaced
         return RejectReason.UNSUPPORTED_TERM
-    if order_type in STOP_TYPES and options.min_qty > attributes.quantity:  # a replace can lower the quantity
+    if order_type in STOP_TYPES and named.min_qty > attributes.quantity:
         return RejectReason.UNSUPPORTED_TERM
     if bool(options.expire_time) + bool(options.expire_date) != (time_in_force == GOOD_TILL_DATE):
         return RejectReason.INVALID_EXPIRY
@@ -67,6 +69,27 @@ def validate_entry(attributes: OrderAttributes, instrument: Instrument) -> Rejec
         best = instrument.sides[attributes.side][1].best()
         return RejectReason.POST_ONLY_WOULD_TRADE if best is not None and sign * best <= sign * price else None
     return reason
+
+
+def drop_repeats(request: ReplaceOrder, current: OrderAttributes) -> ReplaceOrder:
+    """Return a replace without the values that the order already has, and with the order's type for a synonym.
+
+    Clients resend the whole order to change one field, and the other fields must not be checked as new instructions.
+    """
+    order_type, named, kept = request.order_type, request.options, current.options or NO_OPTIONS
+    is_original_type = kept.stop_price and order_type == _TYPES_BEFORE_TRIGGER.get(current.order_type)
+    if is_original_type or (order_type, current.order_type) == (LIMIT, MARKET_TO_LIMIT):
+        order_type = current.order_type
+    if named is not None:
+        changes = {field: value for field, value in structs.asdict(named).items() if value != getattr(kept, field)}
+        named = OrderOptions(**changes)
+    return structs.replace(
+        request,
+        order_type=order_type,
+        time_in_force=None if request.time_in_force == current.time_in_force else request.time_in_force,
+        quantity=None if request.quantity == current.quantity else request.quantity,
+        options=named,
+    )
 
 
 def merge_options(current: OrderOptions | None, named: OrderOptions | None, time_in_force: int) -> OrderOptions | None:

@@ -403,9 +403,11 @@ def _build_change_request(
     is_priced, is_plain = order_type in _PRICED_TYPES_IN_REPLACE, lacks_options(fields)
     _check_supported(fields, listing, is_priced, unsupported)
     instructions = None if is_plain else parse_instructions(fields)
-    price = listing.ticks[fields[b"44"]] if is_priced and b"44" in fields else None
+    # A market-to-limit order can be entered with Price(44)=0, which a replace then repeats.
+    has_price = is_priced and b"44" in fields and (order_type in _PRICED_TYPES or not ZERO.fullmatch(fields[b"44"]))
+    price = listing.ticks[fields[b"44"]] if has_price else None
     quantity = listing.lots[fields[b"38"]] if b"38" in fields else None
-    options = None if is_plain else listing.option_values.add_to(instructions, fields)
+    options = None if is_plain else listing.option_values.add_to(instructions, fields, is_replace=True)
     values = *shared, _get_text(fields, b"1"), side, order_type, time_in_force, quantity, price, options
     if listing.has_original_units and partition == listing.partition:  # OrderID(37) can name another partition
         return ReplaceOrder(*values)

@@ -73,9 +73,9 @@ class ValueParser:
         self._stop_prices = UnitParser(tick_mantissa, tick_decimals, STOP_PRICE_REJECTIONS)
         self._max_floors = UnitParser(lot_mantissa, lot_decimals, MAX_FLOOR_REJECTIONS)
 
-    def add_to(self, options: OrderOptions | None, fields: Fields) -> OrderOptions | None:
+    def add_to(self, options: OrderOptions | None, fields: Fields, is_replace: bool = False) -> OrderOptions | None:
         """Add these to the instructions of an otherwise valid order or replace. Raises InvalidRequestError."""
-        min_qty = self._parse_min_qty(fields) if b"110" in fields else 0
+        min_qty = self._parse_min_qty(fields, is_replace) if b"110" in fields else 0
         time = _parse_expire_time(fields[b"126"]) if b"126" in fields else 0
         date = _parse_expire_date(fields[b"432"]) if b"432" in fields else 0
         stop_price = self._parse_stop_price(fields) if b"99" in fields else 0
@@ -91,15 +91,17 @@ class ValueParser:
             max_floor=max_floor,
         )
 
-    def _parse_min_qty(self, fields: Fields) -> int:
+    def _parse_min_qty(self, fields: Fields, is_replace: bool) -> int:
         text = fields[b"110"]
         if ZERO.fullmatch(text):
             return 0
-        if fields[b"40"] in (b"2", b"4", b"K") and fields.get(b"59", b"0") in (b"0", b"1", b"6"):
+        # A replace may repeat the minimum of an untriggered stop, which only the matcher knows.
+        may_repeat = is_replace and fields[b"40"] in (b"3", b"4")
+        if not may_repeat and fields[b"40"] in (b"2", b"4", b"K") and fields.get(b"59", b"0") in (b"0", b"1", b"6"):
             # Smaller orders could not trade with a resting minimum, so the book could become crossed.
             raise _build_unsupported(b"MinQty(110)=%b on an order that can rest; omit it or send an IOC order", text)
         with suppress(InvalidRequestError):
-            if self._lots[text] <= self._lots[fields.get(b"38", text)]:
+            if may_repeat or self._lots[text] <= self._lots[fields.get(b"38", text)]:
                 return self._lots[text]
         raise _build_unsupported(b"MinQty(110)=%b; send a multiple of the lot size, at most OrderQty(38)", text)
 

@@ -64,6 +64,56 @@ def test_stop_limit_order_is_replaced_triggered_and_filled(market: Market) -> No
     ]
 
 
+@pytest.mark.parametrize("order_type", ["40=4|99=10|", "40=4|", "40=2|99=10.00|", "40=2|"])
+def test_triggered_stop_limit_order_is_replaced_by_either_type(market: Market, order_type: str) -> None:
+    market.send("CL3", f"{SELL}38=1|40=2|44=10|")
+    market.send("CL1", f"{BUY}38=3|40=4|44=9|99=10|")
+    market.send("CL2", f"{BUY}38=1|40=1|")
+    market.venue.receive("CL1")
+    assert market.send("CL1", f"41=X2|{BUY}38=3|44=9.50|{order_type}", "150 40 44", "G") == ["150=5 40=2 44=9.50"]
+    assert market.send("CL1", f"41=X4|{BUY}38=3|40=4|99=11|", "58", "G") == ["58=INVALID_STOP_PRICE"]
+    assert market.send("CL1", f"41=X4|{BUY}38=3|40=4|110=1|", "58", "G") == ["58=UNSUPPORTED_TERM"]
+
+
+@pytest.mark.parametrize(
+    "terms",
+    [
+        "40=2|44=9|111=5|",
+        "40=2|44=9|1138=5|18=6|2362=DESK|2964=2|",
+        "40=2|44=9|59=6|126=20360105-09:00:00|",
+        "40=2|44=9|59=6|432=20360105|",
+        "40=3|44=0|99=11|110=5|",
+        "40=4|44=11|99=11|59=3|110=5|",
+        "40=K|44=0|",
+        "40=1|59=7|",
+    ],
+)
+def test_replace_repeats_the_whole_order_with_a_lower_quantity(market: Market, terms: str) -> None:
+    market.send("CL3", f"{SELL}38=1|40=2|44=10|")
+    market.send("CL1", f"{BUY}38=10|{terms}")
+    assert market.send("CL1", f"41=X2|{BUY}38=2|{terms}", "150 38", "G") == ["150=5 38=2"]
+
+
+def test_replace_to_gtc_may_repeat_the_expiry(market: Market) -> None:
+    terms = f"{BUY}38=10|40=2|44=9|126=20360105-09:00:00|"
+    market.send("CL1", f"{terms}59=6|")
+    assert market.send("CL1", f"41=X1|{terms}59=1|", "150 59 126", "G") == ["150=5 59=1"]
+
+
+def test_stop_below_its_minimum_quantity_trades_in_full(market: Market) -> None:
+    market.send("CL3", f"{SELL}38=3|40=2|44=10|")
+    market.send("CL1", f"{BUY}38=10|40=3|99=10|110=5|")
+    market.send("CL1", f"41=X2|{BUY}38=2|40=3|99=10|110=5|", msg_type="G")
+    market.send("CL2", f"{BUY}38=1|40=1|")
+    assert market.receive("CL1", "39 14")[-1] == "39=2 14=2"
+
+
+def test_replace_of_a_filled_market_order_is_too_late(market: Market) -> None:
+    market.send("CL3", f"{SELL}38=1|40=2|44=10|")
+    market.send("CL1", f"{BUY}38=1|40=1|59=3|")
+    assert market.send("CL1", f"41=X2|{BUY}38=2|40=1|59=3|", "102 58", "G") == ["102=0 58=ORDER_ENDED"]
+
+
 def test_stop_order_is_replaced_without_a_price(market: Market) -> None:
     market.send("CL1", f"{BUY}38=3|40=3|99=10|")
     assert market.send("CL1", f"41=X1|{BUY}38=2|40=3|44=0|", "150 38 44 99", "G") == ["150=5 38=2 99=10.00"]

@@ -38,12 +38,19 @@ from exchange.symbol_partition.order_rules import (
     MARKET,
     MARKET_TO_LIMIT,
     STOP,
+    STOP_TYPES,
     validate_listing,
     validate_market_state,
     validate_order_attributes,
     validate_replace_attributes,
 )
-from exchange.symbol_partition.order_terms import NO_OPTIONS, merge_options, validate_entry, validate_terms
+from exchange.symbol_partition.order_terms import (
+    NO_OPTIONS,
+    drop_repeats,
+    merge_options,
+    validate_entry,
+    validate_terms,
+)
 
 _CONTINUOUS = TradingPhase.CONTINUOUS
 _PLAIN_TIMES_IN_FORCE = frozenset({DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL})
@@ -109,6 +116,8 @@ class OrderHandler:
     def on_replace(self, source: OrderSource, request: ReplaceOrder, delay: int, stale: bool = False) -> None:
         """Replace an order, or reject the request."""
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
+        if target is not None:
+            request = drop_repeats(request, target.order.attributes)
         reject = (
             self._validate_request(source, request.cl_ord_id, delay, stale)
             or self._validate_replace(request, target)
@@ -207,8 +216,8 @@ class OrderHandler:
             and instrument.phase is _CONTINUOUS
         )
         named = request.options
-        if named is not None and named.stop_price == (order.attributes.options or NO_OPTIONS).stop_price:
-            named = structs.replace(named, stop_price=0)  # a member may echo the StopPx of a triggered stop
+        if named is not None and named.min_qty and attributes.order_type not in STOP_TYPES:
+            return Reject(RejectReason.UNSUPPORTED_TERM)  # a minimum applies on entry, which has passed
         if is_plain:
             reason = validate_market_state(attributes.price, instrument)
         elif reason := self._validate_terms(attributes, named):
@@ -232,9 +241,9 @@ class OrderHandler:
         if instrument is None:
             return None  # no order has this symbol, which `_validate_target` reports
         quantity, price = request.quantity, None if request.order_type in (MARKET, STOP) else request.price
-        live = target.order.attributes if target is not None and target.terminal_status is None else None
+        current = None if target is None else target.order.attributes
         reason = validate_listing(request, instrument) or validate_replace_attributes(
-            request.order_type, request.time_in_force, price, quantity, instrument, live
+            request.order_type, request.time_in_force, price, quantity, instrument, current
         )
         return None if reason is None else build_reject(reason, instrument, quantity, price)
 

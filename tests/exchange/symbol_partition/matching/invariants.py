@@ -123,7 +123,7 @@ class ReportChecker:
             if isinstance(record, OrderCanceled) and record.cum_qty:
                 order = record.attributes
                 assert order.time_in_force != TimeInForce.FILL_OR_KILL
-                assert record.cum_qty >= (order.options.min_qty if order.options else 0)
+                assert record.cum_qty >= min(order.quantity, order.options.min_qty if order.options else 0)
 
     def check_display(self, record: OrderDisplayed) -> None:
         """Check that neither hidden quantity nor an untriggered stop is displayed."""

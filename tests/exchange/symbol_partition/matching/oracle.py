@@ -79,6 +79,7 @@ from exchange.records.trading.trade_tape import (
 )
 from exchange.records.trading.zone_offsets import ZoneOffsets
 from tests.exchange.symbol_partition.matching.oracle_acceptance import (
+    find_new_terms,
     validate_combination,
     validate_phase,
     validate_replace_terms,
@@ -499,7 +500,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         """Return a copy of the order with the changes of a replace."""
         names = ("time_in_force", "quantity", "price")
         new = replace(order, **{name: getattr(request, name) for name in names if getattr(request, name) is not None})
-        given = {name: value for name, value in structs.asdict(request.options or NO_TERMS).items() if value}
+        given = {name: value for name, value in structs.asdict(find_new_terms(request, order)).items() if value}
         terms = order.terms
         if new.time_in_force != GOOD_TILL_DATE or given.keys() & {"expire_time", "expire_date"}:
             terms = structs.replace(terms, expire_time=0, expire_date=0)
@@ -837,8 +838,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if isinstance(request, ReplaceOrder) and request.symbol in self.instruments:
             instrument = self.instruments[request.symbol]
             yield from self.validate_listing(request, request.symbol)
-            live = order if order and order.leaves else None
-            yield from validate_replace_terms(request, live, instrument.max_order_qty)
+            yield from validate_replace_terms(request, order, instrument.max_order_qty)
         if order is None:
             yield RejectReason.UNKNOWN_ORDER
             return
@@ -853,9 +853,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             yield RejectReason.SUPERSEDED_CL_ORD_ID
         if isinstance(request, ReplaceOrder):
             new = self.draft_replacement(order, request)
-            yield from validate_combination(
-                new, request.options or NO_TERMS, self.now, self.trade_date, order.terms.stop_price
-            )
+            named = find_new_terms(request, order)
+            if named.min_qty and order.order_type not in (STOP, STOP_LIMIT):
+                yield RejectReason.UNSUPPORTED_TERM
+            yield from validate_combination(new, named, self.now, self.trade_date)
             if self.loses_priority(order, new):
                 yield from validate_phase(new, instrument.phase)
                 yield from self.validate_prices(new)

@@ -2,6 +2,8 @@
 
 from collections.abc import Callable, Iterator
 
+from msgspec import structs
+
 from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, ReplaceOrder
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reject_reasons import RejectReason
@@ -41,13 +43,13 @@ def validate_terms(order: OrderAttributes, max_order_qty: int) -> Iterator[Rejec
 
 
 def validate_combination(
-    order: SlowOrder, named: OrderOptions, now: int, trade_date: Callable[[], int], old_stop_price: int = 0
+    order: SlowOrder, named: OrderOptions, now: int, trade_date: Callable[[], int]
 ) -> Iterator[RejectReason]:
     """Check that an order's terms go together. `named` are the options in the request."""
     terms, order_type, time_in_force = order.terms, order.order_type, order.time_in_force
     if terms.post_only and (order_type != LIMIT or time_in_force not in LASTING):
         yield RejectReason.UNSUPPORTED_TERM
-    if terms.min_qty and (time_in_force in AUCTION_ONLY or terms.min_qty > order.quantity):
+    if terms.min_qty and (time_in_force in AUCTION_ONLY or named.min_qty > order.quantity):
         yield RejectReason.UNSUPPORTED_TERM
     if terms.min_qty and order_type == STOP_LIMIT and time_in_force in LASTING:
         yield RejectReason.UNSUPPORTED_TERM
@@ -55,11 +57,17 @@ def validate_combination(
         yield RejectReason.INVALID_EXPIRY
     if 0 < named.expire_time <= now or (named.expire_date and named.expire_date < trade_date()):
         yield RejectReason.INVALID_EXPIRY
-    if not terms.stop_price if order_type in (STOP, STOP_LIMIT) else named.stop_price not in (0, old_stop_price):
+    if not terms.stop_price if order_type in (STOP, STOP_LIMIT) else named.stop_price:
         yield RejectReason.INVALID_STOP_PRICE
     cannot_rest = order_type in (MARKET, STOP) or time_in_force in IMMEDIATE
     if named.max_floor > order.quantity or (terms.max_floor and cannot_rest):
         yield RejectReason.INVALID_MAX_FLOOR
+
+
+def find_new_terms(request: ReplaceOrder, order: SlowOrder) -> OrderOptions:
+    """Return the options that a replace names and does not merely repeat."""
+    given = structs.asdict(request.options or OrderOptions())
+    return OrderOptions(**{name: value for name, value in given.items() if value != getattr(order.terms, name)})
 
 
 def validate_numbers(price: int | None, quantity: int | None, max_order_qty: int) -> Iterator[RejectReason]:
@@ -74,18 +82,22 @@ def validate_numbers(price: int | None, quantity: int | None, max_order_qty: int
 def validate_replace_terms(
     request: ReplaceOrder, order: SlowOrder | None, max_order_qty: int
 ) -> Iterator[RejectReason]:
-    """Check the type, time in force, price and quantity of a replace. `order` is the live order that it identifies."""
+    """Check the type, time in force, price and quantity of a replace. `order` is the order that it identifies."""
     if order is None:
         types, times_in_force = (LIMIT, STOP, STOP_LIMIT, MARKET_TO_LIMIT), LASTING + AUCTION_ONLY
     else:
         types = (LIMIT, MARKET_TO_LIMIT) if order.order_type == MARKET_TO_LIMIT else (order.order_type,)
+        if order.terms.stop_price:
+            types += (STOP if order.price is None else STOP_LIMIT,)
         times_in_force = (order.time_in_force, *(() if order.time_in_force in AUCTION_ONLY else LASTING))
     if request.order_type not in types:
         yield RejectReason.UNSUPPORTED_ORDER_TYPE
     if request.time_in_force not in (None, *times_in_force):
         yield RejectReason.UNSUPPORTED_TIME_IN_FORCE
     price = None if request.order_type in (MARKET, STOP) else request.price
-    yield from validate_numbers(price, request.quantity, max_order_qty)
+    yield from validate_numbers(
+        price, None if order and order.quantity == request.quantity else request.quantity, max_order_qty
+    )
 
 
 def validate_phase(order: SlowOrder, phase: TradingPhase) -> Iterator[RejectReason]:

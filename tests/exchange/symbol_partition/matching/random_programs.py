@@ -137,8 +137,8 @@ class RandomProgram:
             self.steps[self.enter] = 400
         if self.steps[self.connect_or_disconnect]:
             self.steps[self.tick] = 20
-        self.is_volatile = self.one_in(4)
-        """Whether the band is so narrow that volatility auctions are frequent."""
+        self.is_volatile = self.one_in(3)
+        """Whether the band is so narrow that orders often meet it."""
         self.fencing_token = self.instance_id = 1
         self.spread = choice.choice((2, 4, 8))
         self.first_price = choice.choice((100, 100, 10, 2**62))  # four lots at 2**62 exceed 64 bits
@@ -244,6 +244,8 @@ class RandomProgram:
         if self.uses("stop"):
             order_type, options["stop_price"] = self.choice.choice((STOP, STOP_LIMIT)), self.stop_price(side)
             price = self.price(self.choice.choice((BUY, SELL))) if order_type == STOP_LIMIT else None
+            if price is not None and self.one_in(3):  # outside most bands
+                price += price // 8 if side == BUY else -(price // 8)
         elif self.uses("market-to-limit"):
             order_type, price = MARKET_TO_LIMIT, None
         if self.uses("expiry"):
@@ -279,8 +281,8 @@ class RandomProgram:
         return {"self_trade_mode": mode, "self_trade_id": self.choice.choice((None, None, None, "RED", "RED", "BLUE"))}
 
     def draw_changed_options(self, order: SlowOrder) -> OrderOptions | None:
-        """Return the options of a replace: usually none, or new values for those that the order has."""
-        options: dict[str, Any] = {}
+        """Return the options of a replace: none, those that the order has, or new values for them."""
+        options: dict[str, Any] = structs.asdict(order.terms) if self.one_in(3) else {}
         if self.one_in(2 if order.terms.stop_price else 60):
             options["stop_price"] = self.choice.choice((order.terms.stop_price, self.stop_price(order.side)))
         if self.one_in(2 if order.terms.max_floor else 25):
@@ -343,6 +345,8 @@ class RandomProgram:
         options = None if order is None else self.draw_changed_options(order)
         if order is not None and not self.one_in(8):
             order_type, new_price = order.order_type, None if order.price is None else new_price
+            if order.terms.stop_price and self.one_in(2):
+                order_type = STOP if order.price is None else STOP_LIMIT
         if options and (options.expire_time or options.expire_date) and not self.one_in(4):
             time_in_force = GOOD_TILL_DATE
         elif order is not None and order.time_in_force not in (DAY, GTC) and not self.one_in(4):
@@ -529,7 +533,8 @@ class RandomProgram:
 
     def draw_instrument_options(self) -> InstrumentOptions:
         if self.is_volatile:
-            return InstrumentOptions(100, protection_ticks=self.choice.choice((None, 15)), volatility_auction_s=2)
+            protection, duration_s = self.choice.choice((None, 15)), self.choice.choice((None, 2, 2))
+            return InstrumentOptions(100, protection_ticks=protection, volatility_auction_s=duration_s)
         return InstrumentOptions(
             self.choice.choice(BANDS),
             protection_ticks=self.choice.choice((None, None, 1, 3, 15)),

@@ -343,6 +343,14 @@ def test_replace_of_a_triggered_stop_may_repeat_its_stop_price() -> None:
     assert outcomes(amend(market, "Ab", BUY, 20, stop_price=100)) == ["OrderReplaced", "OrderDisplayed"]
 
 
+def test_replace_may_repeat_a_quantity_above_a_lowered_largest_order() -> None:
+    market = SymbolPartition()
+    market.order("ACME-1", "A", BUY, 30, 90)
+    market.put("refdata", InstrumentChanged("ALFA", UNITS, 10))
+    assert outcomes(market.replace("ACME-1", "B", "A", BUY, 30, 91)) == ["OrderReplaced"]
+    assert reject_of(market.replace("ACME-1", "C", "B", BUY, 29, 91)[0])[0] is RejectReason.QUANTITY_TOO_LARGE
+
+
 def test_maximum_open_orders_exempts_orders_that_cannot_rest() -> None:
     market = SymbolPartition()
     market.put("refdata", ParticipantLimitsSet("ACME", None, 2))

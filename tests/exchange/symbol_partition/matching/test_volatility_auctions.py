@@ -4,8 +4,17 @@ from typing import Any
 
 import pytest
 
+from exchange.records.clearing.credit import GrantBudget
 from exchange.records.trading.operator_commands import InstrumentHalted
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderType, SelfTradeMode, TimeInForce
+from exchange.records.trading.order_entry import (
+    NewOrder,
+    OrderAttributes,
+    OrderOptions,
+    OrderType,
+    SelfTradeMode,
+    TimeInForce,
+)
+from exchange.records.trading.reference_data import ParticipantAdded, ParticipantOptions
 from tests.exchange.symbol_partition.matching.test_auctions import HOUR, Venue, at, stream_of
 from tests.exchange.symbol_partition.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, SELL
 
@@ -56,6 +65,31 @@ def test_stop_that_cannot_join_is_canceled() -> None:
         "Triggered c", "MARKET_REMAINDER c", "Triggered d", STARTED, "Triggered e", "IMMEDIATE_REMAINDER e",
         "Triggered f", "FILL_OR_KILL f", "Triggered g", "MIN_QTY_NOT_MET g",
     ]  # fmt: skip
+
+
+def test_stop_in_an_auction_is_replaced_with_its_original_type() -> None:
+    venue = banded_venue()
+    venue.order("A", BUY, 1, 97)
+    venue.order("B", BUY, 500, 90)
+    venue.order("c", SELL, 20, None, stop_price=98)
+    venue.order("d", SELL, 1, 97)
+    assert venue.replace("c", SELL, OrderType.STOP, DAY, 10, None, stop_price=98) == ["Replaced c+"]
+    assert venue.tick_at(2.1) == ["AuctionTrade B/c+ 10@90", "CONTINUOUS"]
+
+
+def test_credit_checked_stop_joins_with_the_bound_that_it_reserved() -> None:
+    venue = banded_venue(protection_ticks=10)
+    venue.send("refdata", ParticipantAdded("CRUX", "user-1", options=ParticipantOptions(credit_check=True)))
+    venue.send("credit", GrantBudget("CRUX", "USD", 224, 2))
+    attributes = OrderAttributes(None, "ALFA", BUY, OrderType.STOP, DAY, 2, None, OrderOptions(stop_price=102))
+    venue.send("orders/CRUX/CRUX-1", NewOrder(1, 1, b"", "S", attributes))
+    for name, price in (("A", 102), ("B", 112), ("C", 113)):
+        venue.order(name, SELL, 1, price)
+    assert venue.order("d", BUY, 1, 102)[2:] == ["Triggered S", STARTED, "displayed 2@112"]
+    assert venue.matcher.budgets["CRUX"].by_asset["USD"].reserved == 224
+    assert venue.tick_at(2.1) == ["AuctionTrade S/B 1@112", "AUCTION_REMAINDER S", "CONTINUOUS"]
+    budget = venue.matcher.budgets["CRUX"].by_asset["USD"]
+    assert (budget.amount, budget.reserved) == (112, 0)
 
 
 def test_market_order_joins_and_its_remainder_ends_with_the_auction() -> None:
