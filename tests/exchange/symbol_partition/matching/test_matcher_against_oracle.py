@@ -30,6 +30,8 @@ from tests.laws.programs import small_pages
 STEPS = int(os.environ.get("ORACLE_STEPS", "8000"))
 SEED = int(os.environ.get("ORACLE_SEED", "0"))
 PROGRAM_STEPS = 400
+SPARE_PROGRAMS = 60
+"""Further programs, which run only until every expected outcome has occurred."""
 BOUNDS = [
     (module, name, getattr(module, name), getattr(oracle_trading, name))
     for module, name in (
@@ -116,7 +118,10 @@ def use_small_pages() -> Iterator[None]:
 def test_long_programs_match_the_oracle(monkeypatch: pytest.MonkeyPatch) -> None:
     """Cover deep queues and long histories, which Hypothesis rarely generates."""
     outcomes: Counter[str] = Counter()
-    for seed in range(SEED, SEED + max(1, STEPS // PROGRAM_STEPS)):
+    end = SEED + STEPS // PROGRAM_STEPS
+    for seed in range(SEED, end + SPARE_PROGRAMS):
+        if seed >= end and all(outcomes[outcome] for outcome in EXPECTED_OUTCOMES):
+            break
         for module, name, bound, specified in BOUNDS:  # random programs never reach the real bounds
             assert bound == specified
             for each in (module, oracle_trading):
