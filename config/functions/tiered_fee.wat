@@ -1,6 +1,7 @@
 ;; A tiered maker/taker fee. Register it as `trade_fee`.
 ;;
-;; The rate depends on the participant's volume before the trade, counted per quote asset. Each fee is rounded down.
+;; The rate depends on the participant's volume before the trade, counted per quote asset. Each fee is rounded down,
+;; and the rest is added to the participant's next fee, so that small fills are not free.
 ;; In an auction, both sides pay the maker rate.
 ;;
 ;;   Volume (at a scale of 2)   Maker   Taker
@@ -11,7 +12,7 @@
 ;; Accounts:  0 maker, 1 taker, 2 @fees
 ;; Assets:    0 quote, 1 base
 ;; Arguments: cash and quantity in minor units, and 0 if the maker sold, 1 if it bought, or 2 in an auction
-;; State:     key 0 of (participant, quote asset) is the volume
+;; State:     key 0 of (participant, quote asset) is the volume, and key 1 the rest, in 10,000ths of a minor unit
 (module
   (import "ledger" "debit" (func $debit (param i32 i32 i64)))
   (import "ledger" "credit" (func $credit (param i32 i32 i64)))
@@ -20,7 +21,7 @@
 
   ;; Debits one side's fee and returns it. $rate is that of the first tier.
   (func $charge (param $account i32) (param $cash i64) (param $rate i64) (result i64)
-    (local $volume i64) (local $fee i64)
+    (local $volume i64) (local $fee i64) (local $rest i64)
     (local.set $volume (call $get_state (local.get $account) (i32.const 0) (i64.const 0)))
     (if (i64.ge_u (local.get $volume) (i64.const 100_000_00))
       (then (local.set $rate (i64.sub (local.get $rate) (i64.const 5)))))
@@ -34,10 +35,15 @@
     (call $set_state (local.get $account) (i32.const 0) (i64.const 0) (local.get $volume))
 
     ;; cash * rate / 10,000, in two parts so that the product cannot overflow.
+    (local.set $rest
+      (i64.add
+        (i64.mul (i64.rem_u (local.get $cash) (i64.const 10000)) (local.get $rate))
+        (call $get_state (local.get $account) (i32.const 0) (i64.const 1))))
     (local.set $fee
       (i64.add
         (i64.mul (i64.div_u (local.get $cash) (i64.const 10000)) (local.get $rate))
-        (i64.div_u (i64.mul (i64.rem_u (local.get $cash) (i64.const 10000)) (local.get $rate)) (i64.const 10000))))
+        (i64.div_u (local.get $rest) (i64.const 10000))))
+    (call $set_state (local.get $account) (i32.const 0) (i64.const 1) (i64.rem_u (local.get $rest) (i64.const 10000)))
     (call $debit (local.get $account) (i32.const 0) (local.get $fee))
     (local.get $fee))
 

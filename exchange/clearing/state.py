@@ -11,6 +11,7 @@ from exchange.records.clearing.credit import BudgetChanged, SetAsideChanged
 from exchange.records.clearing.functions import FunctionChanged, ValueSet
 from exchange.records.clearing.names import SYSTEM_ACCOUNTS
 from exchange.records.clearing.statuses import AlertReason
+from exchange.records.clearing.trades import Remainder
 from exchange.records.clearing.transactions import (
     AccountOpened,
     AssetDefined,
@@ -60,6 +61,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True
     """The id of the latest transaction with alerts, or 0."""
     credit: dict[str, dict[str, AssetCredit]] = {}
     """By account and asset, for credit-checked participants."""
+    remainders: dict[tuple[str, str, str], Remainder] = {}
+    """By account, symbol and asset, unless all amounts are 0."""
     lost_ids: list[tuple[int, int]] = []
     """The half-open ranges of ids that accepted losses have skipped, in ascending order."""
 
@@ -129,6 +132,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True
                 credit.budgets[effect.partition] = effect.amount
             case SetAsideChanged():
                 self.credit[effect.account][effect.asset].set_aside = effect.amount
+            case Remainder() if effect.owed or effect.prepaid:
+                self.remainders[effect.key] = effect
+            case Remainder():
+                del self.remainders[effect.key]
             case TransactionReversed():
                 pass
             case _:

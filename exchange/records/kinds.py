@@ -166,3 +166,5 @@ class Kind(IntEnum):
 
     INDICATION_CHANGED = 230
     PUBLIC_TRADE_AMENDED = 231
+
+    REMAINDER = 250

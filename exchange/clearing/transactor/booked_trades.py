@@ -1,23 +1,43 @@
-"""The entries of the latest trades, so that a bust reverses exactly what was booked, whatever the fees are now."""
+"""The terms and fees of the latest trades, so that a bust reverses what was booked, whatever the fees are now."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 
 import msgspec
 
 from exchange.decoding.snapshot import Part
 from exchange.decoding.trade_window import TradeKey, TradeWindow, WindowSnapshot
-from exchange.records.clearing.amounts import Amount
+from exchange.records.clearing.amounts import Amount, pack_amount
 from exchange.records.clearing.trades import TradeBusted, TradeCorrected, TradeExecuted
-from exchange.records.clearing.transactions import ENTRIES_BEFORE_FEES, Entry, Transaction
+from exchange.records.clearing.transactions import Transaction
 from exchange.records.codec import encode
 
-BookedEntry = tuple[str, str, Amount]
-"""An account, an asset and the amount added."""
+
+class BookedTrade(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """What stands of a trade. Each fee is an account, an asset and the amount added; see TradeExecuted for the rest."""
+
+    base: str
+    quote: str
+    price: Amount
+    price_decimals: int
+    quantity: Amount
+    quantity_decimals: int
+    fees: list[tuple[str, str, Amount]]
+
+    def negate(self, amendment: TradeExecuted) -> TradeExecuted:
+        """Return the trade that offsets this one, between the parties of its bust or correction."""
+        return msgspec.structs.replace(
+            amendment,
+            price=self.price,
+            price_decimals=self.price_decimals,
+            quantity=pack_amount(-int(self.quantity)),
+            quantity_decimals=self.quantity_decimals,
+        )
+
 
 _PART = "booked-trades"
-_decode_trade = msgspec.msgpack.Decoder(tuple[TradeKey, list[BookedEntry]]).decode
+_decode_trade = msgspec.msgpack.Decoder(tuple[TradeKey, BookedTrade]).decode
 _decode_state = msgspec.msgpack.Decoder(
-    tuple[int, dict[str, WindowSnapshot], list[tuple[tuple[str, TradeKey], list[BookedEntry]]]]
+    tuple[int, dict[str, WindowSnapshot], list[tuple[tuple[str, TradeKey], BookedTrade | None]]]
 ).decode
 
 
@@ -27,8 +47,8 @@ class BookedTrades:
     def __init__(self) -> None:
         self._limit = 0
         self._windows: dict[str, TradeWindow] = {}
-        self._amended: dict[tuple[str, TradeKey], list[BookedEntry]] = {}
-        """The entries that stand after a correction, or none after a bust, by stream and trade."""
+        self._amended: dict[tuple[str, TradeKey], BookedTrade | None] = {}
+        """What stands after a correction, or None after a bust, by stream and trade."""
 
     def set_limit(self, limit: int) -> None:
         """Set `remembered_trades`."""
@@ -36,25 +56,28 @@ class BookedTrades:
         for window in self._windows.values():
             window.set_limit(limit)
 
-    def find(self, stream: str, trade: TradeExecuted) -> list[BookedEntry]:
-        """Return the four entries of a trade and then its fees, or none if it is unknown, too old or busted."""
+    def find(self, stream: str, trade: TradeExecuted) -> BookedTrade | None:
+        """Return what stands of a trade, or None if it is unknown, too old or busted."""
         key = trade.cause, trade.number
         payload = self._windows[stream].find(key) if stream in self._windows else None
-        return [] if payload is None else self._amended.get((stream, key), _decode_trade(payload)[1])
+        return None if payload is None else self._amended.get((stream, key), _decode_trade(payload)[1])
 
     def apply(self, transaction: Transaction) -> None:
         """Remember the transaction that has booked a trade, bust or correction."""
         trade = transaction.operation
         assert isinstance(trade, TradeExecuted)
-        stream, key, entries = transaction.source, (trade.cause, trade.number), transaction.entries
+        stream, key = transaction.source, (trade.cause, trade.number)
+        terms = trade.price, trade.price_decimals, trade.quantity, trade.quantity_decimals
+        fees = [(it.account, it.asset, it.amount) for n, it in enumerate(transaction.entries) if transaction.is_fee(n)]
         if type(trade) is not TradeBusted and type(trade) is not TradeCorrected:
             if self._limit:
                 window = self._windows.get(stream) or self._open_window(stream)
-                window.add(trade.symbol, encode((key, _strip_balances(entries))))
+                window.add(trade.symbol, encode((key, BookedTrade(trade.base, trade.quote, *terms, fees))))
             return
-        first_new_fee = ENTRIES_BEFORE_FEES + len(self.find(stream, trade))
-        standing = entries[ENTRIES_BEFORE_FEES : 2 * ENTRIES_BEFORE_FEES] + entries[first_new_fee:]
-        self._amended[stream, key] = [] if type(trade) is TradeBusted else _strip_balances(standing)
+        previous = self.find(stream, trade)
+        assert previous is not None
+        corrected = BookedTrade(previous.base, previous.quote, *terms, fees[len(previous.fees) :])
+        self._amended[stream, key] = None if type(trade) is TradeBusted else corrected
         forgotten = self._windows[stream].last_forgotten
         if forgotten is not None:
             for old in [each for each in self._amended if each[0] == stream and each[1] <= forgotten]:
@@ -83,7 +106,3 @@ class BookedTrades:
         window = self._windows[stream] = TradeWindow(stream, lambda payload: _decode_trade(payload)[0])
         window.set_limit(self._limit)
         return window
-
-
-def _strip_balances(entries: Sequence[Entry]) -> list[BookedEntry]:
-    return [(entry.account, entry.asset, entry.amount) for entry in entries]

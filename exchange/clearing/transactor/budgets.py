@@ -41,12 +41,17 @@ def book_budget_report(builder: TransactionBuilder, partition: str, report: Budg
         _change_budget(builder, report, partition, budget, -int(report.amount))
 
 
+def has_budget(builder: TransactionBuilder, partition: str, account: str, asset: str) -> bool:
+    """Return whether an account has a budget, which may be empty."""
+    return _find_budget(builder, account, asset, partition) is not None
+
+
 def spend_budget(builder: TransactionBuilder, partition: str, account: str, asset: str, amount: int) -> int:
-    """Deduct one side of a trade from the account's budget, if any. Return the change in the amount held."""
-    budget = _find_budget(builder, account, asset, partition)
-    if not budget:
+    """Deduct one side of a trade from the account's budget. Return the change in the amount held."""
+    budget = _find_budget(builder, account, asset, partition) or 0
+    change = -min(amount, budget)
+    if not change:
         return 0
-    change = -max(0, min(amount, budget))
     amounts = pack_amount(budget + change), pack_amount(change)
     builder.effects.append(BudgetChanged(account, asset, partition, *amounts, builder.scale(asset)))
     return change

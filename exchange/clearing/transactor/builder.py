@@ -7,7 +7,7 @@ from exchange.clearing.state import Account
 from exchange.clearing.transactor.ledger import Ledger
 from exchange.records.clearing.amounts import MAX_AMOUNT, pack_amount
 from exchange.records.clearing.functions import FunctionRun
-from exchange.records.clearing.names import EXTERNAL
+from exchange.records.clearing.names import RESERVED_ACCOUNTS
 from exchange.records.clearing.statuses import Status
 from exchange.records.clearing.transactions import (
     MAX_ENTRIES,
@@ -143,13 +143,17 @@ class TransactionBuilder:
 
     def check_balanced(self, since: Savepoint = START) -> None:
         """Raise RejectedError unless the entries after a savepoint sum to zero in every asset."""
+        if sums := self.find_excess(since):
+            asset, excess = min(sums.items())
+            raise RejectedError(Status.UNBALANCED, f"the entries sum to {self.format_amount(excess, asset)}, not zero")
+
+    def find_excess(self, since: Savepoint = START) -> dict[str, int]:
+        """Return the sum of the entries after a savepoint, for each asset in which it is not zero."""
         sums: dict[str, int] = {}
         for entry in self.entries[since.entries :]:
             if excess := sums.pop(entry.asset, 0) + int(entry.amount):
                 sums[entry.asset] = excess
-        if sums:
-            asset, excess = min(sums.items())
-            raise RejectedError(Status.UNBALANCED, f"the entries sum to {self.format_amount(excess, asset)}, not zero")
+        return sums
 
     def find_overdrafts(self, since: Savepoint = START) -> Iterator[tuple[str, str, int]]:
         """Yield (account, asset, shortfall) for each available balance that is negative and lower than at a savepoint.
@@ -158,7 +162,7 @@ class TransactionBuilder:
         """
         for account, asset in dict.fromkeys((each.account, each.asset) for each in self.entries[since.entries :]):
             total, held = self._balances[account, asset]
-            if total < held and account != EXTERNAL:
+            if total < held and account not in RESERVED_ACCOUNTS:
                 before = self._balances_at(since).get((account, asset)) or self._stored_balance(account, asset)
                 if total - held < before[0] - before[1]:
                     yield account, asset, held - total

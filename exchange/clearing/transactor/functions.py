@@ -8,8 +8,8 @@ from exchange.clearing.functions.host import HostCall, StateKey
 from exchange.clearing.functions.limits import FUEL
 from exchange.clearing.functions.registry import compile_module
 from exchange.clearing.transactor.builder import RejectedError, TransactionBuilder
-from exchange.clearing.transactor.validation import check_capacity, check_name, check_not_external
-from exchange.records.clearing.amounts import pack_amount
+from exchange.clearing.transactor.validation import check_capacity, check_name, check_not_reserved
+from exchange.records.clearing.amounts import pack_amount, round_up, to_exact
 from exchange.records.clearing.functions import CallFunction, FunctionChanged, FunctionRun, RegisterFunction, ValueSet
 from exchange.records.clearing.names import FEES
 from exchange.records.clearing.statuses import AlertReason, Status
@@ -50,7 +50,7 @@ def call_function(builder: TransactionBuilder, call: CallFunction) -> None:
     """Add the entries and effects of a submitted call. The caller checks the entries."""
     if call.name == TRADE_FEE:
         raise RejectedError(Status.RESERVED, f"only trades call {TRADE_FEE}; register it under another name to try it")
-    check_not_external(*call.accounts)
+    check_not_reserved(*call.accounts)
     for account in call.accounts:
         builder.require_account(account)
     for asset in call.assets:
@@ -58,8 +58,8 @@ def call_function(builder: TransactionBuilder, call: CallFunction) -> None:
     _run(builder, call.name, call.accounts, call.assets, list(map(int, call.arguments)))
 
 
-def charge_fees(builder: TransactionBuilder, trade: TradeExecuted, cash: int, quantity: int) -> None:
-    """Run the fee function, if there is one, after a trade's entries. `cash` and `quantity` are in minor units.
+def charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
+    """Run the fee function, if there is one, after a trade's entries.
 
     A failure discards only the function's changes and adds an alert. Like the trade, a fee may overdraw an account.
     """
@@ -67,6 +67,9 @@ def charge_fees(builder: TransactionBuilder, trade: TradeExecuted, cash: int, qu
         return
     maker, taker = (trade.buyer, trade.seller) if trade.buyer_is_maker else (trade.seller, trade.buyer)
     is_auction = trade.is_auction if type(trade) is TradeCorrected else type(trade) is AuctionTradeExecuted
+    # Rounded up, so that splitting a trade cannot reduce the amounts on which a fee is charged.
+    cash = round_up(trade.exact_cash, to_exact(1, builder.scale(trade.quote)))
+    quantity = round_up(trade.exact_quantity, to_exact(1, builder.scale(trade.base)))
     arguments = cash, quantity, _BOTH_MAKERS if is_auction else int(trade.buyer_is_maker)
     savepoint = builder.savepoint()
     try:

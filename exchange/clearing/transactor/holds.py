@@ -5,7 +5,7 @@ from exchange.clearing.transactor.validation import (
     check_capacity,
     check_movement,
     check_name,
-    check_not_external,
+    check_not_reserved,
     read_amount,
 )
 from exchange.records.clearing.amounts import pack_amount
@@ -27,7 +27,7 @@ def place_hold(builder: TransactionBuilder, operation: PlaceHold) -> None:
     name, source, target, asset = operation.hold, operation.source, operation.target, operation.asset
     check_name("hold", name)
     amount = read_amount(operation.amount)
-    check_not_external(source, target)
+    check_not_reserved(source, target)
     check_movement(builder, source, target, asset)
     if _find_hold(builder, name) is not Status.UNKNOWN_HOLD:
         raise RejectedError(Status.HOLD_EXISTS, f"hold {name!a} is open or was closed recently; choose another name")

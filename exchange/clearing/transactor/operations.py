@@ -12,7 +12,7 @@ from exchange.clearing.transactor.validation import (
     check_capacity,
     check_movement,
     check_name,
-    check_not_external,
+    check_not_reserved,
     read_amount,
 )
 from exchange.records.clearing.credit import SetAside
@@ -45,7 +45,7 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
     match operation:
         case Transfer():
             amount = read_amount(operation.amount)
-            check_not_external(operation.source, operation.target)
+            check_not_reserved(operation.source, operation.target)
             _move(builder, operation.source, operation.target, operation.asset, amount)
         case Deposit() | Withdrawal():
             _move_external(builder, operation)
@@ -95,7 +95,7 @@ def _move(builder: TransactionBuilder, source: str, target: str, asset: str, amo
 
 def _move_external(builder: TransactionBuilder, operation: Deposit | Withdrawal) -> None:
     amount, account = read_amount(operation.amount), operation.account
-    check_not_external(account)
+    check_not_reserved(account)
     source, target = (EXTERNAL, account) if isinstance(operation, Deposit) else (account, EXTERNAL)
     _move(builder, source, target, operation.asset, amount)
     if isinstance(operation, Withdrawal):

@@ -1,7 +1,7 @@
 """A shortcut for the most frequent operation, which avoids the cost of a builder (docs/decisions/0051)."""
 
 from exchange.clearing.state import LedgerState
-from exchange.records.clearing.names import EXTERNAL
+from exchange.records.clearing.names import RESERVED_ACCOUNTS
 from exchange.records.clearing.operations import Transfer
 from exchange.records.clearing.transactions import Entry
 from exchange.records.codec import MAX_INT
@@ -19,7 +19,7 @@ def build_plain_transfer(state: LedgerState, transfer: Transfer) -> tuple[Entry,
         target_total, target_held = target.balances[asset]
     except KeyError:
         return ()
-    if source is target or EXTERNAL in (transfer.source, transfer.target):
+    if source is target or transfer.source in RESERVED_ACCOUNTS or transfer.target in RESERVED_ACCOUNTS:
         return ()
     if not (
         type(amount) is int and type(source_total) is int and type(source_held) is int and type(target_total) is int

@@ -1,16 +1,15 @@
 """Books the records of the clearing partitioners. A trade has already happened, so it raises alerts, never a reject."""
 
-from collections.abc import Iterable
 from typing import assert_never
 
 from msgspec.structs import replace
 
-from exchange.clearing.transactor.booked_trades import BookedEntry
-from exchange.clearing.transactor.budgets import book_budget_report, spend_budget
+from exchange.clearing.transactor.budgets import book_budget_report
 from exchange.clearing.transactor.builder import RejectedError, TransactionBuilder
 from exchange.clearing.transactor.functions import charge_fees
-from exchange.records.clearing.amounts import rescale
+from exchange.clearing.transactor.rounding import add_exact_entry
 from exchange.records.clearing.credit import BudgetExceeded, BudgetOpened, BudgetReturned
+from exchange.records.clearing.names import ROUNDING
 from exchange.records.clearing.statuses import AlertReason, Status
 from exchange.records.clearing.streams import trades_stream
 from exchange.records.clearing.trades import (
@@ -23,8 +22,7 @@ from exchange.records.clearing.trades import (
     TradeExecuted,
     TradeNotCleared,
 )
-from exchange.records.clearing.transactions import ENTRIES_BEFORE_FEES, AccountOpened, Alert, AssetDefined
-from exchange.records.decimal_text import decimal_text
+from exchange.records.clearing.transactions import AccountOpened, Alert, AssetDefined
 
 
 def book_market_record(builder: TransactionBuilder, partition: str, record: MarketRecord) -> None:
@@ -50,51 +48,42 @@ def _book_trade(builder: TransactionBuilder, partition: str, trade: TradeExecute
     _define_missing_assets(builder, trade)
     _open_if_missing(builder, trade.buyer)
     _open_if_missing(builder, trade.seller)
-    quantity, cash = _round_quantity(builder, trade), _round_cash(builder, trade)
-    base_held_change = spend_budget(builder, partition, trade.seller, trade.base, quantity)
-    quote_held_change = spend_budget(builder, partition, trade.buyer, trade.quote, cash)
-    _exchange_assets(builder, trade, quantity, cash, base_held_change, quote_held_change)
-    charge_fees(builder, trade, cash, quantity)
+    _exchange_assets(builder, trade, partition)
+    _add_rounding_entries(builder)
+    charge_fees(builder, trade)
     _add_balance_alerts(builder)
 
 
 def _amend_trade(builder: TransactionBuilder, partition: str, trade: TradeBusted | TradeCorrected) -> None:
     """Reverse what stands of a trade, and book a correction. The matcher spends no budget, so no hold changes."""
     booked = builder.ledger.trades.find(trades_stream(partition), trade)
-    if not booked:
+    if booked is None:
         trade_id = f"{partition}-{trade.cause}-T{trade.number}"
         text = f"{trade_id} cannot be amended, because its entries are unknown; settle it with transfers"
         raise RejectedError(Status.UNKNOWN_TRANSACTION, text)
-    _reverse(builder, booked[:ENTRIES_BEFORE_FEES])
-    if isinstance(trade, TradeBusted):
-        _reverse(builder, booked[ENTRIES_BEFORE_FEES:])
-    else:
-        (_, base, _), _, (_, quote, _), *_ = booked  # the instrument may have other assets by now
-        trade = replace(trade, base=base, quote=quote)
-        quantity, cash = _round_quantity(builder, trade), _round_cash(builder, trade)
-        _exchange_assets(builder, trade, quantity, cash)
-        _reverse(builder, booked[ENTRIES_BEFORE_FEES:])
-        charge_fees(builder, trade, cash, quantity)
+    trade = replace(trade, base=booked.base, quote=booked.quote)  # the instrument may have other assets by now
+    # The exact terms are reversed, not the entries: an entry can include the remainders of trades that stand.
+    _exchange_assets(builder, booked.negate(trade))
+    if isinstance(trade, TradeCorrected):
+        _exchange_assets(builder, trade)
+    _add_rounding_entries(builder)
+    for account, asset, amount in booked.fees:
+        builder.add_entry(account, asset, -int(amount))
+    if isinstance(trade, TradeCorrected):
+        charge_fees(builder, trade)
     _add_balance_alerts(builder)
 
 
-def _reverse(builder: TransactionBuilder, entries: Iterable[BookedEntry]) -> None:
-    for account, asset, amount in entries:
-        builder.add_entry(account, asset, -int(amount))
+def _exchange_assets(builder: TransactionBuilder, trade: TradeExecuted, partition: str | None = None) -> None:
+    """Add the four entries of the buyer and the seller. The payments spend their budgets in `partition`, if any."""
+    for asset, to_buyer in ((trade.base, trade.exact_quantity), (trade.quote, -trade.exact_cash)):
+        add_exact_entry(builder, trade.buyer, trade.symbol, asset, to_buyer, partition)
+        add_exact_entry(builder, trade.seller, trade.symbol, asset, -to_buyer, partition)
 
 
-def _exchange_assets(
-    builder: TransactionBuilder,
-    trade: TradeExecuted,
-    quantity: int,
-    cash: int,
-    base_held_change: int = 0,
-    quote_held_change: int = 0,
-) -> None:
-    builder.add_entry(trade.buyer, trade.base, quantity)
-    builder.add_entry(trade.seller, trade.base, -quantity, base_held_change)
-    builder.add_entry(trade.buyer, trade.quote, -cash, quote_held_change)
-    builder.add_entry(trade.seller, trade.quote, cash)
+def _add_rounding_entries(builder: TransactionBuilder) -> None:
+    for asset, excess in builder.find_excess().items():
+        builder.add_entry(ROUNDING, asset, -excess)
 
 
 def _add_balance_alerts(builder: TransactionBuilder) -> None:
@@ -104,20 +93,6 @@ def _add_balance_alerts(builder: TransactionBuilder) -> None:
     for entry in builder.find_overflows():
         text = "the amount or the balance is outside the 128-bit range"
         builder.alerts.append(Alert(AlertReason.OUT_OF_RANGE, entry.account, entry.asset, text))
-
-
-def _round_cash(builder: TransactionBuilder, trade: TradeExecuted) -> int:
-    notional = int(trade.price) * int(trade.quantity)
-    return rescale(notional, trade.price_decimals + trade.quantity_decimals, builder.scale(trade.quote))
-
-
-def _round_quantity(builder: TransactionBuilder, trade: TradeExecuted) -> int:
-    exact, decimals, scale = int(trade.quantity), trade.quantity_decimals, builder.scale(trade.base)
-    quantity = rescale(exact, decimals, scale)
-    if rescale(quantity, scale, decimals) != exact:
-        text = f"{decimal_text(exact, decimals).decode()} was booked as {builder.format_amount(quantity, trade.base)}"
-        builder.alerts.append(Alert(AlertReason.QUANTITY_ROUNDED, "", trade.base, text))
-    return quantity
 
 
 def _define_missing_assets(builder: TransactionBuilder, record: InstrumentListed | TradeExecuted) -> None:

@@ -2,7 +2,7 @@
 
 from exchange.clearing.transactor.builder import RejectedError, TransactionBuilder
 from exchange.records.clearing.amounts import MAX_AMOUNT, Amount
-from exchange.records.clearing.names import EXTERNAL, NAME_PATTERN, is_valid_name
+from exchange.records.clearing.names import EXTERNAL, NAME_PATTERN, RESERVED_ACCOUNTS, is_valid_name
 from exchange.records.clearing.statuses import Status
 
 
@@ -20,10 +20,12 @@ def read_amount(stored: Amount) -> int:
     return amount
 
 
-def check_not_external(*accounts: str) -> None:
-    """Check accounts that the submitter named. `@external` has unlimited funds."""
-    if EXTERNAL in accounts:
-        raise RejectedError(Status.RESERVED, f"account {EXTERNAL} is reserved; use a deposit or a withdrawal")
+def check_not_reserved(*accounts: str) -> None:
+    """Check accounts that the submitter named. A reserved account has unlimited funds."""
+    for account in RESERVED_ACCOUNTS:
+        if account in accounts:
+            remedy = "use a deposit or a withdrawal" if account == EXTERNAL else "only trades change it"
+            raise RejectedError(Status.RESERVED, f"account {account} is reserved; {remedy}")
 
 
 def check_movement(builder: TransactionBuilder, source: str, target: str, asset: str) -> None:

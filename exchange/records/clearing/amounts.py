@@ -11,6 +11,9 @@ MAX_AMOUNT = 2**127 - 1
 
 MAX_SCALE = 18
 
+EXACT_DECIMALS = 2 * MAX_SCALE
+"""An exact amount is an integer with this many decimal places, which can represent any price times any quantity."""
+
 Scale = Annotated[int, msgspec.Meta(ge=0, le=MAX_SCALE)]
 """A number of decimal places."""
 
@@ -29,7 +32,21 @@ def pack_amount(amount: int) -> Amount:
     return amount if abs(amount) <= MAX_INT else str(amount)
 
 
-def rescale(value: int, decimals: int, scale: int) -> int:
-    """Convert value / 10**decimals to minor units of 10**-scale, rounding half to even."""
-    factor: int = 10 ** abs(scale - decimals)
-    return value * factor if scale >= decimals else round(value, scale - decimals) // factor
+def to_exact(value: int, decimals: int) -> int:
+    """Convert value / 10**decimals to an exact amount. `to_exact(1, scale)` is one minor unit."""
+    factor: int = 10 ** (EXACT_DECIMALS - decimals)
+    return value * factor
+
+
+def round_up(exact: int, unit: int) -> int:
+    """Convert an exact amount to minor units, rounding up. `unit` is one minor unit as an exact amount."""
+    return -(-exact // unit)
+
+
+def charge(exact: int, prepaid: int, unit: int) -> tuple[int, int]:
+    """Return the minor units that a fill takes from a credit budget, and the exact amount that is prepaid afterwards.
+
+    The matcher and the transactor both use this, so that a budget and its hold fall by the same amount.
+    """
+    cost = round_up(exact - prepaid, unit)
+    return cost, prepaid + cost * unit - exact

@@ -14,7 +14,13 @@ EXTERNAL = "@external"
 FEES = "@fees"
 """Receives trade fees."""
 
-SYSTEM_ACCOUNTS = (EXTERNAL, FEES)
+ROUNDING = "@rounding"
+"""Takes the difference between what one side of a trade pays and the other receives, after rounding."""
+
+SYSTEM_ACCOUNTS = (EXTERNAL, FEES, ROUNDING)
+
+RESERVED_ACCOUNTS = (EXTERNAL, ROUNDING)
+"""The accounts that may be negative, and that no submitter may therefore name."""
 
 MAX_TEXT_LENGTH = 128
 

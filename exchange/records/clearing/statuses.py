@@ -26,7 +26,7 @@ class Status(IntEnum):
     INVALID_AMOUNT = 11
     """The amount is not between 1 and 2**127 - 1 minor units."""
     RESERVED = 12
-    """The operation names `@external`, or calls `trade_fee`."""
+    """The operation names `@external` or `@rounding`, or calls `trade_fee`."""
     SAME_ACCOUNT = 13
     UNKNOWN_ACCOUNT = 14
     UNKNOWN_ASSET = 15
@@ -77,8 +77,6 @@ class AlertReason(IntEnum):
     """The trade reduced an available balance to less than zero."""
     OUT_OF_RANGE = 2
     """An amount or a balance is outside the 128-bit range. It is still exact."""
-    QUANTITY_ROUNDED = 3
-    """The base asset's scale cannot represent the quantity."""
     FEE_FAILED = 4
     """The fee function failed, so the trade was booked without fees."""
     NOT_BOOKED = 5

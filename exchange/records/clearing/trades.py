@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from exchange.records.clearing.amounts import InputAmount, Scale
+from exchange.records.clearing.amounts import Amount, InputAmount, Scale, to_exact
 from exchange.records.clearing.credit import BudgetReport
 from exchange.records.clearing.names import Text
 from exchange.records.codec import Payload
@@ -50,6 +50,16 @@ class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
     seller: Text
     buyer_is_maker: bool
 
+    @property
+    def exact_quantity(self) -> int:
+        """What the seller delivers of `base`, as an exact amount."""
+        return to_exact(int(self.quantity), self.quantity_decimals)
+
+    @property
+    def exact_cash(self) -> int:
+        """What the buyer pays of `quote`, as an exact amount."""
+        return to_exact(int(self.price) * int(self.quantity), self.price_decimals + self.quantity_decimals)
+
 
 class AuctionTradeExecuted(TradeExecuted, frozen=True, tag=Kind.AUCTION_TRADE_EXECUTED.value):
     """A trade of an auction, in which both sides are makers. `buyer_is_maker` is True."""
@@ -69,6 +79,25 @@ class TradeNotCleared(Payload, frozen=True, tag=Kind.TRADE_NOT_CLEARED.value):
     """The clearing partitioner skipped a quarantined or invalid record at `position` of its symbol partition."""
 
     position: int
+
+
+class Remainder(Payload, frozen=True, tag=Kind.REMAINDER.value):
+    """An effect: what rounding now leaves of an account's trades in one asset of an instrument, in exact amounts.
+
+    `owed` is the exact sum of the trades minus the sum of their entries. `prepaid` is, by symbol partition, what the
+    account's credit budget has been charged beyond the exact cost of its fills.
+    """
+
+    account: str
+    symbol: str
+    asset: str
+    owed: Amount = 0
+    prepaid: dict[str, Amount] = {}
+
+    @property
+    def key(self) -> tuple[str, str, str]:
+        """The account, the symbol and the asset."""
+        return self.account, self.symbol, self.asset
 
 
 MarketRecord = (

@@ -11,10 +11,11 @@ import msgspec
 from exchange.records.clearing.amounts import Amount
 from exchange.records.clearing.credit import AllocateBudget, BudgetChanged, SetAsideChanged
 from exchange.records.clearing.functions import FunctionChanged, FunctionRun, ValueSet
+from exchange.records.clearing.names import ROUNDING
 from exchange.records.clearing.operations import LedgerRefdata, Leg, Operation, Reversal
 from exchange.records.clearing.statuses import AlertReason, Status
 from exchange.records.clearing.streams import TRADES_PREFIX
-from exchange.records.clearing.trades import MarketRecord, TradeCorrected, TradeExecuted
+from exchange.records.clearing.trades import MarketRecord, Remainder, TradeCorrected, TradeExecuted
 from exchange.records.codec import Options, Payload
 from exchange.records.kinds import Kind
 from exchange.records.platform.epochs import RecordsLost
@@ -87,6 +88,7 @@ Effect = (
     | ValueSet
     | BudgetChanged
     | SetAsideChanged
+    | Remainder
 )
 """A change of state other than a balance."""
 
@@ -141,8 +143,8 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
     nanoseconds UTC. `operation` is None if the input was not decoded.
 
     A trade's first four entries are the buyer's base, the seller's base, the buyer's quote and the seller's quote.
-    Any further entries with a non-zero amount are fees. A bust reverses them in the same order. A correction has the
-    four reversed entries, the four new ones, the reversed fees and then the new fees.
+    Entries of `@rounding` follow if those do not sum to zero, and any further entries are fees. A bust has the same
+    order. A correction has four reversed entries, four new ones, `@rounding`, the reversed fees and the new fees.
     """
 
     id: int
@@ -167,7 +169,7 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
         """Return whether `entries[index]` is a trade fee."""
         is_trade = isinstance(self.operation, TradeExecuted)
         first_fee = ENTRIES_BEFORE_FEES * (2 if isinstance(self.operation, TradeCorrected) else 1)
-        return is_trade and index >= first_fee and self.entries[index].amount != 0
+        return is_trade and index >= first_fee and self.entries[index].account != ROUNDING
 
     def reversal(self) -> Reversal:
         """Return the operation that reverses this transaction. It has no legs for a trade, which needs a bust."""

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from exchange.records.clearing.amounts import rescale
+from exchange.records.clearing.amounts import charge, round_up, to_exact
 from exchange.records.trading.order_entry import Side
 from exchange.symbol_partition.book.instrument import Instrument
 
@@ -10,40 +10,54 @@ from exchange.symbol_partition.book.instrument import Instrument
 class Budget(msgspec.Struct, gc=False):
     """What a participant may still spend of one asset, in minor units. Resting orders need `reserved` of `amount`.
 
-    `scale` is None until the first grant arrives.
+    `scale` is None until the first grant arrives. The tables hold exact amounts by symbol, and omit zeros.
     """
 
     asset: str
     scale: int | None = None
     amount: int = 0
     reserved: int = 0
+    prepaid: dict[str, int] = {}
+    """What fills were charged beyond their cost, which is less than a minor unit. The next fills use it first."""
+    open_value: dict[str, int] = {}
+    """The cost of the resting orders. `reserved` is the sum of what each instrument's would be charged."""
 
 
 class LotCost(msgspec.Struct, frozen=True, gc=False):
-    """One lot of an order costs exactly `value / 10**decimals` of the budget's asset."""
+    """One lot of an order in `symbol` costs the exact amount `value` of the budget's asset.
+
+    `scale` is that of the amounts below: the asset's or, while that is unknown, one at which nothing is rounded.
+    """
 
     budget: Budget
+    symbol: str
     value: int
-    decimals: int
+    scale: int
 
-    @property
-    def scale(self) -> int:
-        """The scale of the amounts below. They are exact while the asset's scale is unknown."""
-        return self.decimals if self.budget.scale is None else self.budget.scale
+    def reservation(self, change: int = 0) -> int:
+        """Return the most that the instrument's resting orders can be charged, if their cost rises by `change`."""
+        cost = self.budget.open_value.get(self.symbol, 0) + change - self.budget.prepaid.get(self.symbol, 0)
+        return round_up(cost, to_exact(1, self.scale))
 
-    def fill_amount(self, lots: int) -> int:
-        """Return the amount that the ledger books for one fill."""
-        return rescale(self.value * lots, self.decimals, self.scale)
+    def reserve(self, lots: int) -> None:
+        """Add resting lots, or remove them if `lots` is negative."""
+        budget, change = self.budget, self.value * lots
+        budget.reserved += self.reservation(change) - self.reservation()
+        self._store(budget.open_value, budget.open_value.get(self.symbol, 0) + change)
 
-    def reservation(self, lots: int) -> int:
-        """Return an upper bound on the cost of `lots`, in any number of fills at this price or a lower one.
+    def spend(self, lots: int) -> None:
+        """Charge a fill."""
+        budget, reserved = self.budget, self.reservation()
+        cost, prepaid = charge(self.value * lots, budget.prepaid.get(self.symbol, 0), to_exact(1, self.scale))
+        self._store(budget.prepaid, prepaid)
+        budget.amount -= cost
+        budget.reserved += self.reservation() - reserved
 
-        Each fill is rounded separately. That costs no more than rounding up every lot, and at most doubles a value. The
-        second bound is the lower one if a lot costs less than half a minor unit.
-        """
-        numerator: int = self.value * 10**self.scale
-        denominator: int = 10**self.decimals
-        return min(lots * _divide_up(numerator, denominator), _divide_up(2 * lots * numerator, denominator))
+    def _store(self, table: dict[str, int], exact: int) -> None:
+        if exact:
+            table[self.symbol] = exact
+        else:
+            table.pop(self.symbol, None)
 
 
 class Budgets:
@@ -57,11 +71,9 @@ class Budgets:
     def lot_cost(self, instrument: Instrument, side: Side, price: int) -> LotCost:
         """Return the cost of one lot at `price` ticks."""
         tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
-        if side is not Side.BUY:
-            return LotCost(self.by_asset[instrument.base_asset], lot_mantissa, lot_decimals)
-        value = price * tick_mantissa * lot_mantissa
-        return LotCost(self.by_asset[instrument.quote_asset], value, tick_decimals + lot_decimals)
-
-
-def _divide_up(numerator: int, denominator: int) -> int:
-    return -(-numerator // denominator)
+        asset, value, decimals = instrument.base_asset, lot_mantissa, lot_decimals
+        if side is Side.BUY:
+            asset, value, decimals = instrument.quote_asset, value * price * tick_mantissa, decimals + tick_decimals
+        budget = self.by_asset[asset]
+        scale = decimals if budget.scale is None else budget.scale
+        return LotCost(budget, instrument.symbol, to_exact(value, decimals), scale)

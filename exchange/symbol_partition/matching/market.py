@@ -123,13 +123,13 @@ class Market:
         """Adjust the participant's budget, if any, to a change of the order's quantity in the book."""
         if budgets := self.budgets.get(order.participant):
             cost = budgets.lot_cost(self.instruments[order.attributes.symbol], order.attributes.side, order.price)
-            cost.budget.reserved += cost.reservation(new_lots) - cost.reservation(old_lots)
+            cost.reserve(new_lots - old_lots)
 
     def spend(self, order: Order, price: int, lots: int) -> None:
         """Deduct a fill from the participant's budget, if any. The proceeds become usable only through the ledger."""
         if budgets := self.budgets.get(order.participant):
             cost = budgets.lot_cost(self.instruments[order.attributes.symbol], order.attributes.side, price)
-            cost.budget.amount -= cost.fill_amount(lots)
+            cost.spend(lots)
 
     def track_expiry(self, order: Order) -> None:
         """Register the expiry, if any, of a live order that is new or was replaced."""

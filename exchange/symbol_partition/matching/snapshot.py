@@ -84,8 +84,8 @@ class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=T
     remembered_orders: int
     stall_timeout_ns: int
     trades: TradeHistorySnapshot
-    budgets: dict[str, list[tuple[str, int | None, Amount]]] = {}
-    """The asset, scale and amount of each budget, by participant. Reservations follow from the orders."""
+    budgets: dict[str, list[tuple[str, int | None, Amount, dict[str, Amount]]]] = {}
+    """The asset, scale, amount and prepayments of each budget, by participant. Reservations follow from the orders."""
     adopted_ids: dict[str, int] = {}
     """The number of adopted ClOrdIDs in the younger generation, for each participant that has any."""
     kill_switches: list[KillSwitchSet] = []
@@ -128,7 +128,9 @@ def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
     market.trades.restore(state.trades, parts)
     for participant, saved in state.budgets.items():
         budgets = market.budgets[participant] = Budgets()
-        budgets.by_asset = {asset: Budget(asset, scale, int(amount)) for asset, scale, amount in saved}
+        for asset, scale, amount, prepaid in saved:
+            budget = budgets.by_asset[asset] = Budget(asset, scale, int(amount))
+            budget.prepaid = {symbol: int(exact) for symbol, exact in prepaid.items()}
     for instrument in state.instruments:
         _restore_instrument(market, instrument)
 
@@ -153,11 +155,16 @@ def _encode_state(market: Market) -> bytes:
             if ids.older.amended or ids.younger.amended
         },
         budgets={
-            participant: [(each.asset, each.scale, pack_amount(each.amount)) for each in budgets.by_asset.values()]
+            participant: [_snapshot_budget(each) for each in budgets.by_asset.values()]
             for participant, budgets in market.budgets.items()
         },
     )
     return msgspec.msgpack.encode(state)
+
+
+def _snapshot_budget(budget: Budget) -> tuple[str, int | None, Amount, dict[str, Amount]]:
+    prepaid = {symbol: pack_amount(exact) for symbol, exact in budget.prepaid.items()}
+    return budget.asset, budget.scale, pack_amount(budget.amount), prepaid
 
 
 def _snapshot_order(order: Order) -> OrderSnapshot:

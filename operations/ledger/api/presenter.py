@@ -8,12 +8,12 @@ from enum import Enum
 import msgspec
 
 from exchange.hosting.process_config import TokenEntry
-from exchange.records.clearing.amounts import Amount
+from exchange.records.clearing.amounts import EXACT_DECIMALS, Amount
 from exchange.records.clearing.credit import BudgetChanged
 from exchange.records.clearing.functions import CallFunction, RegisterFunction, ValueSet
 from exchange.records.clearing.operations import Chain, Reversal
 from exchange.records.clearing.statuses import Status
-from exchange.records.clearing.trades import TradeExecuted
+from exchange.records.clearing.trades import Remainder, TradeExecuted
 from exchange.records.clearing.transactions import Entry, Hold, Transaction
 from exchange.records.decimal_text import decimal_text
 from operations.ledger.api import responses
@@ -116,12 +116,19 @@ class Presenter:
                 fields["transact_time"] = msgspec.to_builtins(_to_datetime(record.transact_time))
                 for key in ("price", "quantity"):
                     fields[key] = decimal_text(int(fields[key]), fields.pop(f"{key}_decimals")).decode()
+            case Remainder():
+                fields["owed"] = _format_exact(record.owed)
+                fields["prepaid"] = {partition: _format_exact(each) for partition, each in record.prepaid.items()}
             case BudgetChanged():
                 del fields["scale"]
                 fields |= {key: self.format_amount(fields[key], record.asset) for key in ("amount", "change")}
             case _ if fields.get("amount") is not None:
                 fields["amount"] = self.format_amount(fields["amount"], fields["asset"])
         return {"type": format_type(type(record).__name__), **{key: _to_json(value) for key, value in fields.items()}}
+
+
+def _format_exact(amount: Amount) -> str:
+    return decimal_text(int(amount), EXACT_DECIMALS).decode().rstrip("0").removesuffix(".")
 
 
 def _to_json(value: object) -> object:

@@ -74,11 +74,13 @@ class CreditHandler:
         if price is None:
             return Reject(RejectReason.PRICE_BOUND_REQUIRED)
         cost = budgets.lot_cost(instrument, attributes.side, price)
-        budget, lots, reserved = cost.budget, attributes.quantity, cost.budget.reserved
+        budget, lots, freed = cost.budget, attributes.quantity, 0
         if replaced is not None:
             lots -= replaced.cum_qty
-            reserved -= budgets.lot_cost(instrument, attributes.side, replaced.price).reservation(replaced.leaves)
-        required, available = cost.reservation(lots), budget.amount - reserved
+            freed = budgets.lot_cost(instrument, attributes.side, replaced.price).value * replaced.leaves
+        reserved = budget.reserved + cost.reservation(-freed) - cost.reservation()
+        required = cost.reservation(cost.value * lots - freed) - cost.reservation(-freed)
+        available = budget.amount - reserved
         if required <= available:
             return None
         if budget.scale is not None and reserved + required <= MAX_AMOUNT:

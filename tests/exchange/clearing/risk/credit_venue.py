@@ -24,7 +24,7 @@ INSTRUMENTS = {
     "ALFA": ("sym-1", (1, 2, 1, 0), InstrumentOptions(price_band_bps=1000)),
     "DUST": ("sym-1", (3, 3, 1, 2), InstrumentOptions()),  # a lot costs a fraction of a cent
     "BETA": ("sym-2", (1, 2, 1, 0), InstrumentOptions()),
-    "HALF": ("sym-2", (671, 5, 15, 1), InstrumentOptions(base="ALFA")),  # the cash and quantity of one lot round up
+    "HALF": ("sym-2", (671, 5, 15, 1), InstrumentOptions(base="ALFA")),  # cash and quantity both have a remainder
 }
 ASSETS = ("USD", "ALFA", "BETA", "DUST")
 

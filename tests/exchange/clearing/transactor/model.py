@@ -28,7 +28,7 @@ def require(condition: object, status: str) -> None:
 
 @dataclass
 class Books:
-    accounts: set[str] = field(default_factory=lambda: {"@external", "@fees"})
+    accounts: set[str] = field(default_factory=lambda: {"@external", "@fees", "@rounding"})
     moves: list[tuple[int, str, str, int]] = field(default_factory=list)
     """(transaction id, source, target, amount)"""
     holds: dict[str, tuple[PlaceHold, int]] = field(default_factory=dict)

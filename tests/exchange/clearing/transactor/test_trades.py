@@ -2,15 +2,7 @@
 
 import pytest
 
-from exchange.records.clearing.operations import (
-    Chain,
-    DefineAsset,
-    Deposit,
-    PlaceHold,
-    PostHold,
-    Transfer,
-    Withdrawal,
-)
+from exchange.records.clearing.operations import Chain, Deposit, PlaceHold, PostHold, Transfer, Withdrawal
 from exchange.records.clearing.statuses import AlertReason, Status
 from exchange.records.clearing.trades import InstrumentListed, ParticipantListed, TradeNotCleared
 from exchange.records.clearing.transactions import (
@@ -67,25 +59,6 @@ def test_overdrawn_account_can_receive_and_post_its_holds_but_not_pay() -> None:
     operations = (deposit, PostHold("h"), Chain((deposit, Withdrawal("ACME", "USD", 1))))
     assert [partition.submit(each).status.name for each in operations] == ["OK", "OK", "INSUFFICIENT_FUNDS"]
     assert partition.balance("ACME") == (-3100, 0)
-
-
-@pytest.mark.parametrize(
-    ("price", "quantity", "cents"),
-    [(333, 1, 33), (333, 1000, 33300), (125, 1, 12), (135, 1, 14), (-125, 1, -12), (4, 1, 0)],
-)
-def test_cash_is_rounded_once_half_to_even(price: int, quantity: int, cents: int) -> None:
-    partition = ClearingPartition()
-    for _ in range(10):
-        partition.trade(price=price, price_decimals=3, quantity=quantity)
-    assert (partition.balance("ACME")[0], partition.balance("BOLT")[0]) == (-10 * cents, 10 * cents)
-
-
-def test_quantity_finer_than_its_asset_raises_an_alert() -> None:
-    partition = funded()
-    partition.submit(DefineAsset("ALFA", 0))
-    trade = partition.trade(quantity=25, quantity_decimals=1)
-    assert trade.details.alerts[0] == Alert(AlertReason.QUANTITY_ROUNDED, "", "ALFA", "2.5 was booked as 2 ALFA")
-    assert partition.balance("BOLT") == (2625, 0)
 
 
 def test_trade_beyond_128_bits_is_booked_exactly_and_can_be_worked_off() -> None:

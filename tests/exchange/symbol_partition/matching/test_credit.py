@@ -4,8 +4,6 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from exchange.records.clearing.credit import BudgetExceeded, BudgetOpened, BudgetReturned, GrantBudget, RecallBudget
 from exchange.records.codec import encode
@@ -21,7 +19,6 @@ from exchange.records.trading.reference_data import (
     ParticipantOptions,
 )
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.symbol_partition.matching.budgets import Budget, LotCost
 from exchange.symbol_partition.trading_calendar import DAY
 from tests.exchange.symbol_partition.tape import BUY, FOK, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
 
@@ -192,21 +189,20 @@ def test_invalid_grant_is_rejected(fields: tuple[Any, ...]) -> None:
     assert market.budget() == (10_000, 0)
 
 
-def test_reservation_covers_fills_that_all_round_up() -> None:
+def test_order_is_rounded_up_once_however_it_is_filled() -> None:
     market = CreditPartition()
     market.put("refdata", InstrumentAdded("MILL", (1, 3, 1, 0), 100))
-    market.order("DUNE-1", "A", BUY, 4, 1015, symbol="MILL")  # 4.06 in one fill
-    assert market.budget() == (10_000, 408)
-    for number in range(4):
+    market.order("DUNE-1", "A", BUY, 5, 1015, symbol="MILL")  # 5.075 USD
+    budgets = [market.budget()]
+    for number in range(5):
         market.order("ACME-1", f"S{number}", SELL, 1, 1015, symbol="MILL")
-    assert market.budget() == (9592, 0)
+        budgets.append(market.budget())
+    assert budgets == [(10_000, 508), (9898, 406), (9797, 305), (9695, 203), (9594, 102), (9492, 0)]
 
 
-def test_tiny_lots_reserve_twice_their_value() -> None:
-    assert LotCost(Budget("USD", 2), 5, 4).reservation(100_000) == 10_000  # 100,000 lots at 0.0005 are 50.00
-
-
-@given(st.integers(1, 300), st.integers(0, 300), st.integers(0, 5), st.integers(1, 200), st.integers(0, 200))
-def test_fill_never_costs_more_than_it_frees(price: int, improvement: int, decimals: int, lots: int, rest: int) -> None:
-    fill, order = (LotCost(Budget("USD", 2), value, decimals) for value in (price, price + improvement))
-    assert fill.fill_amount(lots) <= order.reservation(lots + rest) - order.reservation(rest)
+def test_tiny_lots_can_use_the_whole_budget() -> None:
+    market = CreditPartition()
+    market.put("refdata", InstrumentAdded("DUST", (1, 4, 1, 0), 10**6))
+    for name, lots in (("A", 1), ("B", 199_999)):  # at 0.0005 USD
+        assert outcomes(market.order("DUNE-1", name, BUY, lots, 5, symbol="DUST")) == ["OrderAccepted"]
+    assert shortfall(market.order("DUNE-1", "C", BUY, 1, 5, symbol="DUST")) == "required 0.01 USD, available 0.00 USD"
