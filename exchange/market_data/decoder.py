@@ -196,7 +196,7 @@ class MarketDataDecoder:
             self._emit(
                 InstrumentDefined(
                     record.symbol, record.units, record.max_order_qty, record.options.price_band_bps,
-                    record.base_asset, record.quote_asset,
+                    record.base_asset, record.quote_asset, record.options.min_notional,
                 )
             )  # fmt: skip
 
@@ -234,7 +234,7 @@ class MarketDataDecoder:
         if isinstance(record, ListingChanged):  # its `refdata` record precedes the cancels in the old units
             definition = InstrumentDefined(
                 record.symbol, record.units, record.max_order_qty, record.price_band_bps, record.base_asset,
-                record.quote_asset,
+                record.quote_asset, record.min_notional,
             )  # fmt: skip
             self._emit(InstrumentRedefined(definition, record.cause, record.transact_time, record.phase))
         elif isinstance(record, AuctionIndicated) and record.symbol in self.state.instruments:

@@ -13,6 +13,7 @@ from msgspec import UNSET
 
 from exchange.market_data.state import InstrumentState, Level
 from exchange.market_data.updates import InstrumentUpdate, UpdateAction
+from exchange.records.decimal_text import decimal_text
 from exchange.records.trading.market_data import PublicTrade
 from exchange.records.trading.order_entry import Side
 from exchange.records.trading.trade_tape import TradingPhase
@@ -216,6 +217,8 @@ class MarketDataEncoder:
         tick, largest = texts.prices[1], texts.quantities[definition.max_order_qty]
         rules = f"969={tick}\x011140={largest}\x01" if 969 in self._list_tags else ""
         text = f"tick size {tick}; largest order {largest}; quoted in {definition.quote_asset}"
+        if definition.min_notional is not None:
+            text += f"; minimum notional {decimal_text(*definition.min_notional).decode()}"
         if instrument.phase is TradingPhase.DELISTED:
             text = "delisted"
         return f"55={definition.symbol}\x01{rules}561={texts.quantities[1]}\x0158={text}\x01"

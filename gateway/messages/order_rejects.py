@@ -224,6 +224,12 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.NO_OPPOSITE_ORDERS: RejectMapping(
         OTHER, None, "a market-to-limit order needs an opposite order to take its price from", "Send a limit order."
     ),
+    RejectReason.NOTIONAL_TOO_SMALL: RejectMapping(
+        13,
+        OTHER,
+        "the order's value is below the instrument's minimum",
+        "Raise the quantity. The security list and the HTTP API give the instrument's `min_notional`.",
+    ),
     RejectReason.NOTIONAL_TOO_LARGE: RejectMapping(
         3,
         OTHER,

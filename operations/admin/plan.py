@@ -353,6 +353,7 @@ def _instrument_values(partition: str | None, listing: Listing) -> dict[str, str
         "price_protection": _format(options.protection_ticks and price_text(options.protection_ticks, units)),
         "reference_price": _format(options.reference_price and price_text(options.reference_price, units)),
         "volatility_auction_s": _format(options.volatility_auction_s),
+        "min_notional": _format(options.min_notional and decimal_text(*options.min_notional).decode()),
         "base": _format(listing.base_asset),
         "quote": _format(listing.quote_asset),
     }

@@ -75,6 +75,7 @@ def add_instrument(
     price_protection: Annotated[str | None, typer.Option(help="Price range of market and stop orders.")] = None,
     reference_price: Annotated[str | None, typer.Option(help="Reference for auctions until the first trade.")] = None,
     volatility_auction_s: Annotated[int | None, typer.Option(help="Length of an auction at the price band.")] = None,
+    min_notional: Annotated[str | None, typer.Option(help="Smallest value of an order, in the quote asset.")] = None,
     base: Annotated[str | None, typer.Option(help="The asset that the seller delivers: BTC for BTC/USD.")] = None,
     quote: Annotated[str | None, typer.Option(help="The asset that the buyer pays: USD for BTC/USD.")] = None,
     data: Data = None,
@@ -89,7 +90,7 @@ def add_instrument(
     table = {
         "symbol": symbol, "partition": partition, "tick": tick, "lot": lot, "largest_order": largest_order,
         "price_band": price_band, "base": base, "quote": quote, "price_protection": price_protection,
-        "reference_price": reference_price, "volatility_auction_s": volatility_auction_s,
+        "reference_price": reference_price, "volatility_auction_s": volatility_auction_s, "min_notional": min_notional,
     }  # fmt: skip
     _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.add_instrument(table))
 

@@ -196,6 +196,16 @@ ProcessTable = create_model("ProcessTable", __base__=ProcessSettings, **_PORT_FI
 """`[process.NAME]`."""
 
 
+def _check_notional(text: str) -> str:
+    if not 0 < mantissa_and_decimals(text)[0] < 10**18:
+        raise ValueError("out of range")
+    return text
+
+
+_Notional = Annotated[Quantity, AfterValidator(_check_notional)]
+_NOTIONAL_TEXT = 'an amount above 0 of up to 18 digits: an integer, or text in quotes such as "0.5"'
+
+
 class InstrumentTable(Table):
     """`[[instrument]]`."""
 
@@ -214,6 +224,7 @@ class InstrumentTable(Table):
     price_protection: DecimalText | None = Field(default=None, description=_DECIMAL_TEXT)
     reference_price: DecimalText | None = Field(default=None, description=_DECIMAL_TEXT)
     volatility_auction_s: int | None = Field(default=None, ge=1, le=86_400, description="seconds, 1 to 86400")
+    min_notional: _Notional | None = Field(default=None, description=_NOTIONAL_TEXT)
 
     def to_record(self, who: str = CONFIG, why: str = "") -> InstrumentAdded:
         """Build the reference data record that lists this instrument."""
@@ -227,6 +238,7 @@ class InstrumentTable(Table):
             protection or None,
             reference or None,
             self.volatility_auction_s,
+            None if self.min_notional is None else mantissa_and_decimals(self.min_notional),
         )
         return InstrumentAdded(self.symbol, self.units, self.count_lots(self.largest_order), who, why, options)
 
@@ -259,21 +271,13 @@ class AssetTable(Table):
     scale: int = Field(ge=0, le=MAX_SCALE, description=f"the number of decimal places, 0 to {MAX_SCALE}")
 
 
-def _check_notional(text: str) -> str:
-    if not 0 < mantissa_and_decimals(text)[0] < 10**18:
-        raise ValueError("out of range")
-    return text
-
-
 class ParticipantTable(Table):
     """`[[participant]]`."""
 
     name: Name
     user_partition: str = Field(default=DEFAULT_USER_PARTITION, description="the name of a user partition of this file")
     credit_check: bool = Field(default=False, description="true or false")
-    max_notional: Annotated[Quantity, AfterValidator(_check_notional)] | None = Field(
-        default=None, description='an amount above 0 of up to 18 digits: an integer, or text in quotes such as "0.5"'
-    )
+    max_notional: _Notional | None = Field(default=None, description=_NOTIONAL_TEXT)
     max_open_orders: int | None = Field(default=None, ge=1, le=10**9, description="1 to 1000000000")
 
     def to_limits(self, who: str = CONFIG, why: str = "") -> ParticipantLimitsSet:

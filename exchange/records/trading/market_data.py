@@ -37,6 +37,7 @@ class InstrumentDefined(Payload, frozen=True, tag=Kind.INSTRUMENT_DEFINED.value)
     price_band_bps: int | None
     base_asset: str
     quote_asset: str
+    min_notional: tuple[int, int] | None = None
 
 
 class InstrumentRedefined(Payload, frozen=True, tag=Kind.INSTRUMENT_REDEFINED.value):

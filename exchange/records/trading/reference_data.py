@@ -53,6 +53,7 @@ class InstrumentOptions(Options, frozen=True):
     - `protection_ticks`: the maximum distance at which a market or stop order trades from the best or its stop price.
     - `reference_price`: in ticks, the reference price of auctions until the first trade.
     - `volatility_auction_s`: if set, a trade outside the price band starts an auction of this duration instead.
+    - `min_notional`: the smallest value of one order in the quote asset, as (mantissa, decimals).
     """
 
     price_band_bps: _Positive | None = None
@@ -61,6 +62,7 @@ class InstrumentOptions(Options, frozen=True):
     protection_ticks: _Positive | None = None
     reference_price: _Positive | None = None
     volatility_auction_s: _Positive | None = None
+    min_notional: tuple[_Positive, _Decimals] | None = None
 
 
 class Listing(Payload, frozen=True):

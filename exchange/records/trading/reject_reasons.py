@@ -89,6 +89,8 @@ class RejectReason(IntEnum):
     """A post-only order would trade on entry."""
     NO_OPPOSITE_ORDERS = 87
     """A market-to-limit order has no opposite order to take its price from."""
+    NOTIONAL_TOO_SMALL = 250
+    """The order's value is below the instrument's minimum notional."""
     NOTIONAL_TOO_LARGE = 88
     """The order's value exceeds the participant's maximum notional."""
     TOO_MANY_OPEN_ORDERS = 89

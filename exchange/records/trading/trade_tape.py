@@ -345,6 +345,7 @@ class ListingChanged(TapeRecord, frozen=True, tag=Kind.LISTING_CHANGED.value):
     price_band_bps: int | None
     base_asset: str
     quote_asset: str
+    min_notional: tuple[int, int] | None = None
 
 
 class KillSwitchChanged(TapeRecord, frozen=True, tag=Kind.KILL_SWITCH_CHANGED.value):

@@ -55,6 +55,7 @@ class Instrument:
         "last_trade_price",
         "lowest_price",
         "max_order_qty",
+        "min_notional",
         "original_units",
         "phase",
         "price_band",
@@ -96,6 +97,8 @@ class Instrument:
         self.volatility_auction_s: int | None = None
         self.barred: dict[str, int] = {}
         """The trading day, as YYYYMMDD, on which a participant may start no further volatility auction."""
+        self.min_notional: tuple[int, int] | None = None
+        """In the quote asset, as (mantissa, decimals)."""
         self.waiting = WaitingOrders()
         self.has_stops = False
         """False only if no stop has yet to execute. Derived, for speed."""
@@ -123,6 +126,7 @@ class Instrument:
         self.base_asset, self.quote_asset = listing.base_asset, listing.quote_asset
         self.is_revised = self.units != self.original_units
         options = listing.options
+        self.min_notional = options.min_notional
         self.protection, self.reference_price = options.protection_ticks, options.reference_price
         self.book.bids.is_changed = True  # the reference price affects the indicative price
         self.price_band, self.volatility_auction_s = options.price_band_bps, options.volatility_auction_s

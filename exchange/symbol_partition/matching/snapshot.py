@@ -71,6 +71,7 @@ class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fiel
     band_start: int = 0
     starter: Starter | None = None
     barred: dict[str, int] = {}
+    min_notional: tuple[int, int] | None = None
 
 
 class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -194,6 +195,7 @@ def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
         instrument.last_trade_price, settings if any(settings) else None, peaks, waiting, auction.end, indicated,
         instrument.prices_start, instrument.band_start,
         auction.starter, instrument.barred,
+        min_notional=instrument.min_notional,
     )  # fmt: skip
 
 
@@ -214,6 +216,7 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
         instrument.move_band(state.last_price)
     instrument.last_trade_price = state.last_trade_price
     instrument.prices_start, instrument.band_start = state.prices_start, state.band_start
+    instrument.min_notional = state.min_notional
     if state.price_settings is not None:
         instrument.protection, instrument.reference_price, instrument.volatility_auction_s = state.price_settings
     for saved in state.orders:

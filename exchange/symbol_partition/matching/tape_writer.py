@@ -274,7 +274,7 @@ class TapeWriter:
         """Write a ListingChanged with the instrument's current settings."""
         record = ListingChanged(
             *self._header(), instrument.symbol, instrument.phase, instrument.units, instrument.max_order_qty,
-            instrument.price_band, instrument.base_asset, instrument.quote_asset,
+            instrument.price_band, instrument.base_asset, instrument.quote_asset, instrument.min_notional,
         )  # fmt: skip
         self._append(record)
 

@@ -85,6 +85,7 @@ class Instrument(Response, frozen=True):
     stale: bool
     tick: Decimal
     lot: Decimal
+    min_notional: Decimal | None
     base: str
     quote: str
     bid: Level | None

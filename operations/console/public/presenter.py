@@ -10,6 +10,7 @@ from msgspec.structs import asdict
 from exchange.market_data.state import InstrumentState, Level, MarketState
 from exchange.market_data.summary import Candle
 from exchange.market_data.updates import InstrumentUpdate, LevelChange, UpdateAction
+from exchange.records.decimal_text import decimal_text
 from exchange.records.trading.market_data import PublicTrade
 from exchange.records.trading.order_entry import Side
 from exchange.records.trading.trade_tape import TradingPhase
@@ -63,6 +64,7 @@ class InstrumentPresenter:
     def present_instrument(self) -> messages.Instrument:
         """Return the definition, the best prices and the statistics."""
         instrument = self._instrument
+        minimum = instrument.definition.min_notional
         return messages.Instrument(
             symbol=self._symbol,
             partition=instrument.partition,
@@ -70,6 +72,7 @@ class InstrumentPresenter:
             stale=self._is_stale,
             tick=price_text(1, self._units),
             lot=quantity_text(1, self._units),
+            min_notional=None if minimum is None else decimal_text(*minimum).decode(),
             base=instrument.definition.base_asset,
             quote=instrument.definition.quote_asset,
             bid=next(map(self._present_level, instrument.bids.top(1)), None),

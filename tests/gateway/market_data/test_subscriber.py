@@ -416,10 +416,10 @@ def test_subscriptions_continue_across_a_change_of_units_and_report_a_delisting(
     client.request("V", f"262=M1|263=1|264=0|267=3|269=2|269=8|269=B|{ALFA}")
     client.request("x", "320=L1|559=4|263=1|")
     client.request("e", "324=S1|55=ALFA|263=1|")
-    changed = InstrumentDefined("ALFA", (5, 2, 10, 0), 7, None, "ALFA", "USD")
+    changed = InstrumentDefined("ALFA", (5, 2, 10, 0), 7, None, "ALFA", "USD", (250, 2))
     head = f"35=y|320=L1|322={NOW}-1|560=0|393=1|893=Y|146=1|55=ALFA|561=10|"
     assert client.publish(InstrumentRedefined(changed, 8, NOW, TradingPhase.HALTED)) == [
-        f"{head}58=tick size 0.05; largest order 70; quoted in USD|",
+        f"{head}58=tick size 0.05; largest order 70; quoted in USD; minimum notional 2.50|",
         "35=f|324=S1|55=ALFA|325=Y|326=2|",
     ]
     assert client.publish(trade(200, 2, 1, changed.units)) == [

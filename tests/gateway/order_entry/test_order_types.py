@@ -6,7 +6,7 @@ import quickfix
 from exchange.records.codec import encode
 from exchange.records.trading import clock, operator_commands, reference_data
 from exchange.records.trading.operator_commands import PhaseSet
-from exchange.records.trading.reference_data import ParticipantLimitsSet
+from exchange.records.trading.reference_data import InstrumentChanged, InstrumentOptions, ParticipantLimitsSet
 from exchange.records.trading.trade_tape import TradingPhase
 from gateway.fix.dictionary.version import Version
 from tests.gateway.conftest import stock_dictionaries
@@ -210,6 +210,7 @@ ORDER_TYPE_REJECTS = [
     ("40=2|44=9|59=2|", "WRONG_PHASE"),
     ("40=3|99=10|", "STOP_PRICE_REACHED"),
     ("40=2|44=10|18=6|", "POST_ONLY_WOULD_TRADE"),
+    ("40=2|44=1|", "NOTIONAL_TOO_SMALL"),
     ("40=2|44=21|", "NOTIONAL_TOO_LARGE"),
     ("40=K|", "NO_OPPOSITE_ORDERS"),
     ("40=2|44=9|", "TOO_MANY_OPEN_ORDERS"),
@@ -225,6 +226,9 @@ def test_invalid_order_is_rejected_with_its_code(market: Market, tags: str, code
     market.send("CL2", f"{BUY}38=1|40=2|44=1|")
     limits = ParticipantLimitsSet("ACME", (100, 0), 1 if code == "TOO_MANY_OPEN_ORDERS" else None)
     market.venue.sequence("sym-2", reference_data.STREAM, encode(limits))
+    if code == "NOTIONAL_TOO_SMALL":
+        listing = InstrumentChanged("XYZ", (1, 2, 1, 0), 100, options=InstrumentOptions(min_notional=(501, 2)))
+        market.venue.sequence("sym-2", reference_data.STREAM, encode(listing))
     if code == "MARKET_CLOSED":
         market.set_phase(TradingPhase.CLOSED)
     assert market.send("CL1", f"{BUY}38=5|{tags}", "150 58") == [f"150=8 58={code}"]

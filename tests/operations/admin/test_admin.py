@@ -124,7 +124,9 @@ async def test_session_reset_restarts_sequence_numbers_at_1(venue: RunningVenue)
 
 async def test_added_entries_trade_at_once_survive_a_restart_and_pass_the_audit(tmp_path: Path) -> None:
     with running_demo(tmp_path / "data") as venue:
-        assert admin(venue, "instrument", "add", "EPSI", *EPSI) == (0, "EPSI added: sym-1 position N\n")
+        assert admin(venue, "instrument", "add", "EPSI", *EPSI, "--min-notional", "4.20") == (
+            0, "EPSI added: sym-1 position N\n",
+        )  # fmt: skip
         limits = ("--max-notional", "10.50", "--max-open-orders", "5")
         assert admin(venue, "participant", "add", "DUNE", "--user-partition", "user-2", *limits) == (
             0, "DUNE added: sym-1 position N, sym-1 position N, sym-2 position N, sym-2 position N\n",
@@ -137,6 +139,8 @@ async def test_added_entries_trade_at_once_survive_a_restart_and_pass_the_audit(
         assert "|58=NOTIONAL_TOO_LARGE: " in (await dune.frames(1))[0]
         await dune.order("D1", "sell 10 EPSI 1.05")
         assert summarize_reports(await dune.frames(1)) == [("0", "")]
+        await acme.order("A0", "buy 3 EPSI 1.05")
+        assert "|58=NOTIONAL_TOO_SMALL: " in (await acme.frames(1))[0]
         await acme.order("A1", "buy 4 EPSI 1.05")
         assert summarize_reports(await acme.frames(2)) == [("0", ""), ("F", "")]
         assert summarize_reports(await dune.frames(1)) == [("F", "")]

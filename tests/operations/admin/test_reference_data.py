@@ -249,12 +249,14 @@ def test_price_band_changes_without_a_halt(tmp_path: Path) -> None:
 
 def test_price_settings_are_published_in_ticks_of_the_new_size(tmp_path: Path) -> None:
     text = EPSI_TEXT + 'price_protection = "0.50"\nreference_price = "20"\nvolatility_auction_s = 30\n'
+    text += 'min_notional = "2.50"\n'
     plan = plan_reload(load_venue(write_demo(tmp_path, append=text)), published(EPSI))
-    assert plan.listings["EPSI"].options == InstrumentOptions(250, None, None, 10, 400, 30)
+    assert plan.listings["EPSI"].options == InstrumentOptions(250, None, None, 10, 400, 30, (250, 2))
     assert [*map(str, plan.market_changes)] == [
         'instrument[EPSI].price_protection: none -> "0.50"',
         'instrument[EPSI].reference_price: none -> "20.00"',
         "instrument[EPSI].volatility_auction_s: none -> 30",
+        'instrument[EPSI].min_notional: none -> "2.50"',
     ]
     venue = load_venue(write_demo(tmp_path, append=text.replace("0.05", "0.25")))
     plan = plan_reload(venue, published(EPSI, *plan.records["sym-1"]))

@@ -415,6 +415,7 @@ def test_session_options_have_defaults_and_can_be_set(tmp_path: Path) -> None:
         ('symbol = "ALFA"', 'price_protection = "0.005"', "allowed: a positive multiple of the tick size 0.01"),
         ('symbol = "ALFA"', 'reference_price = "0"', "allowed: a positive multiple of the tick size 0.01"),
         ('symbol = "ALFA"', "volatility_auction_s = 5", "unused without price_band"),
+        ('symbol = "ALFA"', 'min_notional = "0.00"', "is not allowed; allowed: an amount above 0"),
         ('name = "ACME"', "max_notional = 0", "0 is not allowed; allowed: an amount above 0"),
         ('name = "ACME"', "max_notional = 0.5", "0.5 is not allowed; allowed: an amount above 0"),
         ('name = "ACME"', "max_open_orders = 0", "0 is not allowed; allowed: 1 to 1000000000"),

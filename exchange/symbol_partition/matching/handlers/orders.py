@@ -25,7 +25,7 @@ from exchange.symbol_partition.matching.executor import Executor
 from exchange.symbol_partition.matching.handlers.credit import CreditHandler
 from exchange.symbol_partition.matching.market import MILLISECOND, Market, OrderSource
 from exchange.symbol_partition.matching.order_lookup import ResolvedOrder, resolve_order
-from exchange.symbol_partition.matching.participant_limits import check_notional, check_open_orders
+from exchange.symbol_partition.matching.participant_limits import check_min_notional, check_notional, check_open_orders
 from exchange.symbol_partition.matching.rejects import Reject, build_reject
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 from exchange.symbol_partition.order_rules import (
@@ -192,6 +192,8 @@ class OrderHandler:
             reason = validate_market_state(price, instrument) if is_plain else validate_entry(attributes, instrument)
         if reason is not None:
             return build_reject(reason, instrument, quantity, price)
+        if instrument.min_notional is not None and (reject := check_min_notional(attributes, instrument)):
+            return reject
         if self._market.limits and (limits := self._market.limits.get(source.participant)):
             assert source.ids is not None
             reject = check_notional(limits, attributes, instrument)
@@ -229,6 +231,11 @@ class OrderHandler:
         # A replace that keeps time priority adds nothing to the book, so the phase, band and limits do not apply.
         if reason is not None and not order.keeps_priority(attributes):
             return build_reject(reason, instrument, request.quantity, request.price)
+        # The minimum applies even to a reduction, which could otherwise leave an order of any size.
+        is_reduced = order.cum_qty < attributes.quantity < order.attributes.quantity
+        reject = check_min_notional(attributes, instrument)
+        if reject is not None and (is_reduced or not order.keeps_priority(attributes)):
+            return reject
         market, participant = self._market, order.participant
         limits = market.limits.get(participant)
         reject = None if limits is None else check_notional(limits, attributes, instrument)

@@ -127,6 +127,7 @@ FREELY_WORDED = (
     RejectReason.UNSUPPORTED_TIME_IN_FORCE,
     RejectReason.UNSUPPORTED_TERM,
     RejectReason.PRICE_BOUND_REQUIRED,
+    RejectReason.NOTIONAL_TOO_SMALL,
     *(reason for reason in RejectReason if RejectReason.INVALID_EXPIRY <= reason <= RejectReason.TOO_MANY_OPEN_ORDERS),
 )
 """The rejects whose detail the rules do not specify."""
@@ -274,7 +275,11 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             tape += self.cancel_all(symbol, CancelReason.INSTRUMENT_CHANGED)
         self.instruments[symbol] = new
         settings = record.units, record.max_order_qty, record.options.price_band_bps
-        return [*tape, ListingChanged(*self.head(), symbol, new.phase, *settings, symbol, "USD")]
+        minimum = record.options.min_notional
+        return [
+            *tape,
+            ListingChanged(*self.head(), symbol, new.phase, *settings, symbol, "USD", record.options.min_notional),
+        ]
 
     def cancel_all(self, symbol: str, reason: CancelReason) -> list[Any]:
         return [self.mark_canceled(order, UNSOLICITED, reason) for order in self.all_live(symbol)]
@@ -804,6 +809,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             yield RejectReason.UNKNOWN_ACCOUNT
         yield from validate_phase(draft, instrument.phase)
         yield from self.validate_prices(draft)
+        yield from self.validate_minimum(draft)
         yield from self.validate_limits(draft)
         yield from self.validate_credit(draft)
 
@@ -860,7 +866,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             if self.loses_priority(order, new):
                 yield from validate_phase(new, instrument.phase)
                 yield from self.validate_prices(new)
+                yield from self.validate_minimum(new)
                 yield from self.validate_limits(new, order)
+            elif new.leaves > 0 and new.quantity < order.quantity:
+                yield from self.validate_minimum(new)
             yield from self.validate_credit(new, order)
 
     def choose_reject_reason(

@@ -87,6 +87,17 @@ class SlowLimits(SlowBooks):
         is_continuous = self.instruments[order.symbol].phase == TradingPhase.CONTINUOUS
         return order.order_type in (STOP, STOP_LIMIT) or order.time_in_force == AT_THE_CLOSE or not is_continuous
 
+    def validate_minimum(self, order: SlowOrder) -> Iterator[RejectReason]:
+        instrument = self.instruments[order.symbol]
+        best = [maker.price for maker in self.opposite(order)[:1] if not self.waits(order)]
+        prices = [order.price or (order.terms.stop_price if order.order_type == STOP else None)]
+        if order.side == BUY or not prices[0]:
+            prices += best
+        price = min(filter(None, prices), default=instrument.reference_price)
+        mantissa, decimals = instrument.options.min_notional or (0, 0)
+        if price and value(order.units, price, order.quantity) * 10**decimals < mantissa:
+            yield RejectReason.NOTIONAL_TOO_SMALL
+
     def validate_limits(self, order: SlowOrder, replaced: SlowOrder | None = None) -> Iterator[RejectReason]:
         """Check a new order, or the state that a replace would give to the order `replaced`."""
         limits, instrument = self.limits.get(order.participant), self.instruments[order.symbol]

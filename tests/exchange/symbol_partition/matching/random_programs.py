@@ -540,6 +540,7 @@ class RandomProgram:
             protection_ticks=self.choice.choice((None, None, 1, 3, 15)),
             reference_price=self.choice.choice((None, self.first_price, self.first_price + 3)),
             volatility_auction_s=self.choice.choice((None, None, 2)),
+            min_notional=self.choice.choice((None, None, None, None, (2, 0), (305, 2))),
         )
 
     def draw_listing(self, kind: Any, symbol: str) -> Any:

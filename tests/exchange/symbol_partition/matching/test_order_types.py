@@ -68,7 +68,7 @@ def stream_of(name: str) -> str:
     return f"orders/{participant}/{participant}-1"
 
 
-def configure(market: SymbolPartition, **options: int) -> None:
+def configure(market: SymbolPartition, **options: Any) -> None:
     market.put("refdata", InstrumentChanged("ALFA", UNITS, 1_000_000, options=InstrumentOptions(**options)))
 
 
@@ -325,6 +325,35 @@ def test_maximum_notional_applies_to_orders_and_replaces_that_lose_priority() ->
         for value in ("10.01", "12.00", "12.00", "31.00")
     ]
     assert outcomes(amend(market, "A1", BUY, 29)) == ["OrderReplaced"]
+
+
+def test_min_notional_applies_to_every_order_type() -> None:
+    market = SymbolPartition()
+    configure(market, min_notional=(100, 1))
+    market.restart()
+    assert outcomes(send(market, "A0", BUY, 1, None, MARKET)) == ["OrderAccepted", "OrderCanceled"]  # it has no value
+    assert outcomes(send(market, "B", SELL, 10, 100)) == ["OrderAccepted"]
+    rejects = [
+        *send(market, "A1", BUY, 10, 99),
+        *send(market, "A2", BUY, 9, None, MARKET),
+        *send(market, "A3", BUY, 1, 5000),
+        *send(market, "A4", BUY, 9, None, STOP, stop_price=110),
+        *send(market, "A5", BUY, 9, None, MARKET_TO_LIMIT),
+        *amend(market, "B1", SELL, 9),
+    ]
+    assert [reject_of(each) for each in rejects] == [
+        (RejectReason.NOTIONAL_TOO_SMALL, f"value {value} USD, limit 10.0 USD")
+        for value in ("9.90", "9.00", "1.00", "9.90", "9.00", "9.00")
+    ]
+
+
+def test_min_notional_does_not_trap_a_resting_order() -> None:
+    market = SymbolPartition()
+    send(market, "B", SELL, 5, 100)
+    send(market, "A", BUY, 2, 100)
+    configure(market, min_notional=(10, 0))
+    assert outcomes(amend(market, "B1", SELL, 5)) == ["OrderReplaced"]
+    assert outcomes(amend(market, "B12", SELL, 2)) == ["OrderReplaced"]
 
 
 def test_sell_is_valued_at_a_higher_bid() -> None:
