@@ -89,7 +89,7 @@ class RejectReason(IntEnum):
     """A post-only order would trade on entry."""
     NO_OPPOSITE_ORDERS = 87
     """A market-to-limit order has no opposite order to take its price from."""
-    NOTIONAL_TOO_SMALL = 250
+    NOTIONAL_TOO_SMALL = 97
     """The order's value is below the instrument's minimum notional."""
     NOTIONAL_TOO_LARGE = 88
     """The order's value exceeds the participant's maximum notional."""

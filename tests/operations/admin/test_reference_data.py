@@ -260,7 +260,7 @@ def test_price_settings_are_published_in_ticks_of_the_new_size(tmp_path: Path) -
     ]
     venue = load_venue(write_demo(tmp_path, append=text.replace("0.05", "0.25")))
     plan = plan_reload(venue, published(EPSI, *plan.records["sym-1"]))
-    assert plan.listings["EPSI"].options == InstrumentOptions(250, None, None, 2, 80, 30)
+    assert plan.listings["EPSI"].options == InstrumentOptions(250, None, None, 2, 80, 30, (250, 2))
     assert [*map(str, plan.market_changes)] == ['instrument[EPSI].tick: "0.05" -> "0.25"']
 
 

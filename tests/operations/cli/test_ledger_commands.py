@@ -95,7 +95,7 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
             "balance @fees": "asset  total  held\nGBP     2.50  0.00\n",
             f"transaction {number}": "reference  \\x1b[2J\n",
             "history b --limit 1": "deposit    GBP    1000.00  1200.50  0.00\n",
-            "accounts": "account\n@external\n@fees\na\nb\n",
+            "accounts": "account\n@external\n@fees\n@rounding\na\nb\n",
             "assets": "GBP        2\n",
             "holds a": "h3    a       b         7.00  GBP    2",
             "alerts": "none\n",

@@ -69,7 +69,8 @@ def _check_view(evidence: Evidence, slow: SlowLedger, written: _Balances) -> Non
         for asset, credit in assets.items()
         for partition, amount in credit.budgets.items()
     }
-    volumes = {account: volume for (account, _, _), volume in view.values.get("trade_fee", {}).items()}
+    fee_state = view.values.get("trade_fee", {})
+    volumes, rests = (Counter({key[0]: it for key, it in fee_state.items() if key[2] == n}) for n in (0, 1))
     alerts = Counter(alert.reason for transaction in evidence.transactions for alert in transaction.details.alerts)
     for found, expected in (
         (view.last_id, len(evidence.transactions)),
@@ -77,6 +78,7 @@ def _check_view(evidence: Evidence, slow: SlowLedger, written: _Balances) -> Non
         (view.holds.keys(), slow.holds.keys()),
         (budgets, slow.budgets),
         (volumes, slow.volumes),
+        (rests, slow.fee_rests),
         (view.alert_counts, alerts),
     ):
         assert found == expected, f"the view has {found}, expected {expected}"

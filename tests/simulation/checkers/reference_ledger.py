@@ -41,6 +41,7 @@ class SlowLedger:
         self.holds: dict[str, tuple[op.PlaceHold, float]] = {}
         """The open holds and their deadlines."""
         self.volumes: Counter[str] = Counter()
+        self.fee_rests: Counter[str] = Counter()
         """The state of the fee function."""
         self._accounts: set[str] = set()
         self._functions: set[str] = set()
@@ -163,5 +164,6 @@ class SlowLedger:
         if "trade_fee" in self._functions:
             for account, rate in (maker, 10), (taker, 20):
                 assert self.volumes[account] < _SECOND_FEE_TIER, "the load has grown; add the other fee tiers"
-                self._move(account, "@fees", QUOTE, cash * rate // 10_000)
+                fee, self.fee_rests[account] = divmod(cash * rate + self.fee_rests[account], 10_000)
+                self._move(account, "@fees", QUOTE, fee)
                 self.volumes[account] += cash

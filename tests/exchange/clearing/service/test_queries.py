@@ -59,7 +59,7 @@ async def test_queries_combine_the_checkpoint_and_later_transactions(venue: Ledg
     assert [queries.balances(name) for name in ("alice", "bob", "ACME")] == [
         {"USD": (10_000, 20)}, {"USD": (2**100, 0)}, {"ALFA": (6, 0), "USD": (-6_300, 0)},
     ]  # fmt: skip
-    assert queries.accounts(limit=3) == (["@external", "@fees", "ACME"], "ACME")
+    assert queries.accounts(limit=4) == (["@external", "@fees", "@rounding", "ACME"], "ACME")
     assert queries.accounts("ACME", 3) == (["BOLT", "alice", "bob"], None)
     assert [[hold.name for hold in queries.holds(name).items] for name in (None, "bob", "ACME")] == [
         ["a", "c"],

@@ -204,11 +204,11 @@ def test_both_sides_of_an_auction_trade_pay_the_maker_fee() -> None:
     assert amounts(transaction)[4:] == [("ACME", -100), ("BOLT", -100), ("@fees", 200)]
 
 
-def test_fee_is_rounded_once_per_trade() -> None:
+def test_example_fee_carries_its_remainder_forward() -> None:
     partition = with_function(load_example("tiered_fee"), "trade_fee")
     for _ in range(1000):
         partition.trade(price=333, price_decimals=3, quantity=100)
-    assert partition.balance("@fees") == (9000, 0)
+    assert partition.balance("@fees") == (9990, 0)
     assert amounts(partition.trade(price=333, price_decimals=3, quantity=100_000))[-1] == ("@fees", 9990)
 
 

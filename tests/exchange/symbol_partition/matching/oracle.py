@@ -276,10 +276,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         self.instruments[symbol] = new
         settings = record.units, record.max_order_qty, record.options.price_band_bps
         minimum = record.options.min_notional
-        return [
-            *tape,
-            ListingChanged(*self.head(), symbol, new.phase, *settings, symbol, "USD", record.options.min_notional),
-        ]
+        return [*tape, ListingChanged(*self.head(), symbol, new.phase, *settings, symbol, "USD", minimum)]
 
     def cancel_all(self, symbol: str, reason: CancelReason) -> list[Any]:
         return [self.mark_canceled(order, UNSOLICITED, reason) for order in self.all_live(symbol)]

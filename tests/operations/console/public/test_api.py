@@ -21,6 +21,7 @@ from tests.operations.venues import write_demo
 
 INSTRUMENTS = "".join(
     f'\n[[instrument]]\nsymbol = "{symbol}"\npartition = "sym-1"\ntick = "{tick}"\nlot = "{lot}"\nlargest_order = 999\n'
+    + 'min_notional = "0.05"\n' * (symbol == "BTC/USD")
     for symbol, tick, lot in (("BTC/USD", "0.5", "0.001"), *((name, "0.01", "1") for name in ("DEEP", "WIDE", "HALT")))
 )
 LIMITS = """

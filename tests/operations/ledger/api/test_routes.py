@@ -180,7 +180,7 @@ async def test_holds_reversals_and_chains(api: Api) -> None:
     first = await ledger.list_history("alice", limit=4)
     second = await ledger.list_history("alice", first.next)
     assert ([each.id for each in first.items + second.items], second.next) == ([12, 10, 8, 7, 6, 5, 4], None)
-    assert (await ledger.list_accounts((await ledger.list_accounts(limit=2)).next)).items == ["alice", "bob"]
+    assert (await ledger.list_accounts((await ledger.list_accounts(limit=3)).next)).items == ["alice", "bob"]
 
 
 async def test_functions(api: Api) -> None:
