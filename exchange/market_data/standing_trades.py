@@ -2,7 +2,7 @@
 
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
-from copy import copy
+from itertools import groupby
 from operator import attrgetter
 
 import msgspec
@@ -117,10 +117,10 @@ def _extend(
 
     Without `first` and `start`, the candle starts at its first trade.
     """
-    candle = None if first is None else copy(first)
-    for trade in trades:
-        price, quantity = final.convert(trade)
-        if candle is None:
-            candle = Candle.opened_at(trade.time if start is None else start, price)
-        candle.add(price, quantity)
-    return None if candle is None else candle.pack()
+    parts = [] if first is None else [first]
+    for units, group in groupby(trades, attrgetter("units")):
+        run = list(group)
+        prices, volume = [trade.price for trade in run], sum(trade.quantity for trade in run)
+        parts.append(Candle(run[0].time, prices[0], max(prices), min(prices), prices[-1], volume, len(run)))
+        parts[-1].scale(*final.find_factors(units))
+    return Candle.merge(parts[0].start if start is None else start, parts).pack() if parts else None

@@ -4,6 +4,7 @@ Times are in nanoseconds UTC. A trade has its own units, and a candle those of i
 """
 
 from bisect import bisect_left
+from collections.abc import Sequence
 from itertools import chain
 from operator import attrgetter
 
@@ -37,6 +38,13 @@ class Candle(msgspec.Struct, array_like=True, gc=False):
     def opened_at(cls, start: int, price: int) -> "Candle":
         """Return an empty candle whose first trade will be at `price`."""
         return cls(start, price, price, price, price)
+
+    @classmethod
+    def merge(cls, start: int, parts: Sequence["Candle"]) -> "Candle":
+        """Return the candle of one or more consecutive periods."""
+        high, low = max(part.high for part in parts), min(part.low for part in parts)
+        volume, trades = sum(part.volume for part in parts), sum(part.trades for part in parts)
+        return cls(start, parts[0].open, high, low, parts[-1].close, volume, trades)
 
     @classmethod
     def unpack(cls, packed: PackedCandle) -> "Candle":
@@ -99,7 +107,8 @@ class TradeSummary(msgspec.Struct):
     def add(self, trade: PublicTrade) -> None:
         """Include the instrument's next trade."""
         self.refine_units(trade.units)
-        price, quantity = self.convert(trade)
+        price_factor, quantity_factor = self.find_factors(trade.units)
+        price, quantity = trade.price * price_factor, trade.quantity * quantity_factor
         if self.statistics is None:
             self.statistics = Candle.opened_at(trade.time, price)
         self.statistics.add(price, quantity)
@@ -129,13 +138,10 @@ class TradeSummary(msgspec.Struct):
         index = bisect_left(candles, start, key=_get_start)
         return candles[index] if index < len(candles) and candles[index].start == start else None
 
-    def convert(self, trade: PublicTrade) -> tuple[int, int]:
-        """Return a trade's price and quantity in `units`, which must have at least its decimals."""
-        tick, tick_decimals, lot, lot_decimals = trade.units
-        return (
-            trade.price * tick * 10 ** (self.units[1] - tick_decimals),
-            trade.quantity * lot * 10 ** (self.units[3] - lot_decimals),
-        )
+    def find_factors(self, other: Units) -> tuple[int, int]:
+        """Return the size in `units` of a tick and of a lot of other units, which must not have more decimals."""
+        tick, tick_decimals, lot, lot_decimals = other
+        return tick * 10 ** (self.units[1] - tick_decimals), lot * 10 ** (self.units[3] - lot_decimals)
 
     def refine_units(self, other: Units) -> None:
         """Give `units` at least the decimals of other units."""

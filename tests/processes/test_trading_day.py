@@ -85,10 +85,10 @@ class TradingDay:
         status, body = http(self.venue.port_base + 80, f"/api/v1/{path}?symbol=ALFA")
         return json.loads(body) if status == 200 else {}
 
-    def read_indications(self) -> list[object]:
+    def read_instrument(self) -> dict[str, Any]:
         status, body = http(self.venue.port_base + 80, "/api/v1/instruments")
         instruments = json.loads(body)["instruments"] if status == 200 else []
-        return [each["indication"] for each in instruments if each["symbol"] == "ALFA"]
+        return next((each for each in instruments if each["symbol"] == "ALFA"), {})
 
     def read_balances(self, account: str) -> dict[str, str]:
         venue = self.venue
@@ -103,7 +103,7 @@ class TradingDay:
         assert self.bolt.order("market", BUY, 30, {40: "1"})[150] == "0"
         self.kill("matcher-a", "marketdata-b")
         indication = {"price": "10.00", "volume": "150", "imbalance": "50", "imbalance_side": "sell"}
-        wait_for(self.read_indications, [indication])
+        wait_for(lambda: self.read_instrument().get("indication"), indication)
         self.admin("phase", "continuous", "ALFA")
         assert self.bolt.expect({11: "opening", 39: "2"})[6] == "10"
 
@@ -162,6 +162,9 @@ def test_all_books_agree_after_a_trading_day(tmp_path: Path) -> None:
         book = day.read_feed("book")
         assert (book["bids"], book["asks"]) == ([], [{"price": "10.20", "quantity": "15", "orders": 1}])
         assert [(it["quantity"], it["price"]) for it in day.read_feed("trades")["trades"]] == STANDING_TRADES
+        day.kill("marketdata-a", "marketdata-b", "monitor")
+        wait_for(lambda: day.read_instrument().get("close"), "10.20")
+        assert list(day.read_instrument()["statistics"].values()) == ["10.00", "10.20", "10.00", "10.20", "200", 6]
 
         wait_for(lambda: day.read_balances("ACME"), {"ALFA": "-200", "USD": "2010.00"})
         wait_for(lambda: day.read_balances("BOLT"), {"ALFA": "190", "USD": "-1908.00"})

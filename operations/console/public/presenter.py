@@ -194,10 +194,5 @@ def _format_price(trade: PublicTrade | None) -> str | None:
 
 
 def _merge_candles(candles: Iterable[Candle], interval_ns: int) -> list[Candle]:
-    merged = []
-    for start, group in groupby(candles, lambda candle: candle.start - candle.start % interval_ns):
-        parts = list(group)
-        high, low = max(part.high for part in parts), min(part.low for part in parts)
-        volume, trades = sum(part.volume for part in parts), sum(part.trades for part in parts)
-        merged.append(Candle(start, parts[0].open, high, low, parts[-1].close, volume, trades))
-    return merged
+    periods = groupby(candles, lambda candle: candle.start - candle.start % interval_ns)
+    return [Candle.merge(start, list(parts)) for start, parts in periods]

@@ -114,6 +114,8 @@ async def test_market_follows_orders_and_halts(page: Page, traded: TradedVenue) 
     await expect(page.locator(".statistics dl").first).to_have_text(
         "Open99.00High100.00Low99.00Last100.00Volume24Trades2"
     )
+    assert (await asyncio.to_thread(admin, traded.venue, "phase", "closed", "GAMA"))[0] == 0
+    await expect(page.locator(".statistics dl").nth(1)).to_have_text("Close100.00Previous close\N{EN DASH}")
     assert (await asyncio.to_thread(admin, traded.venue, "instrument", "halt", "GAMA"))[0] == 0
     await expect(page.locator(".quote .status")).to_contain_text("Halted")
 

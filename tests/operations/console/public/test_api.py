@@ -102,7 +102,7 @@ async def test_rest_shows_the_book_trades_and_candles(api: ApiClient, member: Fi
     assert {
         "symbol": symbol, "partition": "sym-1", "status": "continuous", "stale": False, "tick": "0.5", "lot": "0.001",
         "base": "BTC", "quote": "USD", "bid": bids[0], "ask": asks[0], "statistics": totals | {"last": "101.0"},
-        "indication": None, "min_notional": "0.05",
+        "close": None, "previous_close": None, "indication": None, "min_notional": "0.05",
     } in (await api.get("instruments"))[1]["instruments"]  # fmt: skip
 
 
