@@ -99,6 +99,10 @@ class _PrivateState(msgspec.Struct, array_like=True):
     resting: dict[int, _RestingOrder] = {}
     expects_more: bool = False
     """Whether the current event must have another tape record, such as a trade of the incoming order."""
+    tick_time: int = 0
+    """The time of the last clock tick."""
+    last_day_end: int = 0
+    """The end of the last trading day that has ended, or 0 if venue time was set back since."""
 
 
 class _Awaited(msgspec.Struct, array_like=True):
@@ -201,6 +205,10 @@ class MarketDataDecoder:
             )  # fmt: skip
 
     def _on_tick(self, tick: heartbeat.MatcherHeartbeat) -> None:
+        if tick.tick_time < self._private.tick_time:
+            self._private.day.set_back(tick.tick_time)
+            self._private.last_day_end = 0
+        self._private.tick_time = tick.tick_time
         self._roll_over(tick.tick_time)
         # The tape and the heartbeats are separate streams, so a heartbeat can arrive between the trades of one order.
         if self._private.expects_more or self._awaited:
@@ -209,11 +217,17 @@ class MarketDataDecoder:
             self._emit(MarketHeartbeat(tick.tick_time))
 
     def _roll_over(self, now: int) -> None:
-        if self._private.day.next_end is None:
-            self._private.day.set(DayEndSet(_MIDNIGHT), now)
-        if self._private.day.roll_over(now):
-            self._trades.start_day()
-            self._emit(TradingDayStarted(now))
+        day = self._private.day
+        if day.next_end is None:
+            day.set(DayEndSet(_MIDNIGHT), now)
+        end = day.next_end or 0
+        if day.roll_over(now):
+            self._private.last_day_end = end
+            self._start_day(now)
+
+    def _start_day(self, now: int) -> None:
+        self._trades.start_day()
+        self._emit(TradingDayStarted(now))
 
     def _on_tape(self, record: TapePayload) -> None:
         self._private.expects_more = False
@@ -266,6 +280,9 @@ class MarketDataDecoder:
             ends_event = not (self._private.expects_more or self._awaited or is_expiry)
             symbol = instrument.definition.symbol
             self._emit(BookChanged(symbol, record.cause, record.transact_time, levels, trade, ends_event))
+            # When a matcher catches up, the heartbeat that ends a day can overtake that day's last trades.
+            if trade is not None and trade.time < self._private.last_day_end:
+                self._start_day(self._private.last_day_end)
         elif not is_expiry:
             self._end_event(record.transact_time)
 

@@ -27,6 +27,11 @@ class TradingDay(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True)
         if self.next_end is None or now < self.next_end:
             self._schedule(now)
 
+    def set_back(self, now: int) -> None:
+        """Return to the trading day that contains `now`, to which venue time was set back."""
+        self.carried = None
+        self._schedule(now)
+
     def roll_over(self, now: int) -> bool:
         """Advance to the next trading day if the current one has ended at `now`. Return whether it does.
 

@@ -14,6 +14,7 @@ from exchange.market_data.decoder import MarketDataDecoder
 from exchange.market_data.state import STATE_PART, decode_state
 from exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle, TradeSummary
 from exchange.records.codec import MAX_INT, encode
+from exchange.records.trading.heartbeat import MatcherHeartbeat
 from exchange.records.trading.market_data import PublicTrade
 from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
 from exchange.records.trading.order_entry import NewOrder, OrderAttributes
@@ -178,6 +179,29 @@ def test_previous_close_is_the_last_trade_of_the_last_day_that_has_one(has_calen
     assert venue.closes() == (100, None)
     venue.bust(first)
     assert (venue.closes(), venue.day()) == ((None, None), (120, 120, 120, 120, 1, 1))
+
+
+def test_trade_belongs_to_its_day_although_the_next_heartbeat_overtakes_it() -> None:
+    venue = Venue()
+    venue.trade(100)
+    venue.unread += venue.decode("heartbeat", encode(MatcherHeartbeat(1, venue.now + DAY_NS)))
+    late = venue.trade(101)
+    assert (venue.closes(), venue.day()) == ((101, None), None)
+    venue.time_offset += DAY_NS
+    venue.trade(102)
+    venue.bust(late)
+    assert (venue.closes(), venue.day()) == ((100, None), (102, 102, 102, 102, 1, 1))
+
+
+def test_days_end_as_usual_after_time_is_set_back() -> None:
+    venue = Venue()
+    venue.wait(0)
+    venue.wait(5 * DAY_NS)
+    venue.wait(-5 * DAY_NS)
+    venue.trade(100)
+    assert venue.day() == (100, 100, 100, 100, 1, 1)
+    venue.wait(DAY_NS)
+    assert (venue.closes(), venue.day()) == ((100, None), None)
 
 
 def test_candles_continue_after_time_is_set_back() -> None:
