@@ -47,6 +47,7 @@ PARTS = {
     "ledger_history": Part("bench.ledger.history"),
     "clearing": Part("bench.ledger.clearing"),
     "market_data": Part("bench.market_data"),
+    "fairness": Part("bench.fairness"),
     "overhead": Part("bench.overhead", arguments=lambda options, scratch: (options, scratch)),
     "rulebook": Part("bench.rulebook", arguments=lambda options, scratch: (options,)),
     "cluster": Part("bench.cluster.comparison", arguments=lambda options, scratch: (options.rounds, scratch)),

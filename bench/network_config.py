@@ -8,7 +8,7 @@ from argon2 import PasswordHasher
 
 from bench.fix_text import PASSWORD, VENUE
 from bench.order_program import SYMBOLS
-from bench.venue_config import DROP_COPY_OFFSET, MARKET_DATA_OFFSET, ORDER_ENTRY_OFFSET
+from bench.venue_config import DROP_COPY_OFFSET, MARKET_DATA_OFFSET, ORDER_ENTRY_OFFSET, RAISED_LIMITS
 
 PORT_BASE = 9000
 HTTP_OFFSET = 80
@@ -105,7 +105,7 @@ class VenueLayout:
                 f'purpose = "{purpose}"\nhome_partition = "{symbol_partitions[number % len(symbol_partitions)]}"\n'
                 + (cancels if session.endswith(f"-{self.sessions_each}") else "")
             )
-        limits = {"stall_timeout_ms": 120_000, **self.limits}  # as in bench.toml
+        limits = {"stall_timeout_ms": 120_000, **RAISED_LIMITS, **self.limits}  # as in bench.toml
         yield "[limits]\n" + "".join(f"{name} = {value}\n" for name, value in limits.items())
 
     def _processes(self, symbol_partitions: list[str]) -> Iterator[str]:

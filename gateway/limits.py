@@ -46,9 +46,6 @@ class GatewayLimits(Limits):
     mass_timeout_s: int = 5
     """Time that a mass cancel or mass status request waits for all partitions before a partial reply is sent."""
 
-    mass_status_requests: int = 5
-    """Maximum concurrent mass status requests per session. Further ones are rejected as THROTTLED."""
-
     disconnect_outcome_timeout_s: int = 2
     """Time that a Logon waits for partitions to agree on the last disconnect. Unresponsive ones follow the others."""
 
@@ -64,14 +61,14 @@ class GatewayLimits(Limits):
     throttle_burst: int = 100_000
     """Maximum burst of orders and replaces. Further ones are rejected as THROTTLED."""
 
-    throttle_mass_requests: int = 10
-    """Maximum mass cancel and mass status requests per throttle_window_ms. Others are THROTTLED, without a Logout."""
-
     throttle_breaches: int = 1_000
     """Maximum THROTTLED orders without a pause of throttle_window_ms between them. One more causes a Logout."""
 
     throttle_ban_s: int = 10
     """Time for which a session's Logons are rejected after it exceeds `throttle_breaches`."""
+
+    messages_per_s: int = 5_000
+    """Messages per second that a port reads from all sessions of one participant. Further ones wait in the socket."""
 
     in_flight_orders: int = 10_000
     """Maximum unanswered requests per session. The gateway then stops reading until half are answered."""

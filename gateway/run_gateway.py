@@ -103,7 +103,8 @@ class Gateway:
             self._add_session(session, entry.user_partitions[session.participant])
 
     def _create_port(self, application: Application) -> FixPort:
-        registry = SessionRegistry(application, self._acquirer, self._resets_of, self._list_losses)
+        messages_per_s = self._limits.messages_per_s
+        registry = SessionRegistry(application, self._acquirer, self._resets_of, self._list_losses, messages_per_s)
         passwords = Passwords(self._clients[SESSION])
         logon_limits = self._config.limits.select(LogonLimits)
         message_log = self._message_log if self._entry.message_log else None

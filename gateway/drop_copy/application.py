@@ -5,12 +5,13 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from msgspec import structs
+
 from exchange.hosting.process_config import SessionEntry
 from exchange.records.codec import encode
 from exchange.records.positions import Nanoseconds
 from exchange.records.trading.order_entry import MassRequest, MassStatusRequest, StatusRequest, order_stream
 from exchange.records.trading.order_stream import decode_order_stream, unwrap
-from exchange.records.trading.reject_reasons import RejectReason
 from exchange.streams.api import ClaimRejectedError, ExclusivePublication, LogError, StreamClient
 from gateway.clock import instant
 from gateway.drop_copy.application_replay import create_application_replay
@@ -47,6 +48,7 @@ from gateway.sessions.context import SessionContext
 from gateway.sessions.handler import ConnectionEnd, SessionHandler
 from gateway.sessions.journal_reader import read_records
 from gateway.sessions.owned_session import OwnedSession
+from gateway.transport.allowance import BULK_COST
 
 RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
 """Types passed up by the session layer. Most then get a drop-copy reject instead of a generic "unsupported"."""
@@ -194,6 +196,7 @@ class DropCopyHandler(SessionHandler):
             detail = f"longer than {max_bytes} bytes"
             self._owned.reject(message, SessionRejectReason.VALUE_INCORRECT, id_tag, detail, now)
             return
+        self._owned.connection.charge(BULK_COST)
         drop_copy = self.dispatcher
         response = self._create_replay(drop_copy, message)
         if not isinstance(response, Replay):
@@ -224,7 +227,7 @@ class DropCopyHandler(SessionHandler):
             return
         home, converter = self._session.entry.home_partition, self._application.converter
         routed = (
-            self._convert_mass_status(message, now)
+            self._convert_mass_status(message)
             if message.msg_type == ORDER_MASS_STATUS_REQUEST
             else converter.convert(home, message)
         )
@@ -241,17 +244,15 @@ class DropCopyHandler(SessionHandler):
             self._owned.connection.pause_reading("status_requests")
             self._owned.connection.run(self._publish_status_requests())
 
-    def _convert_mass_status(
-        self, message: ApplicationMessage, now: Instant
-    ) -> tuple[tuple[str, ...], MassRequest] | SessionReject:
-        mass_status = self.dispatcher.feed_state.mass_status
-        reject_reason: RejectReason | None = RejectReason.THROTTLED
-        if mass_status.count_status_requests(now.monotonic) < self._application.limits.mass_status_requests:
-            mass_status.add_status_request((message.sequence_index, message.msg_seq_num), now.monotonic)
-            reject_reason = None
-        return self._application.converter.convert_mass_request(
-            self._session.entry.home_partition, message, whole_participant=True, reject_reason=reject_reason
-        )
+    def _convert_mass_status(self, message: ApplicationMessage) -> tuple[tuple[str, ...], MassRequest] | SessionReject:
+        """Convert a request that this session's participant pays for, whichever participant's orders it lists."""
+        self._owned.connection.charge(BULK_COST)
+        entry = self._session.entry
+        routed = self._application.converter.convert_mass_request(entry.home_partition, message, whole_participant=True)
+        if isinstance(routed, SessionReject):
+            return routed
+        targets, request = routed
+        return targets, structs.replace(request, payer=entry.participant)
 
     async def _publish_status_requests(self) -> None:
         """Publish the queued status requests, claiming each order stream on first use.
@@ -268,7 +269,6 @@ class DropCopyHandler(SessionHandler):
                 if not drop_copy.feed_state.scopes.had_projections and all(
                     request.key <= self._last_published[writer] for writer in writers
                 ):
-                    drop_copy.feed_state.mass_status.discard_status_request(request.key)
                     continue
                 for writer in writers:
                     writer.stage([request.payload], Nanoseconds(instant().wall))

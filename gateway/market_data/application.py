@@ -169,7 +169,7 @@ class MarketDataHandler(SessionHandler):
         try:
             return self.subscriber.on_request(message, now.wall)
         except RequestRejectedError as error:
-            self._session.rejections[error.reason.code.name] += 1
+            self._owned.fix.rejections[error.reason.code.name] += 1
             return [render_reject(message, error.reason)]
 
     def on_resend_request(self) -> None:

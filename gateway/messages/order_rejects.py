@@ -33,8 +33,9 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.THROTTLED: RejectMapping(
         None,
         None,
-        "the session exceeded its rate limit",
-        "Reduce the rate and send the request again. A session that keeps exceeding the limit is logged out.",
+        "the rate limit is exceeded",
+        "Reduce the rate and send the request again, or ask the operator to raise `records_per_s`. Cancels are still "
+        "accepted. A session with `throttle = true` that keeps exceeding its own limit is logged out.",
     ),
     RejectReason.NOT_ENTITLED: RejectMapping(
         None, None, "the session lacks the entitlement", "Ask the operator for the entitlement."

@@ -26,27 +26,24 @@ def admit(
     message: ApplicationMessage,
     resend_end: int,
     now: int,
-    within_status_limit: bool,
     stalled: Collection[str] = (),
 ) -> tuple[RoutedRequest | SessionReject, bool]:
     """Return the record or session reject for a message, and whether to log out for too many throttle breaches.
 
     `resend_end` is the last MsgSeqNum that the member was asked to resend. `now` is in monotonic nanoseconds.
-    `within_status_limit` is False for a mass status request above `mass_status_requests`. Orders and replaces for
-    `stalled` partitions are rejected.
+    Orders and replaces for `stalled` partitions are rejected.
     """
     verdict = Verdict.ADMITTED
     if throttle is not None:
         # Check the range too, or a client could bypass the throttle by setting PossDupFlag(43).
         is_resend = message.msg_seq_num <= resend_end and message.fields.get(b"43") == b"Y"
         verdict = throttle.check(message.msg_type, is_resend, now)
-    passes = verdict is Verdict.ADMITTED and within_status_limit
-    reject_reason = None if passes else RejectReason.THROTTLED
+    reject_reason = None if verdict is Verdict.ADMITTED else RejectReason.THROTTLED
     home, route = entry.home_partition, encode_reply_routing(message.fields)
     routing_reject = converter.validate_routing(message.fields) if route else None
     if message.msg_type in MASS_REQUEST_TYPES:
         whole_participant = entry.options.mass_cancel == "participant"
-        request = converter.convert_mass_request(home, message, whole_participant, reject_reason, route)
+        request = converter.convert_mass_request(home, message, whole_participant, route)
         return request if isinstance(request, SessionReject) else routing_reject or request, False
     if stalled and reject_reason is None and message.msg_type in (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST):
         routed = converter.convert(home, message)

@@ -13,7 +13,7 @@ from exchange.telemetry.histogram import Histogram
 from exchange.telemetry.log import logger
 from gateway.fix.codec.fields import parse_timestamp
 from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_MASS_STATUS_REQUEST, Tag
+from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, Tag
 from gateway.fix.instant import Instant
 from gateway.fix.reject_reasons import Reason
 from gateway.fix.session.events import LoggedOn, LogonReceived
@@ -34,6 +34,7 @@ from gateway.sessions.context import SessionContext
 from gateway.sessions.handler import ConnectionEnd, SessionHandler
 from gateway.sessions.order_latency import LatencyTracker
 from gateway.sessions.owned_session import OwnedSession
+from gateway.transport.allowance import BULK_COST
 
 log = logger()
 
@@ -191,22 +192,19 @@ class OrderEntryHandler(SessionHandler):
 
     def _admit(self, message: ApplicationMessage, now: Instant) -> RoutedRequest | SessionReject:
         fix, limits, mass_requests = self._owned.fix, self._application.limits, self.orders.mass_requests
-        within_status_limit = (
-            message.msg_type != ORDER_MASS_STATUS_REQUEST
-            or mass_requests.count_status_requests(now.monotonic) < limits.mass_status_requests
-        )
         fields, age = message.fields, None
         if fields.get(Tag.POSS_DUP_FLAG) == b"Y":  # it may have waited in the client's engine during a stall
             age = parse_timestamp(fields[Tag.SENDING_TIME]) - parse_timestamp(fields[Tag.ORIG_SENDING_TIME])
         stalled = self._gate.closed_partitions(now.monotonic, age)
         converter, entry = self._application.converter, self._session.entry
         outcome, must_log_out = admit(
-            converter, entry, self._throttle, message, fix.requested_until, now.monotonic, within_status_limit, stalled
+            converter, entry, self._throttle, message, fix.requested_until, now.monotonic, stalled
         )
         if message.msg_type in MASS_REQUEST_TYPES and not isinstance(outcome, SessionReject):
             _, request = outcome
             assert isinstance(request, MassCancel | MassStatusRequest)
             mass_requests.track(request, now.monotonic)
+            self._owned.connection.charge(BULK_COST)
         if must_log_out:
             self._owned.end = ConnectionEnd.LOST
             fix.logout(GatewayRejectReason.TOO_MANY_BREACHES.format(limits.throttle_breaches), now)
@@ -235,7 +233,8 @@ class OrderEntryHandler(SessionHandler):
         owned, pause_reasons = self._owned, self._owned.connection.pause_reasons
         if not owned.active or not owned.fix.established:
             return
-        if news := self._gate.check(owned.fix.has_inbound_gap or "outbound_bytes" in pause_reasons, now.monotonic):
+        is_delayed = owned.fix.has_inbound_gap or owned.connection.has_held_input or "outbound_bytes" in pause_reasons
+        if news := self._gate.check(is_delayed, now.monotonic):
             for message in news:
                 owned.fix.send_transient(*message, now)
             owned.flush()

@@ -224,14 +224,12 @@ class RequestConverter:
         home_partition: str,
         message: ApplicationMessage,
         whole_participant: bool = False,
-        reject_reason: RejectReason | None = None,
         route: Route = b"",
     ) -> tuple[tuple[str, ...], MassCancel | MassStatusRequest] | SessionReject:
         """Convert one of MASS_REQUEST_TYPES to (symbol partitions, record), or to a session reject.
 
-        `whole_participant` entitles the session to act on all sessions of its participant. With a `reject_reason`, one
-        of ADMISSION_REJECTS, every target partition rejects the request; see `convert_slow_path` for why. The home
-        partition rejects a request that cannot be routed.
+        `whole_participant` entitles the session to act on all sessions of its participant. The home partition rejects a
+        request that cannot be routed.
         """
         msg_type, fields = message.msg_type, message.fields
         reject = self._validate_mass_request(msg_type, fields)
@@ -242,7 +240,7 @@ class RequestConverter:
         scope = scopes[fields[scope_tag]]
         symbol = fields[b"55"].decode("latin-1") if scope == MassScope.SYMBOL else None
         side = _SIDES.get(fields.get(b"54", b""))
-        targets, detail = tuple(self._references), ""
+        targets, reject_reason, detail = tuple(self._references), None, ""
         try:
             if scope not in tuple(MassScope):
                 raise InvalidRequestError(RejectReason.UNSUPPORTED_SCOPE, fields[scope_tag])
@@ -253,9 +251,7 @@ class RequestConverter:
             if unsupported := describe_unsupported_field(msg_type, fields):
                 raise InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=unsupported)
         except InvalidRequestError as error:
-            targets = (home_partition,)
-            if reject_reason is None:
-                reject_reason, detail = error.reject_reason, error.detail
+            targets, reject_reason, detail = (home_partition,), error.reject_reason, error.detail
         schema: type[MassCancel | MassStatusRequest] = MassCancel if cancels else MassStatusRequest
         return targets, schema(
             message.sequence_index,

@@ -1,22 +1,15 @@
 """Limits the order rate of a session. Sans-I/O.
 
-Cancels and status requests are never throttled, because a member in trouble needs them. Resends are exempt because they
-were already counted. A mass request can cost as much as thousands of orders, so mass requests have a separate limit,
-which never causes a Logout.
+Cancels, status requests and mass requests are never throttled here, because a member in trouble needs them. Resends are
+exempt because they were already counted.
 """
 
 from enum import Enum, auto
 
-from gateway.fix.dictionary.tags import (
-    NEW_ORDER_SINGLE,
-    ORDER_CANCEL_REPLACE_REQUEST,
-    ORDER_MASS_CANCEL_REQUEST,
-    ORDER_MASS_STATUS_REQUEST,
-)
+from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
 from gateway.limits import DEFAULT_GATEWAY_LIMITS, GatewayLimits
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
-_MASS_REQUESTS = (ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST)
 _MILLISECOND = 1_000_000
 _SECOND = 1_000_000_000
 
@@ -61,7 +54,6 @@ class Throttle:
     def __init__(self, limits: GatewayLimits = DEFAULT_GATEWAY_LIMITS) -> None:
         self._window = limits.throttle_window_ms * _MILLISECOND
         self._orders = _LeakyBucket(limits.throttle_orders, limits.throttle_burst, self._window)
-        self._mass_requests = _LeakyBucket(limits.throttle_mass_requests, limits.throttle_mass_requests, self._window)
         self._breaches_allowed = limits.throttle_breaches
         self._ban = limits.throttle_ban_s * _SECOND
         self._breaches = 0
@@ -70,13 +62,9 @@ class Throttle:
 
     def check(self, msg_type: bytes, is_resend: bool, now: int) -> Verdict:
         """Count a message and return the decision. `is_resend` means that it has PossDupFlag(43)=Y."""
-        if is_resend:
+        if is_resend or msg_type not in _ORDERS or self._orders.try_acquire(now):
             return Verdict.ADMITTED
-        if msg_type in _ORDERS:
-            return Verdict.ADMITTED if self._orders.try_acquire(now) else self._breach(now)
-        if msg_type in _MASS_REQUESTS and not self._mass_requests.try_acquire(now):
-            return Verdict.REJECTED
-        return Verdict.ADMITTED
+        return self._breach(now)
 
     def _breach(self, now: int) -> Verdict:
         if now - self._last_breach > self._window:

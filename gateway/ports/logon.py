@@ -21,6 +21,7 @@ from gateway.sessions.context import SessionContext
 from gateway.sessions.credentials import Authenticator, NotCheckedError, is_address_allowed
 from gateway.sessions.owned_session import OwnedSession
 from gateway.sessions.passwords import Passwords
+from gateway.transport.allowance import BULK_COST
 from gateway.transport.fix_connection import FixConnection
 from gateway.transport.rejected_logons import RejectedLogons
 
@@ -171,6 +172,8 @@ class LogonHandler:
         self._registry.attach(session, connection)  # from here on, a second Logon is rejected
         if connection.message_log is not None:
             connection.message_log.authenticate(session.entry.purpose)
+        await connection.wait_for_allowance()  # a Logon writes records, even if it is then rejected
+        connection.charge(BULK_COST)
         try:
             async with session.logon_lock:
                 owned = await self._registry.acquire(session, connection, logon.begin_string.decode())

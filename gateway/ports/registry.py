@@ -1,7 +1,7 @@
 """The sessions of one port, and their life cycle: acquisition, release, sequence resets and removal."""
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable
 from functools import partial
 
@@ -18,6 +18,7 @@ from gateway.sessions.context import SessionContext
 from gateway.sessions.handler import ConnectionEnd
 from gateway.sessions.journal import LOSS_NOTICE, Resets
 from gateway.sessions.owned_session import OwnedSession
+from gateway.transport.allowance import Allowance
 from gateway.transport.fix_connection import FixConnection
 
 log = logger()
@@ -35,12 +36,15 @@ class SessionRegistry:
         acquirer: SessionAcquirer,
         resets_of: Callable[[SessionEntry], Resets],
         list_losses: Callable[[], list[tuple[str, RecordsLost]]],
+        messages_per_s: int,
     ) -> None:
         self.application = application
         self.sessions: dict[str, SessionContext] = {}
         self._acquirer = acquirer
         self._resets_of = resets_of
         self._list_losses = list_losses
+        self._allowances: defaultdict[str, Allowance] = defaultdict(partial(Allowance, messages_per_s))
+        """By participant. An allowance outlasts connections, or a new Logon would renew it."""
         self._rejections: Counter[str] = Counter()
         """Reject counts by code, for released or removed sessions."""
         self._removed: dict[str, SessionContext] = {}
@@ -87,7 +91,7 @@ class SessionRegistry:
                 session.update(*session.pending)
 
         session.connection = connection
-        connection.bind(session.name, detach)
+        connection.bind(session.name, self._allowances[session.entry.participant], detach)
 
     def release(self, session: SessionContext) -> None:
         """Start releasing the session, if this gateway owns it."""

@@ -331,7 +331,7 @@ def render_reports(
                     continue
                 assert isinstance(record, RejectReport)
                 if is_response:
-                    session.rejections[record.reject_reason.name] += 1
+                    session.on_reject(record.reject_reason)
             batch = batches.get(name)
             if batch is None:
                 batch = batches[name] = Batch(session, [], [], [])

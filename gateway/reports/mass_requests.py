@@ -18,7 +18,7 @@ import msgspec
 
 from exchange.records.codec import encode
 from exchange.records.trading.order_entry import MassCancel, MassScope, MassStatusRequest
-from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import MassCanceled, MassStatusReported
 from gateway.fix.codec.fields import timestamp_text
 from gateway.fix.codec.messages import Message
@@ -136,30 +136,14 @@ class MassRequests:
         self._session = session
         self._timeout = answer_s * _SECOND
         self._open: dict[tuple[int, int], _OpenRequest] = {}
-        self._status_requests: dict[tuple[int, int], int] = {}
-        """The start time of each mass status request in progress."""
         self._at_logon: _OpenRequest | None = None
         """The gateway's own request for the current Logon."""
-
-    def add_status_request(self, request: tuple[int, int], now: int) -> None:
-        """Count an admitted mass status request, identified by (sequence index, MsgSeqNum)."""
-        self._status_requests[request] = now
-
-    def discard_status_request(self, request: tuple[int, int]) -> None:
-        """Stop counting an admitted request that will not produce an order list."""
-        self._status_requests.pop(request, None)
-
-    def count_status_requests(self, now: int) -> int:
-        """Return the number of mass status requests in progress. Overdue ones may never finish and are dropped."""
-        while self._status_requests and now - next(iter(self._status_requests.values())) >= self._timeout:
-            del self._status_requests[next(iter(self._status_requests))]
-        return len(self._status_requests)
 
     def track(self, request: _Request, now: int) -> None:
         """Track a request that is being published to its targets. Idempotent."""
         key = request.sequence_index, request.msg_seq_num
         if key not in self._open:
-            self._add(key, _OpenRequest(request, now))
+            self._open[key] = _OpenRequest(request, now)
 
     def track_logon_request(self, request: _Request, now: int) -> None:
         """Track the gateway's own request for the session's live orders, which is being published to its targets."""
@@ -176,12 +160,6 @@ class MassRequests:
     def has_listed(self, symbol_partition: str) -> bool:
         """Return whether a partition has finished its part of the order list for the Logon."""
         return self._at_logon is not None and symbol_partition in self._at_logon.responses
-
-    def _add(self, key: tuple[int, int], added: _OpenRequest) -> None:
-        self._open[key] = added
-        request = added.request
-        if isinstance(request, MassStatusRequest) and request.reject_reason is None and added.requested_at is not None:
-            self.add_status_request(key, added.requested_at)
 
     def on_record(self, symbol_partition: str, response: _Response, now: int) -> Message | None:
         """Handle the response of `symbol_partition`, after the reports that precede it have been sent.
@@ -201,7 +179,6 @@ class MassRequests:
         if request.pending:
             return None
         del self._open[key]
-        self._status_requests.pop(key, None)
         return request.message()
 
     def _on_logon_response(self, symbol_partition: str, response: _Response) -> Message | None:
@@ -257,7 +234,7 @@ class MassRequests:
         for saved in _decode_state(state) if state else ():
             request = _OpenRequest(saved.request, None if saved.is_partly_answered else now)
             request.responses = saved.responses
-            self._add((saved.request.sequence_index, saved.request.msg_seq_num), request)
+            self._open[saved.request.sequence_index, saved.request.msg_seq_num] = request
 
 
 def _identify(record: _Request | _Response) -> tuple[int, int, str]:
@@ -265,8 +242,8 @@ def _identify(record: _Request | _Response) -> tuple[int, int, str]:
 
 
 def _request_of(response: _Response) -> _Request:
-    """Reconstruct a request from a response. Of the gateway's rejects, only admission rejects have several targets."""
-    is_written = len(response.targets) == 1 or response.reject_reason in ADMISSION_REJECTS
+    """Reconstruct a request from a response. A request that the gateway rejected has only one target."""
+    is_written = len(response.targets) == 1
     reject_reason, detail = (response.reject_reason, response.detail) if is_written else (None, "")
     schema: type[_Request] = MassCancel if isinstance(response, MassCanceled) else MassStatusRequest
     return schema(

@@ -5,11 +5,13 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 
 from exchange.hosting.process_config import SessionEntry
+from exchange.records.trading.reject_reasons import RejectReason
 from gateway.clock import instant
 from gateway.fix.reject_reasons import Reason
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.sessions.handler import ConnectionEnd
 from gateway.sessions.owned_session import OwnedSession
+from gateway.transport.allowance import REJECT_COST
 from gateway.transport.fix_connection import FixConnection
 
 
@@ -86,6 +88,12 @@ class SessionContext:
         """Record that one in-flight request has been answered."""
         if self.in_flight:
             self.in_flight -= 1
+
+    def on_reject(self, reason: RejectReason) -> None:
+        """Count a reject by the matcher. A participant that ignores THROTTLED rejects is read more slowly."""
+        self.rejections[reason.name] += 1
+        if reason is RejectReason.THROTTLED and self.connection is not None:
+            self.connection.charge(REJECT_COST)
 
     def check_in_flight(self) -> None:
         """Pause reading at `in_flight_orders` unanswered requests, to bound the queue of a lagging matcher."""

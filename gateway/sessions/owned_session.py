@@ -29,6 +29,7 @@ from gateway.sessions.message_store import MessageStore
 from gateway.sessions.order_latency import LatencyTracker
 from gateway.sessions.replay_pacer import ReplayPacer
 from gateway.sessions.replayer import Replayer, batch_size
+from gateway.transport.allowance import BULK_COST, REJECT_COST
 from gateway.transport.fix_connection import FixConnection
 
 _JOURNAL_WINDOW_BYTES = 512 * 1024
@@ -70,6 +71,7 @@ class OwnedSession:
         self._pacer = pacer
         self._replay: asyncio.Task[None] | None = None
         self._logon_seq_num = 0
+        self._charged_rejects = 0
         self._reset_unsettled = False
         self._pending_close_reason: str | None = None
 
@@ -104,7 +106,10 @@ class OwnedSession:
         self.store.processing_from = fix.progress.next_in
         self._handle_events(fix.receive(data, now), now)
         self.store.processing_from = None
-        if fix.has_inbound_gap:
+        if fix.rejections and (rejects := fix.rejections.total() - self._charged_rejects):
+            self._charged_rejects += rejects
+            self.connection.charge(rejects * REJECT_COST)
+        if fix.has_inbound_gap or self.connection.has_held_input:
             self.handler.on_input_delayed(now.monotonic)
         self.flush()
 
@@ -139,6 +144,7 @@ class OwnedSession:
         match event:
             case ResetReceived():
                 self._logon_seq_num = 1
+                self.connection.charge(BULK_COST)
                 self.connection.pause_reading("reset")
                 self.suspend()
                 self.connection.run(self._reset_in_session())
@@ -162,15 +168,18 @@ class OwnedSession:
                 self.suspend()
             case ResendRequested():
                 log.info("resend requested", session=name, begin=event.begin, end=event.end)
+                self.connection.charge(BULK_COST)
                 self.handler.on_resend_request()
                 self.catch_up()
             case ExpectedSeqNumAdvanced():
+                self.connection.charge(REJECT_COST)  # for the log line
                 log.warning(
                     "expected inbound MsgSeqNum changed", session=name, previous=event.previous, expected=event.expected
                 )
             case MessageRejected():
                 _log_reject(name, event)
             case RejectReceived():
+                self.connection.charge(REJECT_COST)
                 text = event.fields.get(Tag.TEXT, b"").decode("ascii", "replace")
                 log.warning("reject received", session=name, msg_seq_num=event.msg_seq_num, text=text)
 

@@ -52,7 +52,7 @@ class Acceptor:
         """Start listening. Gateways on one node may share a port."""
 
         def accept() -> asyncio.Protocol:
-            connection = FixConnection(self, self._limits.outbound_bytes, self._message_log)
+            connection = FixConnection(self, self._limits, self._message_log)
             connection.handler = self._create_handler(connection)
             if tls is None:
                 return connection

@@ -11,12 +11,15 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import kind_and_reason, location_of, reason_of
 from gateway.clock import instant
 from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from gateway.limits import GatewayLimits
 from gateway.message_log.writer import ConnectionLog, MessageLog
+from gateway.transport.allowance import Allowance
 
 LINGER_S = 2.0
 """How long a peer has to read the remaining output after the connection starts to close."""
 _SUSPENDED_AFTER_NS = 500_000_000
 _READ_FIRST_NS = 5_000_000
+_HELD_INPUT_POLL_S = 0.005
 log = logger()
 
 
@@ -52,7 +55,7 @@ class ConnectionOwner(Protocol):
 class FixConnection(asyncio.Protocol):
     """An accepted socket. Once it starts to close, it drops its handler and cancels its timer and tasks."""
 
-    def __init__(self, owner: ConnectionOwner, outbound_bytes: int, message_log: MessageLog | None = None) -> None:
+    def __init__(self, owner: ConnectionOwner, limits: GatewayLimits, message_log: MessageLog | None = None) -> None:
         self.handler: ConnectionHandler | None = None
         self.transport: asyncio.Transport | None = None
         self.tls_socket: socket.socket | None = None
@@ -67,18 +70,22 @@ class FixConnection(asyncio.Protocol):
         self.writable.set()
         self._owner = owner
         self._message_logs = message_log
-        self._outbound_bytes = outbound_bytes
+        self._outbound_bytes = limits.outbound_bytes
         self._loop = asyncio.get_running_loop()
         self._session_name: str | None = None
+        self._allowance = Allowance(limits.messages_per_s)
+        """The participant's allowance or, until the connection is authenticated, its own."""
+        self._held_input = b""
+        """The rest of a read that exceeded the allowance. The socket is not read until it has been processed."""
         self._on_closing: Callable[[], None] | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due = 0
         self._linger_timer: asyncio.TimerHandle | None = None
 
-    def bind(self, session_name: str, on_closing: Callable[[], None]) -> None:
+    def bind(self, session_name: str, allowance: Allowance, on_closing: Callable[[], None]) -> None:
         """Mark the connection as authenticated. `on_closing` is called once, when it starts to close."""
-        self._session_name, self._on_closing = session_name, on_closing
+        self._session_name, self._allowance, self._on_closing = session_name, allowance, on_closing
         self._owner.authenticated(self)
 
     # --- socket I/O
@@ -92,13 +99,13 @@ class FixConnection(asyncio.Protocol):
             self.handler.on_time(instant())
 
     def data_received(self, data: bytes) -> None:
-        if self.handler is not None:
-            try:
-                if self.message_log is not None:
-                    self.message_log.add_input(data)
-                self.handler.on_data(data, instant())
-            except Exception as error:
-                self.failed(error)
+        if self.handler is None:
+            return
+        self._held_input += data
+        # TLS may deliver data that it has already decrypted although reading is paused.
+        if "allowance" not in self.pause_reasons and (self._process_slice() or self._held_input):
+            self.pause_reading("allowance")
+            self.run(self._process_held_input())
 
     def write(self, data: bytes) -> None:
         """Send bytes, unless the socket has closed."""
@@ -165,7 +172,7 @@ class FixConnection(asyncio.Protocol):
             self._linger_timer = self._loop.call_later(LINGER_S, self.transport.abort)
 
     def _detach(self, reason: str) -> None:
-        self.handler = None
+        self.handler, self._held_input = None, b""
         self.stop_timer()
         for task in self._tasks:
             task.cancel()
@@ -178,6 +185,43 @@ class FixConnection(asyncio.Protocol):
             message_log.close(reason)
 
     # --- flow control
+
+    @property
+    def has_held_input(self) -> bool:
+        """Whether input that has been read from the socket is waiting for the allowance."""
+        return bool(self._held_input)
+
+    def charge(self, messages: int) -> None:
+        """Charge the participant's allowance for work that is worth this many messages."""
+        self._allowance.charge(messages, instant().monotonic)
+
+    async def wait_for_allowance(self) -> None:
+        """Wait, for at most a second, until the participant's allowance covers what has been charged so far."""
+        if wait_ns := self._allowance.wait_ns(instant().monotonic):
+            await asyncio.sleep(wait_ns / NANOSECONDS_PER_SECOND)
+
+    def _process_slice(self) -> bool:
+        """Process the start of the held input. Return whether the connection must then wait for the allowance."""
+        now, size = instant(), self._allowance.slice_bytes
+        data, self._held_input = self._held_input[:size], self._held_input[size:]
+        self._allowance.charge_input(data, now.monotonic)
+        try:
+            if self.message_log is not None:
+                self.message_log.add_input(data)
+            if self.handler is not None:
+                self.handler.on_data(data, now)
+        except Exception as error:
+            self.failed(error)
+        return self.handler is not None and self._allowance.wait_ns(now.monotonic) > 0
+
+    async def _process_held_input(self) -> None:
+        await self.wait_for_allowance()
+        while self._held_input:
+            if len(self.pause_reasons) > 1:  # held input is subject to the same flow control as the socket
+                await asyncio.sleep(_HELD_INPUT_POLL_S)
+            elif self._process_slice():
+                await self.wait_for_allowance()
+        self.resume_reading("allowance")
 
     def pause_reading(self, reason: str) -> None:
         """Stop reading the socket until `resume_reading` is called with the same reason."""

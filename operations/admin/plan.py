@@ -14,6 +14,8 @@ from exchange.records.decimal_text import decimal_text
 from exchange.records.trading.clock import BASE_TICK_MS
 from exchange.records.trading.reference_data import (
     CONFIG,
+    MAX_OPEN_ORDERS,
+    RECORDS_PER_S,
     REMEMBERED_TRADES,
     STALL_TIMEOUT_MS,
     TICK_INTERVAL_MS,
@@ -134,6 +136,8 @@ class _Planner:
         self._plan_reset_schedule()
         self._plan_limit(STALL_TIMEOUT_MS)
         self._plan_limit(REMEMBERED_TRADES)
+        self._plan_limit(MAX_OPEN_ORDERS)
+        self._plan_limit(RECORDS_PER_S)
         self._plan_limit(TICK_INTERVAL_MS, BASE_TICK_MS)
         self._plan_sessions()
         self._errors.raise_if_any()

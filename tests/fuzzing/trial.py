@@ -202,7 +202,7 @@ class Trial:
     def _enter(self, order: ApplicationMessage, now: Instant) -> None:
         session = self._session
         outcome, must_log_out = admit(
-            self._entry, self._session_entry, self._throttle, order, session.requested_until, now.monotonic, True
+            self._entry, self._session_entry, self._throttle, order, session.requested_until, now.monotonic
         )
         if isinstance(outcome, SessionReject):
             session.reject(order.msg_seq_num, order.fields, outcome.reject_reason, outcome.tag, outcome.detail, now)

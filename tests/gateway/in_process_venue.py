@@ -131,7 +131,7 @@ class Venue:
 
     def __init__(self, directory: Path, limits: dict[str, int], market_data: bool = False) -> None:
         self.directory = directory
-        self.limits = limits
+        self.limits = {"messages_per_s": 10**9} | limits  # many tests reach another limit with a flood
         self.access = RecordedAccess(access(market_data))
         self.disk = HeldDisk()
         self.port = 0

@@ -168,7 +168,7 @@ class SansIoVenue:
 
     def _convert(self, name: str, message: ApplicationMessage) -> tuple[tuple[str, ...], Payload] | SessionReject:
         if message.msg_type in MASS_REQUEST_TYPES:
-            return self._entry.convert_mass_request("sym-1", message, name in self.entitled, self.admission_reject)
+            return self._entry.convert_mass_request("sym-1", message, name in self.entitled)
         reject_reason = self.admission_reject if message.msg_type in (b"D", b"G") else None
         outcome = self._entry.convert_slow_path("sym-1", message, 30, reject_reason)
         return outcome if isinstance(outcome, SessionReject) else ((outcome[0],), outcome[1])

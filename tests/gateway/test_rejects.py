@@ -180,7 +180,7 @@ def test_mass_request_reject_carries_its_code(msg_type: str, body: str, answer: 
 
 
 ADMISSION_REJECTS = [
-    (RejectReason.THROTTLED, "THROTTLED: the session exceeded its rate limit"),
+    (RejectReason.THROTTLED, "THROTTLED: the rate limit is exceeded"),
     (RejectReason.NOT_ENTITLED, "NOT_ENTITLED: the session lacks the entitlement"),
     (
         RejectReason.GATE_CLOSED,

@@ -159,6 +159,8 @@ def program(seed: int, length: int) -> list[Record]:
         ParticipantAdded("CRUX", "user-1"),
         ParticipantAdded("ACME", "user-9"),
         LimitSet("remembered_orders", 4),
+        LimitSet("max_open_orders", 12),
+        LimitSet("records_per_s", choice.choice((5, 5_000))),
         SessionAdded("ACME-3", "ACME", "order_entry", "hash", "jane", ""),
         CalendarSet(61_200, ZoneOffsets("Zone", -5 * 3600, ((1_750_100_000, -4 * 3600),))),
     ]

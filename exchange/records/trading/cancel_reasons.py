@@ -30,6 +30,8 @@ class CancelReason(IntEnum):
     """The limit price of a stop-limit order was outside the price band when the order was triggered."""
     AUCTION_NOT_STARTED = 12
     """The order could trade further only in a volatility auction, which it may not start."""
+    THROTTLED = 51
+    """A triggered stop needed a search of the book, and its participant had used up its quota of records."""
     INSTRUMENT_CHANGED = 60
     """The operator changed the instrument's tick size, lot size or assets."""
     DELISTED = 61

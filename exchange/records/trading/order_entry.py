@@ -278,6 +278,9 @@ class MassCancel(MassRequest, frozen=True, tag=Kind.MASS_CANCEL.value):
 class MassStatusRequest(MassRequest, frozen=True, tag=Kind.MASS_STATUS_REQUEST.value):
     """OrderMassStatusRequest(AF); `request_id` is its MassStatusReqID(584)."""
 
+    payer: str | None = None
+    """The participant whose quota is charged for a drop-copy session's request, which may list another's orders."""
+
 
 class ScopedStatusRequest(Payload, frozen=True, tag=Kind.SCOPED_STATUS_REQUEST.value):
     """A status request from a drop-copy session whose scope covers only some of a participant's orders.

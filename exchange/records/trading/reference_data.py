@@ -26,6 +26,12 @@ STALL_TIMEOUT_MS = "stall_timeout_ms"
 REMEMBERED_TRADES = "remembered_trades"
 """The name of the LimitSet that sizes the window of trades which can be busted or corrected."""
 
+MAX_OPEN_ORDERS = "max_open_orders"
+"""The name of the LimitSet that bounds the open orders of a participant without a limit of its own."""
+
+RECORDS_PER_S = "records_per_s"
+"""The name of the LimitSet that gives each participant's quota of records."""
+
 TICK_INTERVAL_MS = "tick_interval_ms"
 """The name of the LimitSet that tells decoders how much time one clock tick stands for."""
 

@@ -12,7 +12,7 @@ class RejectReason(IntEnum):
     QUARANTINED = 50
     """The record crashed the venue's decoders, and the operator quarantined it."""
     THROTTLED = 51
-    """The session exceeded its order rate limit."""
+    """The session exceeded its order rate limit, or the participant its quota of records."""
     NOT_ENTITLED = 52
     """The session is not permitted to make this request."""
     GATE_CLOSED = 53

@@ -237,15 +237,17 @@ class BookSide:
         order.notional += price * lots
         return order, price, lots, order.leaves, order.notional
 
-    def can_fill(self, limit: int | None, quantity: int) -> bool:
-        """Return whether `match` would fill all `quantity` lots within FILL_OR_KILL_LEVELS price levels."""
+    def search(self, limit: int | None, quantity: int) -> tuple[bool, int]:
+        """Return whether `match` would fill `quantity` lots within FILL_OR_KILL_LEVELS levels, and the levels read."""
+        visits = 0
         for level in islice(self.levels(), FILL_OR_KILL_LEVELS):
-            if limit is not None and self.sign * level.price < self.sign * limit:
-                return False
+            if not self.is_within(level.price, limit):
+                break
+            visits += 1
             quantity -= level.lots
             if quantity <= 0:
-                return True
-        return False
+                return True, visits
+        return False, visits
 
     def match(self, limit: int | None, quantity: int) -> Sequence[MakerFill]:
         """Match up to `quantity` lots against this side in price-time priority.

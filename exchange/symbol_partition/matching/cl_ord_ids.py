@@ -25,6 +25,9 @@ MOVED_ORDER = -2
 PAGE = 512
 """ClOrdIDs per snapshot page. Changing it changes the snapshot format."""
 
+OrderGroup = tuple[str, str, int]
+"""The session, symbol and side of an order, by which mass requests select."""
+
 _Entry = TypeVar("_Entry")
 
 
@@ -122,6 +125,10 @@ def _last(entries: Reversible[_Entry], count: int) -> list[_Entry]:
     return last
 
 
+def _group_of(order: Order) -> OrderGroup:
+    return order.session, order.attributes.symbol, order.attributes.side
+
+
 class ClOrdIds:
     """The ClOrdIDs of one participant.
 
@@ -130,7 +137,7 @@ class ClOrdIds:
     freeing it at once would stall the matcher for tens of milliseconds.
     """
 
-    __slots__ = ("_evicted", "live", "live_positions", "older", "younger")
+    __slots__ = ("_evicted", "_groups", "live", "live_positions", "older", "younger")
 
     def __init__(self) -> None:
         self.live: dict[str, Order] = {}
@@ -138,6 +145,7 @@ class ClOrdIds:
         self.younger = Generation(1)
         self.older = Generation(0)
         self._evicted = Generation(0)
+        self._groups: dict[OrderGroup, dict[int, Order]] | None = None
 
     def is_used(self, cl_ord_id: str) -> bool:
         """Return whether a live or remembered order or request has this ClOrdID."""
@@ -146,17 +154,35 @@ class ClOrdIds:
     def add_live(self, order: Order) -> None:
         """Register a resting order. Its ClOrdID must be unused."""
         self.live[order.cl_ord_id] = self.live_positions[order.position] = order
+        if self._groups is not None:
+            self._groups.setdefault(_group_of(order), {})[order.position] = order
 
     def remove_live(self, order: Order) -> None:
-        """Unregister an order that is about to match again with the same ClOrdID."""
+        """Unregister an order that has the attributes with which it was registered."""
         del self.live[order.cl_ord_id]
         del self.live_positions[order.position]
+        if self._groups is not None:
+            group = _group_of(order)
+            del self._groups[group][order.position]
+            if not self._groups[group]:
+                del self._groups[group]
 
     def retire(self, order: Order, terminal_record: bytes | None, limit: int) -> None:
         """Unregister an order that is terminal or being replaced, and `remember` its ClOrdID."""
-        del self.live[order.cl_ord_id]
-        del self.live_positions[order.position]
+        self.remove_live(order)
         self.remember(order.cl_ord_id, order.position, terminal_record, limit)
+
+    def group_live_orders(self) -> Mapping[OrderGroup, Mapping[int, Order]]:
+        """Return the live orders by group and position, in no defined order.
+
+        A mass cancel is never throttled, so it must not visit the orders that it leaves alone. The index is built on
+        first use, so that it costs nothing for a participant that sends no mass requests.
+        """
+        if self._groups is None:
+            self._groups = {}
+            for order in self.live_positions.values():
+                self._groups.setdefault(_group_of(order), {})[order.position] = order
+        return self._groups
 
     def remember(self, cl_ord_id: str, order_position: int, terminal_record: bytes | None, limit: int) -> None:
         """Add a new ClOrdID to the history. `limit` is the generation size N.

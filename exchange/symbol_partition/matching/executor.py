@@ -18,7 +18,7 @@ from exchange.symbol_partition.book.order_book import BookSide, MakerFill, Order
 from exchange.symbol_partition.book.waiting_orders import OrderQueue
 from exchange.symbol_partition.matching.market import Market
 from exchange.symbol_partition.matching.price_protection import find_price_bound
-from exchange.symbol_partition.matching.self_trade import can_fill, find_mode, has_same_owner, list_own_orders
+from exchange.symbol_partition.matching.self_trade import find_mode, has_same_owner, list_own_orders, search_minimum
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 from exchange.symbol_partition.matching.volatility import may_start_auction, restrict_to_band, start_auction
 from exchange.symbol_partition.order_rules import (
@@ -83,8 +83,7 @@ class Executor:
         band_limit = restrict_to_band(instrument, opposite, limit) if instrument.volatility_auction_s else limit
         options, traded = attributes.options, 0
         minimum = order.leaves if time_in_force == FILL_OR_KILL else 0 if options is None else options.min_qty
-        if minimum and not can_fill(order, opposite, band_limit, min(minimum, order.leaves)):
-            self._cancel_remainder(order, _find_shortfall_reason(attributes))
+        if minimum and not self._check_minimum(order, opposite, band_limit, min(minimum, order.leaves)):
             return
         if options is None and not opposite.icebergs:
             if fills := opposite.match(band_limit, order.leaves):
@@ -252,10 +251,31 @@ class Executor:
         if self._cause != self._tape.cause:
             self._cause, self._stops, self._refills = self._tape.cause, 0, 0
 
+    def _check_minimum(self, taker: Order, opposite: BookSide, limit: int | None, lots: int) -> bool:
+        """Return whether an order can trade `lots` at once. Otherwise cancel it."""
+        if not self._check_quota(taker):
+            return False
+        can_fill, visits = search_minimum(taker, opposite, limit, lots)
+        if not can_fill:  # otherwise it has visited only orders that now end, which have paid for that
+            self._market.quotas.charge_visits(taker.participant, visits, self._tape.now)
+            self._cancel_remainder(taker, _find_shortfall_reason(taker.attributes))
+        return can_fill
+
+    def _check_quota(self, taker: Order) -> bool:
+        """Return whether an order may search the book. Otherwise cancel it.
+
+        A request has just passed this check, but one trade can trigger any number of a participant's stops.
+        """
+        is_stop = taker.attributes.options is not None and taker.attributes.options.stop_price > 0
+        if is_stop and self._market.quotas.is_used_up(taker.participant, self._tape.now):
+            self._cancel_remainder(taker, CancelReason.THROTTLED)
+            return False
+        return True
+
     def _match_singly(self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None) -> bool:
         """Match one resting order at a time, with refills and self-trade prevention. Return False if it cancels."""
         self._reset_counts()
-        mode = find_mode(taker)
+        mode, quotas, now = find_mode(taker), self._market.quotas, self._tape.now
         lowest, highest = 1, MAX_INT
         if instrument.volatility_auction_s:  # the band as it is now, because each trade moves it
             lowest, highest = instrument.lowest_price, instrument.highest_price
@@ -267,7 +287,9 @@ class Executor:
             if not lowest <= maker.price <= highest:
                 break
             displayed = maker.displayed
-            lots = min(taker.leaves, displayed if self._refills < MAX_REFILLS else maker.leaves)
+            lots = min(taker.leaves, maker.leaves)
+            if displayed < lots and self._refills < MAX_REFILLS and quotas.admit_refill(maker.participant, now):
+                lots = displayed
             self._apply_fills(instrument, taker, (opposite.fill(maker, maker.price, lots),))
             if maker.leaves and maker.max_floor:
                 maker.peak = displayed - lots
@@ -288,7 +310,11 @@ class Executor:
             self._cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
             return False
         if (mode := find_mode(taker)) is not None:  # now, because the uncross prevents no self-trade
-            for own, ahead in list_own_orders(taker, opposite, limit):
+            if not self._check_quota(taker):
+                return False
+            own_orders, visits = list_own_orders(taker, opposite, limit)
+            self._market.quotas.charge_visits(taker.participant, visits, self._tape.now)
+            for own, ahead in own_orders:
                 if ahead < taker.leaves and not self._prevent_self_trade(taker, own, mode):
                     return False
         start_auction(self._market, instrument, taker, maker, self._tape)

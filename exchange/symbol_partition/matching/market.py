@@ -29,6 +29,7 @@ from exchange.symbol_partition.matching.budgets import Budgets
 from exchange.symbol_partition.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
 from exchange.symbol_partition.matching.connection_tracker import ConnectionTracker
 from exchange.symbol_partition.matching.expiries import Expiries
+from exchange.symbol_partition.matching.quotas import Quotas
 from exchange.symbol_partition.matching.rejects import Reject
 from exchange.symbol_partition.matching.trade_history import TradeHistory
 from exchange.symbol_partition.matching.trading_day import TradingDay
@@ -70,6 +71,9 @@ class Market:
         self.schedule: tuple[Schedule, Period] | None = None
         """The schedule, with the period that was last applied."""
         self.connections = ConnectionTracker()
+        self.quotas = Quotas()
+        self.max_open_orders = MAX_INT
+        """For a participant whose `limits` have none."""
         self.remembered_orders = REMEMBERED_ORDERS
         self.stall_timeout_ns = MAX_INT
         self.next_deadline = 0
@@ -97,6 +101,10 @@ class Market:
                 self.day.set(record, now)
             case LimitSet(name="remembered_orders"):
                 self.remembered_orders = record.value
+            case LimitSet(name=reference_data.MAX_OPEN_ORDERS):
+                self.max_open_orders = record.value
+            case LimitSet(name=reference_data.RECORDS_PER_S):
+                self.quotas = Quotas(record.value)  # a debt is a time at the old rate, so it is dropped
             case LimitSet(name=reference_data.STALL_TIMEOUT_MS):
                 self.stall_timeout_ns = min(record.value * MILLISECOND, MAX_INT)
             case LimitSet(name=reference_data.TICK_INTERVAL_MS) if record.value in TICK_INTERVALS_MS:

@@ -45,16 +45,16 @@ def check_notional(limits: ParticipantLimitsSet, attributes: OrderAttributes, in
 
 
 def check_open_orders(
-    limits: ParticipantLimitsSet, attributes: OrderAttributes, instrument: Instrument, open_orders: int
+    attributes: OrderAttributes, instrument: Instrument, open_orders: int, maximum: int
 ) -> Reject | None:
     """Return a reject if a new order could stay open although the participant is at its maximum, otherwise None."""
-    if limits.max_open_orders is None or open_orders < limits.max_open_orders:
+    if open_orders < maximum:
         return None
     if attributes.order_type not in STOP_TYPES and attributes.time_in_force != AT_THE_CLOSE:
         is_market_order = attributes.order_type == MARKET and instrument.phase is TradingPhase.CONTINUOUS
         if is_market_order or attributes.time_in_force in IMMEDIATE:
             return None
-    return Reject(RejectReason.TOO_MANY_OPEN_ORDERS, f"open {open_orders}, limit {limits.max_open_orders}")
+    return Reject(RejectReason.TOO_MANY_OPEN_ORDERS, f"open {open_orders}, limit {maximum}")
 
 
 def _find_price(attributes: OrderAttributes, instrument: Instrument, best_opposite: int | None) -> int:

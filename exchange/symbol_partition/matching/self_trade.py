@@ -26,44 +26,51 @@ def has_same_owner(taker: Order, maker: Order) -> bool:
     return ours.self_trade_id is None or (theirs is not None and theirs.self_trade_id == ours.self_trade_id)
 
 
-def list_own_orders(taker: Order, opposite: BookSide, limit: int | None) -> list[tuple[Order, int]]:
-    """Return the owner's orders that an incoming order could reach in an uncross, each with the others' lots ahead."""
-    own, ahead = [], 0
+def list_own_orders(taker: Order, opposite: BookSide, limit: int | None) -> tuple[list[tuple[Order, int]], int]:
+    """Return the owner's orders that an incoming order could reach in an uncross, and the number of orders visited.
+
+    Each comes with the lots that others have ahead of it.
+    """
+    own, ahead, visits = [], 0, 0
     for maker in islice(opposite.orders(), FILL_OR_KILL_ORDERS):
         if ahead >= taker.leaves or not opposite.is_within(maker.price, limit):
             break
+        visits += 1
         if has_same_owner(taker, maker):
             own.append((maker, ahead))
         else:
             ahead += maker.leaves
-    return own
+    return own, visits
 
 
-def can_fill(taker: Order, opposite: BookSide, limit: int | None, quantity: int) -> bool:
-    """Return whether an incoming order would trade `quantity` lots before self-trade prevention stops or reduces it."""
+def search_minimum(taker: Order, opposite: BookSide, limit: int | None, quantity: int) -> tuple[bool, int]:
+    """Return whether an incoming order would trade `quantity` lots before self-trade prevention stops or reduces it.
+
+    Also return the number of price levels or orders that the search has visited.
+    """
     mode = find_mode(taker)
     if mode is None:
-        return opposite.can_fill(limit, quantity)
-    visits = FILL_OR_KILL_ORDERS
+        return opposite.search(limit, quantity)
+    visits = 0
     for level in islice(opposite.levels(), FILL_OR_KILL_LEVELS):
         if not opposite.is_within(level.price, limit):
             break
         # A refill goes behind the owner's order, so hidden quantity counts only if the taker gets past that order.
         hidden, maker = 0, level.next
         while maker is not level:
-            if not visits:
-                return False
-            visits -= 1
+            if visits == FILL_OR_KILL_ORDERS:
+                return False, visits
+            visits += 1
             if not has_same_owner(taker, maker):
                 displayed = maker.displayed
                 quantity -= displayed
                 hidden += maker.leaves - displayed
                 if quantity <= 0:
-                    return True
+                    return True, visits
             elif mode is not SelfTradeMode.CANCEL_OLDEST:
-                return False
+                return False, visits
             maker = maker.next
         quantity -= hidden
         if quantity <= 0:
-            return True
-    return False
+            return True, visits
+    return False, visits

@@ -21,6 +21,7 @@ from exchange.symbol_partition.matching.budgets import Budget, Budgets
 from exchange.symbol_partition.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
 from exchange.symbol_partition.matching.connection_tracker import ConnectionTracker
 from exchange.symbol_partition.matching.market import Market
+from exchange.symbol_partition.matching.quotas import Quotas
 from exchange.symbol_partition.matching.trade_history import TradeHistorySnapshot
 from exchange.symbol_partition.matching.trading_day import TradingDay
 from exchange.symbol_partition.phase_schedule import Period
@@ -85,6 +86,8 @@ class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=T
     remembered_orders: int
     stall_timeout_ns: int
     trades: TradeHistorySnapshot
+    max_open_orders: int
+    quotas: Quotas
     budgets: dict[str, list[tuple[str, int | None, Amount, dict[str, Amount]]]] = {}
     """The asset, scale, amount and prepayments of each budget, by participant. Reservations follow from the orders."""
     adopted_ids: dict[str, int] = {}
@@ -115,6 +118,7 @@ def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
         ) from error
     market.day, market.connections = state.day, state.connections
     market.remembered_orders, market.stall_timeout_ns = state.remembered_orders, state.stall_timeout_ns
+    market.max_open_orders, market.quotas = state.max_open_orders, state.quotas
     market.kill_switches = {switch.target: switch for switch in state.kill_switches}
     market.schedule = state.schedule
     market.limits = {limits.participant: limits for limits in state.limits}
@@ -145,6 +149,8 @@ def _encode_state(market: Market) -> bytes:
         connections=market.connections,
         remembered_orders=market.remembered_orders,
         stall_timeout_ns=market.stall_timeout_ns,
+        max_open_orders=market.max_open_orders,
+        quotas=market.quotas,
         adopted_ids={name: ids.younger.adopted for name, ids in market.participants.items() if ids.younger.adopted},
         kill_switches=list(market.kill_switches.values()),
         schedule=market.schedule,

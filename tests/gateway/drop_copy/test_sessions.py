@@ -393,23 +393,6 @@ async def test_cancel_on_disconnect_does_not_apply_to_drop_copy() -> None:
 
 
 @on_uvloop
-async def test_concurrent_mass_status_requests_are_limited() -> None:
-    async with venue(mass_status_requests=2) as running:
-        await running.set_scopes()
-        drop_copy = await running.logged_on("ACME-DC")
-        await running.stop_client("matcher")
-        await drop_copy.send(b"".join(drop_copy.frame("AF", f"584=M{n}|585=7|") for n in range(4)))
-        await until(lambda: running.session("ACME-DC").in_flight == 4)
-        running.start_matcher()
-        responses = await drop_copy.frames(4)
-        assert values(responses, 584) == ["M0", "M1", "M2", "M3"]
-        assert [response.partition("|58=")[2][:9] for response in responses] == ["", "", "THROTTLED", "THROTTLED"]
-        await drop_copy.send(drop_copy.frame("AF", "584=M4|585=7|"))
-        assert "|58=" not in (await drop_copy.frames(1))[0]
-        assert running.session("ACME-DC").in_flight == 0
-
-
-@on_uvloop
 async def test_unpublished_status_requests_are_not_in_flight() -> None:
     async with venue() as running:
         await running.set_scopes()

@@ -203,7 +203,7 @@ BODIES = [
      f"37=sym-1-41|11=C1|41=A1|39=1|434=2|102=99|{AT}"
      "58=PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901)|"),
     (THROTTLED, "CL1", "j",
-     "45=2|372=D|379=A1|380=0|58=THROTTLED: the session exceeded its rate limit|"),
+     "45=2|372=D|379=A1|380=0|58=THROTTLED: the rate limit is exceeded|"),
     (amend(REPLACE_REJECTED, reject_reason=RejectReason.GATE_CLOSED, detail="maintenance"), "CL1", "j",
      "45=9|372=G|379=C1|380=0|58=GATE_CLOSED: the instrument's partition was stalled; "
      "send the order again after the GATE_OPEN News (maintenance)|"),

@@ -19,7 +19,7 @@ def test_throttled_order_keeps_its_poss_resend_flag() -> None:
     order = SlowPathRequest(5, b"D", {tag.encode(): value.encode() for tag, value in fields.items()}, 7)
     results = []
     for _ in range(2):
-        record, must_log_out = admit(entry, session, throttle, order, 0, 0, True)
+        record, must_log_out = admit(entry, session, throttle, order, 0, 0)
         assert not isinstance(record, SessionReject)
         results.append((*record, must_log_out))
     head = (None, NINE_O_CLOCK, 30 * SECOND, True)

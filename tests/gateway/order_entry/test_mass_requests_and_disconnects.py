@@ -10,6 +10,7 @@ from exchange.records.codec import encode
 from exchange.records.trading.clock import TICK_PAYLOAD
 from exchange.records.trading.order_entry import MassCancel
 from exchange.records.trading.reference_data import SessionOptions
+from gateway.limits import GatewayLimits
 from gateway.transport.fix_connection import FixConnection
 from tests.gateway.fix_client import FixClient, utc_now, values
 from tests.gateway.in_process_venue import SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
@@ -312,7 +313,7 @@ async def test_partial_mass_cancel_is_completed_before_the_logon_reply() -> None
         await running.stop_gateway()
         await running.start_gateway()
         port = running.fix_port()
-        await port.registry.acquire(running.session(), FixConnection(port.acceptor, 1), "FIX.4.4")
+        await port.registry.acquire(running.session(), FixConnection(port.acceptor, GatewayLimits()), "FIX.4.4")
         assert {name: (orders.next, orders.settled) for name, orders in running.orders().writers.items()} == {
             "sym-1": (1, 1),
             "sym-2": (1, 1),
@@ -354,21 +355,6 @@ async def test_only_requested_resends_bypass_the_throttle() -> None:
         answers = await client.frames(10)
         assert sum(answer.startswith("35=8|") for answer in answers) == 4 + 5
         assert [answer.split("|58=")[1][:9] for answer in answers if answer.startswith("35=j|")] == ["THROTTLED"]
-
-
-@on_uvloop
-async def test_concurrent_mass_status_requests_are_limited() -> None:
-    async with venue(mass_status_requests=2) as running:
-        client = await running.logged_on()
-        await running.stop_client("matcher")
-        await client.send(b"".join(client.frame("AF", f"584=M{n}|585=7|") for n in range(4)))
-        await until(lambda: running.session().in_flight == 8)
-        running.start_matcher()
-        answers = await client.frames(4)
-        assert values(answers, 584) == ["M0", "M1", "M2", "M3"]
-        assert [answer.partition("|58=")[2][:9] for answer in answers] == ["", "", "THROTTLED", "THROTTLED"]
-        await client.send(client.frame("AF", "584=M4|585=7|"))
-        assert "|58=" not in (await client.frames(1))[0]
 
 
 @on_uvloop

@@ -10,6 +10,7 @@ from gateway.drop_copy.dispatcher import DropCopyDispatcher
 from gateway.drop_copy.scope_history import Scope, ScopeHistory
 from gateway.fix.instant import Instant
 from gateway.fix.session.sent_messages import ReportsSent, StoredMessageSent
+from gateway.limits import GatewayLimits
 from gateway.messages.trade_dates import UTC_DATES
 from gateway.reports.dispatcher import Batch, ControlRecord, Feed, send_reports
 from gateway.sessions.context import SessionContext
@@ -23,7 +24,7 @@ FEED = Feed("sym-1/ACME", 3, StreamPosition(0), {}, {}, {})
 async def make_session(running: Venue, state: JournalState) -> SessionContext:
     """Acquire ACME-1 without a client, and give it the PossResend limits of `state`."""
     port, session = running.fix_port(), running.session()
-    owned = await port.registry.acquire(session, FixConnection(port.acceptor, 1), "FIX.4.4")
+    owned = await port.registry.acquire(session, FixConnection(port.acceptor, GatewayLimits()), "FIX.4.4")
     owned.journal.state.poss_resend_below_cause = state.poss_resend_below_cause
     owned.journal.state.poss_resend_below_position = state.poss_resend_below_position
     return session

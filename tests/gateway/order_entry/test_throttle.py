@@ -29,17 +29,10 @@ def test_an_even_stream_at_the_limit_is_never_rejected() -> None:
     assert set(verdicts(Throttle(TEN_A_SECOND), *range(0, 60_000, 100))) == {ADMITTED}
 
 
-def test_mass_requests_have_a_separate_limit_without_logout() -> None:
-    throttle = Throttle(GatewayLimits(throttle_mass_requests=2, throttle_breaches=1))
-    assert verdicts(throttle, 0, 0, 0, 0, 0, msg_type=b"q") == [ADMITTED, ADMITTED, REJECTED, REJECTED, REJECTED]
-    assert verdicts(throttle, 499, 500, 999, 1_000, msg_type=b"AF") == [REJECTED, ADMITTED, REJECTED, ADMITTED]
-    assert verdicts(throttle, 0) == [ADMITTED]
-
-
 def test_cancels_status_requests_and_resends_are_exempt() -> None:
     throttle = Throttle(TEN_A_SECOND)
     assert verdicts(throttle, 0, 0, 0, msg_type=b"G") == [ADMITTED] * 3
-    for msg_type in (b"F", b"H"):
+    for msg_type in (b"F", b"H", b"q", b"AF"):
         assert verdicts(throttle, *[0] * 50, msg_type=msg_type) == [ADMITTED] * 50
     assert [throttle.check(b"D", True, START) for _ in range(50)] == [ADMITTED] * 50
     assert verdicts(throttle, 0) == [REJECTED]

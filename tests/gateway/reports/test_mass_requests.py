@@ -24,6 +24,11 @@ CANCEL = MassCancel(1, 9, b"", "MC1", 7, None, None, False, TARGETS)
 STATUS = MassStatusRequest(1, 9, b"", "MS1", 1, "ABC", 2, False, TARGETS)
 
 
+def echoed(request: MassStatusRequest) -> dict[str, Any]:
+    """Return the fields of a request that its responses repeat."""
+    return {name: value for name, value in asdict(request).items() if name != "payer"}
+
+
 def canceled(cause: int, orders: int, **others: Any) -> MassCanceled:
     """Return a partition's response to CANCEL."""
     return MassCanceled(cause, orders, NINE_O_CLOCK + cause, "ACME", "CL1", orders=orders, **asdict(CANCEL) | others)
@@ -31,7 +36,7 @@ def canceled(cause: int, orders: int, **others: Any) -> MassCanceled:
 
 def status_reported(cause: int, orders: int, **others: Any) -> MassStatusReported:
     """Return a partition's response to STATUS."""
-    return MassStatusReported(cause, orders, NINE_O_CLOCK, "ACME", "CL1", orders=orders, **asdict(STATUS) | others)
+    return MassStatusReported(cause, orders, NINE_O_CLOCK, "ACME", "CL1", orders=orders, **echoed(STATUS) | others)
 
 
 def saved_requests(requests: MassRequests) -> list[MassRequest]:
@@ -132,7 +137,7 @@ def test_state_keeps_the_oldest_requests_that_fit() -> None:
         (canceled(50, 2), CANCEL),
         (status_reported(40, 0), STATUS),
         (canceled(40, 0, reject_reason=RejectReason.DUPLICATE_CL_ORD_ID), CANCEL),
-        (canceled(40, 0, reject_reason=RejectReason.THROTTLED), amend(CANCEL, reject_reason=RejectReason.THROTTLED)),
+        (status_reported(40, 0, reject_reason=RejectReason.THROTTLED), STATUS),
     ],
 )
 def test_request_is_reconstructed_from_its_first_response(answer: MassResponse, request_: MassRequest) -> None:
@@ -152,7 +157,7 @@ SINCE_LOGON = "37=NONE|17=0|150=I|39=8|584=LOGON-2|911=3|912=Y|55=[N/A]|54=7|151
 
 
 def test_order_list_of_an_earlier_logon_is_ignored() -> None:
-    request = asdict(AT_LOGON)
+    request = echoed(AT_LOGON)
     requests = MassRequests("CL1")
     requests.track_logon_request(amend(AT_LOGON, request_id="LOGON-1"), 0)
     requests.track_logon_request(AT_LOGON, 0)

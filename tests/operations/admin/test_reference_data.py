@@ -86,10 +86,12 @@ def plan_reload(venue: Venue, data: PublishedData) -> Plan:
 
 def test_first_start_publishes_all_config_entries() -> None:
     assert FIRST_START["sym-1"][:7] == SYM_1
-    assert FIRST_START["sym-2"][7:11] == [
+    assert FIRST_START["sym-2"][7:13] == [
         DropCopyScopeSet("BOLT-DC", ("BOLT",), (), ()),
         LimitSet("stall_timeout_ms", 3_000),
         LimitSet("remembered_trades", 100_000),
+        LimitSet("max_open_orders", 10_000),
+        LimitSet("records_per_s", 5_000),
         SessionConfigured("BOLT-1", "BOLT", "order_entry"),
     ]
 

@@ -1,11 +1,8 @@
-"""Handles mass cancels and mass status requests.
-
-Selection scans the participant's live orders, so order entry has no extra index to maintain.
-"""
+"""Handles mass cancels and mass status requests."""
 
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.order_entry import BOOK_SIDES, MassCancel, MassRequest, MassStatusRequest
-from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import Requester
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.executor import Executor
@@ -29,7 +26,7 @@ class MassRequestHandler:
         """Cancel the selected orders, or reject the request."""
         reject = self._validate(source, request)
         self._market.consume_cl_ord_id(source, request.request_id, reject)
-        orders = [] if reject else self._select(source, request)
+        orders = [] if reject else self._market.sort_for_reporting(self._select(source, request))
         requester = Requester(source.session, request.sequence_index, request.msg_seq_num, request.request_id)
         for order in orders:
             self._executor.cancel(order, _MASS_CANCEL, requester)
@@ -37,30 +34,36 @@ class MassRequestHandler:
 
     def on_status(self, source: OrderSource, request: MassStatusRequest, scope: OrdersInScope | None = None) -> None:
         """List the selected orders within `scope`, or reject the request. Its ID may be reused."""
-        reject = self._validate(source, request)
-        orders = [] if reject else self._select(source, request, scope)
+        quotas, payer, now = self._market.quotas, request.payer or source.participant, self._tape.now
+        reject = self._validate(source, request) or quotas.admit(payer, 1, now)
+        orders = []
+        if reject is None:
+            selected = self._select(source, request)
+            orders = self._market.sort_for_reporting(each for each in selected if scope is None or scope.includes(each))
+            quotas.charge(payer, len(orders), now)
+            quotas.charge_visits(payer, len(selected) - len(orders), now)
         self._tape.write_listed(source, request, orders)
         self._tape.write_mass_response(source, request, len(orders), reject)
 
     def _validate(self, source: OrderSource, request: MassRequest) -> Reject | None:
-        if request.reject_reason not in ADMISSION_REJECTS:
-            if source.ids is None:
-                return Reject(RejectReason.UNKNOWN_PARTICIPANT)
-            if isinstance(request, MassCancel) and source.ids.is_used(request.request_id):
-                return Reject(RejectReason.DUPLICATE_CL_ORD_ID)
+        if source.ids is None:
+            return Reject(RejectReason.UNKNOWN_PARTICIPANT)
+        if isinstance(request, MassCancel) and source.ids.is_used(request.request_id):
+            return Reject(RejectReason.DUPLICATE_CL_ORD_ID)
         if request.reject_reason is not None:
             return Reject(request.reject_reason, request.detail)
         if request.symbol is not None and request.symbol not in self._market.instruments:
             return Reject(RejectReason.UNKNOWN_SYMBOL, request.symbol)
         return None
 
-    def _select(self, source: OrderSource, request: MassRequest, scope: OrdersInScope | None = None) -> list[Order]:
-        """Return the live orders that pass the filters. SELL includes short sales, but not the reverse."""
-        return self._market.sort_for_reporting(
+    def _select(self, source: OrderSource, request: MassRequest) -> list[Order]:
+        """Return the live orders that pass the filters, unsorted. SELL includes short sales, but not the reverse."""
+        groups = self._market.participants[source.participant].group_live_orders()
+        return [
             order
-            for order in self._market.participants[source.participant].live_positions.values()
-            if (request.whole_participant or order.session == source.session)
-            and (request.symbol is None or request.symbol == order.attributes.symbol)
-            and (request.side is None or request.side in (order.attributes.side, BOOK_SIDES[order.attributes.side]))
-            and (scope is None or scope.includes(order))
-        )
+            for (session, symbol, side), orders in groups.items()
+            if (request.whole_participant or session == source.session)
+            and request.symbol in (None, symbol)
+            and request.side in (None, side, BOOK_SIDES[side])
+            for order in orders.values()
+        ]

@@ -26,6 +26,7 @@ from exchange.symbol_partition.matching.handlers.credit import CreditHandler
 from exchange.symbol_partition.matching.market import MILLISECOND, Market, OrderSource
 from exchange.symbol_partition.matching.order_lookup import ResolvedOrder, resolve_order
 from exchange.symbol_partition.matching.participant_limits import check_min_notional, check_notional, check_open_orders
+from exchange.symbol_partition.matching.quotas import ORDER_RECORDS
 from exchange.symbol_partition.matching.rejects import Reject, build_reject
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 from exchange.symbol_partition.order_rules import (
@@ -159,6 +160,8 @@ class OrderHandler:
             return Reject(RejectReason.UNKNOWN_PARTICIPANT)
         if source.ids.is_used(cl_ord_id):
             return Reject(RejectReason.DUPLICATE_CL_ORD_ID)
+        if not is_cancel and (reject := self._market.quotas.admit(source.participant, ORDER_RECORDS, self._tape.now)):
+            return reject
         limit = self._market.stall_timeout_ns
         if delay > limit:
             return Reject(RejectReason.LATE_ORDER, f"delay {delay // MILLISECOND} ms, limit {limit // MILLISECOND} ms")
@@ -194,11 +197,14 @@ class OrderHandler:
             return build_reject(reason, instrument, quantity, price)
         if instrument.min_notional is not None and (reject := check_min_notional(attributes, instrument)):
             return reject
+        max_open_orders = self._market.max_open_orders
         if self._market.limits and (limits := self._market.limits.get(source.participant)):
-            assert source.ids is not None
-            reject = check_notional(limits, attributes, instrument)
-            if reject := reject or check_open_orders(limits, attributes, instrument, len(source.ids.live)):
+            if reject := check_notional(limits, attributes, instrument):
                 return reject
+            max_open_orders = limits.max_open_orders or max_open_orders
+        assert source.ids is not None
+        if reject := check_open_orders(attributes, instrument, len(source.ids.live), max_open_orders):
+            return reject
         return (
             self._credit.check(source.participant, attributes) if source.participant in self._market.budgets else None
         )

@@ -663,8 +663,6 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         self, participant: str, request: MassCancel | MassStatusRequest
     ) -> Iterator[tuple[RejectReason, str]]:
         found = None if request.reject_reason is None else RejectReason(request.reject_reason)
-        if found in ADMISSION_REJECTS:
-            yield found, request.detail
         if participant not in self.used:
             yield RejectReason.UNKNOWN_PARTICIPANT, ""
         if isinstance(request, MassCancel) and self.is_duplicate(participant, request.request_id):

@@ -414,12 +414,7 @@ class RandomProgram:
         session = self.choice.choice(SESSIONS)
         make = self.choice.choice((MassCancel, MassStatusRequest))
         symbol = self.choice.choice((None, "ALFA", "ALFA", "BETA", "NONE"))
-        rejections = (
-            RejectReason.UNKNOWN_SYMBOL,
-            RejectReason.UNSUPPORTED_SCOPE,
-            RejectReason.THROTTLED,
-            RejectReason.NOT_ENTITLED,
-        )
+        rejections = (RejectReason.UNKNOWN_SYMBOL, RejectReason.UNSUPPORTED_SCOPE)
         rejected = (self.choice.choice(rejections), "why") if self.one_in(6) else (None, "")
         return self.request_step(
             session,

@@ -121,9 +121,8 @@ def test_mass_cancel_consumes_its_cl_ord_id() -> None:
 
 def test_reject_reasons_follow_precedence() -> None:
     partition = with_orders()
-    scope, admission = RejectReason.UNSUPPORTED_SCOPE, RejectReason.NOT_ENTITLED
+    scope = RejectReason.UNSUPPORTED_SCOPE
     for session, request_id, reject_reason, expected in (
-        ("NOBODY-1", "A3", admission, admission),
         ("NOBODY-1", "A3", scope, RejectReason.UNKNOWN_PARTICIPANT),
         ("ACME-1", "A3", scope, RejectReason.DUPLICATE_CL_ORD_ID),
         ("ACME-1", "M1", scope, scope),

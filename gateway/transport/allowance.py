@@ -1,0 +1,46 @@
+"""Limits how fast a port reads the messages of one participant, over all its sessions (decision 93). Sans-I/O.
+
+Every message costs CPU time, and most cause records, even if they are rejected. Only slower reading bounds those.
+"""
+
+from gateway.fix.instant import NANOSECONDS_PER_SECOND
+
+REJECT_COST = 10
+"""The number of messages that a reject by the gateway, or a THROTTLED reject, counts as."""
+
+BULK_COST = 100
+"""The number of messages that a Logon, a mass request or a request for a resend or a replay counts as."""
+
+_BYTES_PER_MESSAGE = 256
+"""Longer messages count as several."""
+
+_BURST_NS = NANOSECONDS_PER_SECOND // 10
+"""The allowance that can be saved up. It is small, because other participants' orders queue behind a burst."""
+
+_MAX_WAIT_NS = NANOSECONDS_PER_SECOND
+"""The longest pause, so that one runaway session does not keep the participant's other sessions from canceling."""
+
+_MIN_SLICE_BYTES = 1_024
+
+
+class Allowance:
+    """A leaky bucket of messages. Times are monotonic nanoseconds."""
+
+    def __init__(self, messages_per_s: int) -> None:
+        self.slice_bytes = max(messages_per_s, _MIN_SLICE_BYTES)
+        """The most input to process between two checks: about a hundredth of a second's worth of short messages."""
+        self._messages_per_s = messages_per_s
+        self._empty_at = 0
+
+    def charge(self, messages: int, now: int) -> None:
+        """Use up the allowance for a number of messages."""
+        empty_at = max(self._empty_at, now) + messages * NANOSECONDS_PER_SECOND // self._messages_per_s
+        self._empty_at = min(empty_at, now + _BURST_NS + _MAX_WAIT_NS)
+
+    def charge_input(self, data: bytes, now: int) -> None:
+        """Charge for the messages that end in `data`, or for its size if that is more, and at least for one."""
+        self.charge(max(1, data.count(b"\x0110="), len(data) // _BYTES_PER_MESSAGE), now)
+
+    def wait_ns(self, now: int) -> int:
+        """Return how long a connection that has just been charged must pause, or 0."""
+        return max(0, self._empty_at - now - _BURST_NS)

@@ -1,0 +1,77 @@
+"""A gateway reads each participant only as fast as its allowance permits, and loses none of its messages."""
+
+import pytest
+
+from exchange.records.codec import encode
+from exchange.records.trading.reference_data import LimitSet
+from gateway.transport.allowance import Allowance
+from tests.gateway.fix_client import utc_now, values
+from tests.gateway.in_process_venue import on_uvloop, until, venue
+
+MILLISECOND = 1_000_000
+NOW = 5_000 * MILLISECOND
+MESSAGE = b"8=FIX.4.4\x019=5\x0135=0\x0110=163\x01"
+
+
+@pytest.mark.parametrize(
+    ("data", "wait_ms"),
+    [(MESSAGE * 100, 0), (MESSAGE * 150, 50), (b"x" * 256 * 150, 50), (MESSAGE * 100_000, 1_000)],
+    ids=["burst", "messages", "bytes", "longest wait"],
+)
+def test_wait_follows_the_input(data: bytes, wait_ms: int) -> None:
+    allowance = Allowance(1_000)
+    allowance.charge_input(data, NOW)
+    assert allowance.wait_ns(NOW) == wait_ms * MILLISECOND
+    assert allowance.wait_ns(NOW + wait_ms * MILLISECOND) == 0
+
+
+@pytest.mark.parametrize("session", ["ACME-1", "ACME-DC", "ACME-MD"])
+@on_uvloop
+async def test_flood_waits_while_others_trade_and_cancel(session: str) -> None:
+    async with venue(True, messages_per_s=100) as running:
+        await running.set_scopes()
+        other, colleague = await running.logged_on("BOLT-1"), await running.logged_on("ACME-2")
+        offender = await running.logged_on(session)
+        await offender.send(b"".join(offender.frame("D", "11=1|") for _ in range(1_500)))  # 165 s of allowance
+        await offender.frames(1)
+        await other.order("B1", "buy 1 ALFA 9.90")
+        assert values(await other.frames(1), 150) == ["0"]
+        await colleague.send(colleague.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+        assert values(await colleague.frames(1), 531) == ["7"]
+        assert running.fix(session).next_in < 1_000
+
+
+@on_uvloop
+async def test_orders_sent_with_the_logon_are_paced_and_none_is_lost() -> None:
+    async with venue(messages_per_s=1_000, in_flight_orders=10) as running:
+        await running.stop_client("matcher")
+        client = await running.connect()
+        logon = client.frame("A", "98=0|108=30|141=Y|554=demo|")
+        await client.send(logon + b"".join(client.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(300)))
+        await until(lambda: running.session().in_flight >= 10)
+        assert running.session().in_flight < 30
+        running.start_matcher()
+        assert values((await client.frames(301))[1:], 11) == [f"A{n}" for n in range(300)]
+
+
+@on_uvloop
+async def test_quota_rejects_are_coded_on_both_ports() -> None:
+    async with venue() as running:
+        await running.set_scopes()
+        client, drop_copy = await running.logged_on("BOLT-1"), await running.logged_on("ALL-DC")
+        await client.send(b"".join(client.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(200)))
+        await client.frames(200)
+        await drop_copy.frames(200)
+        await running.command("sym-1", "refdata", [encode(LimitSet("records_per_s", 1))])
+        request = "128=BOLT|584=M|585=1|55=ALFA|"
+        await drop_copy.send(drop_copy.frame("AF", request) + drop_copy.frame("AF", request))
+        assert values((await drop_copy.frames(202))[-1:], 58)[0].startswith("THROTTLED: ")
+
+        await client.send(client.frame("AF", "584=M|585=1|55=ALFA|"))  # the drop copy has used ACME's quota
+        assert values((await client.frames(201))[-1:], 911) == ["200"]
+        await client.order("B1", "buy 1 ALFA 9.90")
+        (reject,) = await client.frames(1)
+        assert reject.startswith("35=j|")
+        assert "|379=B1|380=0|58=THROTTLED: the rate limit is exceeded (records_per_s is 1; retry in " in reject
+        await client.cancel("C1", "A1")
+        assert values(await client.frames(1), 150) == ["4"]
