@@ -30,19 +30,22 @@ def main() -> int:
     arguments = parser.parse_args()
     hits: Hits = Counter()
     accepted: Counter[str] = Counter()
+    market_events: Counter[str] = Counter()
     failed, steps, requests = 0, 0, 0
     for outcome in _outcomes(
         range(arguments.start, arguments.start + arguments.seeds), arguments.mutation, arguments.fault
     ):
         hits.update(outcome.hits)
         accepted.update(outcome.accepted)
+        market_events.update(outcome.market_events)
         steps += outcome.steps
         requests += outcome.requests
         if outcome.failure is not None:
             failed += 1
             _print_failure(outcome, arguments.mutation, with_log=arguments.seeds == 1)
     _print_hits(hits)
-    print("accepted by the ledger:", ", ".join(f"{count} {name}" for name, count in sorted(accepted.items())))
+    for title, counts in (("accepted by the ledger:", accepted), ("on the tapes:", market_events)):
+        print(title, ", ".join(f"{count} {name}" for name, count in sorted(counts.items())))
     print(f"{arguments.seeds} seeds from {arguments.start}: {failed} failed, {requests} requests, {steps} steps")
     return 1 if failed else 0
 

@@ -12,6 +12,7 @@ from exchange.clearing.transactor.deduplication import DeduplicationWindow
 from exchange.decoding.driver import DecoderDriver
 from exchange.records.clearing.trades import TradeExecuted
 from exchange.streams.levels import SEQUENCED
+from exchange.symbol_partition import clearing_partitioner
 from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
 from exchange.symbol_partition.matching.handlers.credit import CreditHandler
 from tests.simulation.hosting import Replacement
@@ -46,6 +47,11 @@ def maker_fee_for_buyer(_: World) -> Iterator[Replacement]:
     yield ClearingPartitioner, "_convert_tape_record", convert
 
 
+def taker_fee_in_auction(_: World) -> Iterator[Replacement]:
+    """Clear an auction trade like any other, so that the seller pays the taker's fee."""
+    yield clearing_partitioner, "AuctionTradeExecuted", TradeExecuted
+
+
 def view_without_function_state(_: World) -> Iterator[Replacement]:
     """Drop the key-value state when the ledger service loads a checkpoint."""
     original = view.restore_state
@@ -71,8 +77,8 @@ def read_live_edge(kind: str) -> Iterator[Replacement]:
     """Make the decoders of one kind read unsettled records."""
     original = DecoderDriver.__init__
 
-    def init(self: DecoderDriver, make: Any, partition: str, tag: str, level: int, *others: Any) -> None:
-        original(self, make, partition, tag, SEQUENCED if make().kind == kind else level, *others)
+    def init(self: DecoderDriver, make: Any, partition: str, tag: str, level: int, *others: Any, **keys: Any) -> None:
+        original(self, make, partition, tag, SEQUENCED if make().kind == kind else level, *others, **keys)
 
     yield DecoderDriver, "__init__", init
 
@@ -82,6 +88,7 @@ _FAILURES = {
     references_not_restored: "was used again",
     one_sided_transfer: "do not sum to zero",
     maker_fee_for_buyer: "balance of",
+    taker_fee_in_auction: "balance of",
     view_without_function_state: "the view has",
     live_risk_decoder: "before its cause was settled",
     live_clearer: "before its cause was settled",

@@ -57,6 +57,11 @@ ACCOUNT = "A1"
 CREDIT_CHECKED = "CRUX"
 QUOTE = "USD"
 """The quote asset of every instrument."""
+INSTRUMENTS: Mapping[str, Mapping[str, Any]] = {
+    "BETA": {"price_band": "0.3", "volatility_auction_s": 1, "price_protection": "0.05"},
+    "GAMA": {"price_protection": "0.03", "reference_price": "10.00"},
+}
+"""Overrides of the demo config. BETA's band of three ticks is narrower than the range of the members' prices."""
 SESSIONS: Mapping[str, Mapping[str, Any]] = {
     "ACME-1": {"stale_after_s": 1},
     "ACME-2": {"mass_cancel": "participant", "orders_at_logon": True},
@@ -181,9 +186,10 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         return future
 
     class Driver(DecoderDriver):
-        def __init__(self, *arguments: Any) -> None:
+        def __init__(self, *arguments: Any, **options: Any) -> None:
             *others, given, interval_ms, _ = arguments
-            super().__init__(*others, encode if given is encode_in_child else given, interval_ms, lambda: None)
+            encoder = encode if given is encode_in_child else given
+            super().__init__(*others, encoder, interval_ms, lambda: None, **options)
             running().drivers.append(self)
 
     class SimulatedGateway(gateway.run_gateway.Gateway):
@@ -272,6 +278,7 @@ def simulated_venue(committers: int = 0) -> Venue:
         venue,
         session_reset="daily 00:00 UTC",
         processes={**extra, **_gather_clocks(processes), "gateway-2": second},
+        instruments=tuple(each.model_copy(update=INSTRUMENTS.get(each.symbol)) for each in venue.instruments),
         participants=tuple(
             each.model_copy(update={"credit_check": each.name == CREDIT_CHECKED}) for each in venue.participants
         ),

@@ -7,7 +7,7 @@ from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.fix.session.events import Event, RejectReceived
 from tests.simulation.fix_client import FixClient, ReportBody, body_of
 from tests.simulation.hosting import ACCOUNT
-from tests.simulation.world import SimulatedProcess
+from tests.simulation.world import MILLISECOND, SimulatedProcess
 
 
 def is_mass_summary(report: ReportBody) -> bool:
@@ -19,6 +19,7 @@ class Member(FixClient):
     """The client side of an order-entry session.
 
     `desk`, if not empty, is sent as SenderSubID on every request. `cancel_on_disconnect` is requested at logon.
+    Orders are for a random one of `symbols`, which may have repeats.
     `early_fills` lists fills that arrived before their order's acknowledgement.
 
     Requests are tracked by ID: `requested` are in the current store, `forgotten` were sent before the store was lost,
@@ -39,9 +40,11 @@ class Member(FixClient):
         self.cancel_on_disconnect = rng.random() < 0.5
         self.desk = rng.choice((b"", b"", b"DESK-%b" % name.encode()))
         self._symbols = symbols
+        self._account_rate = 0.5 if name.startswith("ACME") else 0.05
+        """The share of orders with ACME's account, which is rejected in those of other participants."""
         self._pause_ms = rng.choice((40, 100, 300))
         self._spread = rng.choice((2, 6))
-        self._is_aggressive = rng.random() < 0.4
+        self._is_aggressive = rng.random() < 0.5
         self._mass_request_rate = rng.choice((2, 2, 10))
         """Mass requests per 40 requests."""
         self._accepted: set[bytes] = set()
@@ -153,13 +156,25 @@ class Member(FixClient):
         rng = self._rng
         symbol, side = rng.choice(self._symbols), rng.choice((1, 2))
         self._live.append((cl_ord_id, symbol, side))
-        account = rng.choice((b"", b"1=%b\x01" % ACCOUNT.encode()))
+        account = b"1=%b\x01" % ACCOUNT.encode() if rng.random() < self._account_rate else b""
         poss_resend = rng.choice((b"",) * 7 + (POSS_RESEND,))
         terms, time_in_force = self._quantity_and_price(side), rng.choice((0, 0, 1, 1, 3, 4))
-        return b"%b11=%b\x01%b%b60=%b\x01%b59=%d\x01" % (
-            poss_resend, cl_ord_id, account, _instrument(symbol, side), self._time(),
-            self._add_instruction(terms, side), time_in_force,
+        if self.requests % 4 == 1:
+            terms = self._add_timing(terms, side)
+        else:
+            terms = b"%b59=%d\x01" % (self._add_instruction(terms, side), time_in_force)
+        return b"%b11=%b\x01%b%b60=%b\x01%b" % (
+            poss_resend, cl_ord_id, account, _instrument(symbol, side), self._time(), terms,
         )  # fmt: skip
+
+    def _add_timing(self, terms: bytes, side: int) -> bytes:
+        """Make an order a market, stop, at-the-opening, at-the-close or GTD order. Some phases reject it."""
+        quantity = terms.partition(b"40=")[0]
+        expiry = timestamp_text(self.now().wall + self._rng.randrange(20, 600) * MILLISECOND)
+        good_till_date = b"%b59=6\x01126=%b\x01" % (terms, expiry)
+        market, stop = quantity + b"40=1\x01", quantity + b"40=3\x0199=%b\x01" % (b"10.02" if side == 1 else b"9.98")
+        for_auctions = market + b"59=7\x01", terms + b"59=7\x01", terms + b"59=2\x01"
+        return self._rng.choice((good_till_date, good_till_date, market, stop, *for_auctions))
 
     def _add_instruction(self, terms: bytes, side: int) -> bytes:
         """Make one order in four an iceberg, post-only or stop-limit order, or give it self-trade prevention."""

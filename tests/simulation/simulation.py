@@ -12,6 +12,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
+from exchange.records.trading.trade_tape import (
+    AuctionTrade,
+    InstrumentStateChanged,
+    OrderExpired,
+    OrderTriggered,
+    Trade,
+)
 from exchange.streams.api import LogError
 from exchange.streams.local.protocol.block import DamagedBlockError
 from exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
@@ -32,6 +39,7 @@ from tests.simulation.checkers import (
     reports,
     requests,
     submissions,
+    trades,
 )
 from tests.simulation.checkers.evidence import Evidence, read_evidence
 from tests.simulation.faults import Faults, Hits
@@ -42,6 +50,8 @@ from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, World
 
 CHAOS_NS = 1_500 * MILLISECOND
+MARKET_COMMANDS = (0, 5, 15)
+"""Alternative numbers of times in a run that the operator changes phases or amends trades."""
 TRADING_AFTER_NS = 100 * MILLISECOND
 LONGEST_FAULT_NS = 750 * MILLISECOND
 """All freezes and stalls end within this time after the faults are cleared."""
@@ -64,6 +74,7 @@ CHECKERS = (
     drop_copies,
     checkpoints,
     replicas,
+    trades,
     books,
     market_data,
 )
@@ -88,6 +99,8 @@ class SeedResult:
     requests: int = 0
     accepted: Counter[str] = field(default_factory=Counter)
     """The ledger's accepted transactions, by operation."""
+    market_events: Counter[str] = field(default_factory=Counter)
+    """The trades, triggered stops and expiries on the tapes. Auction trades are counted by phase."""
     log: list[str] = field(default_factory=list)
 
 
@@ -111,6 +124,7 @@ def _simulate(seed: int, mutation: str | None, kinds: Sequence[str]) -> SeedResu
         try:
             evidence = _run(venue, faults)
             outcome.accepted.update(type(each.operation).__name__ for each in evidence.transactions if not each.status)
+            outcome.market_events.update(_name_market_events(evidence))
             for checker in CHECKERS:
                 checker.check(evidence)
         except (AssertionError, LogError, DamagedBlockError) as error:
@@ -124,6 +138,8 @@ def _run(venue: SimulatedVenue, faults: Faults) -> Evidence:
     world = venue.world
     venue.open()
     faults.begin(venue.world.rng.choice((0, 200 * MILLISECOND)), CHAOS_NS)
+    for _ in range(world.rng.choice(MARKET_COMMANDS)):
+        world.later(world.rng.randrange(CHAOS_NS), venue.command_market)
     _advance(venue, CHAOS_NS)
     faults.heal()
     _advance(venue, world.now + TRADING_AFTER_NS)
@@ -131,6 +147,7 @@ def _run(venue: SimulatedVenue, faults: Faults) -> Evidence:
     for client in clients:
         client.quiet = True
     _advance(venue, CHAOS_NS + LONGEST_FAULT_NS)
+    _run_until(venue, "the operator has finished", lambda: venue.is_operator_idle)
     _run_until(venue, "every client has every answer", lambda: all(client.is_idle for client in clients))
     venue.end("clock-a", "clock-b")
     _advance(venue, world.now + LAST_TICK_NS)
@@ -159,6 +176,18 @@ def _evidence(venue: SimulatedVenue) -> Evidence:
         members=venue.members,
         drop_copies=venue.drop_copies,
     )
+
+
+def _name_market_events(evidence: Evidence) -> Iterator[str]:
+    phases: dict[str, str] = {}
+    for partition in evidence.symbol_partitions():
+        for _, record in evidence.tape(partition):
+            if isinstance(record, InstrumentStateChanged):
+                phases[record.symbol] = record.phase.name
+            elif isinstance(record, AuctionTrade):
+                yield f"AuctionTrade in {phases.get(record.symbol)}"
+            elif isinstance(record, Trade | OrderTriggered | OrderExpired):
+                yield type(record).__name__
 
 
 def _advance(venue: SimulatedVenue, until: int) -> None:

@@ -22,6 +22,11 @@ CI_MUTATIONS = ("fencing_tokens_lost", "answer_before_commit", "maker_fee_for_bu
 LEDGER_OPERATIONS = (
     "Deposit", "Withdrawal", "Transfer", "PlaceHold", "PostHold", "ReleaseHold", "ExpireHold", "Chain", "Reversal",
     "CallFunction", "RemoveFunction", "SetAside", "TradeExecuted", "AllocateBudget", "BudgetReturned", "BudgetExceeded",
+    "AuctionTradeExecuted", "TradeBusted", "TradeCorrected",
+)  # fmt: skip
+MARKET_EVENTS = (
+    "in OPENING_AUCTION", "in REOPENING_AUCTION", "in CLOSING_AUCTION", "in VOLATILITY_AUCTION", "OrderTriggered",
+    "OrderExpired",
 )  # fmt: skip
 ROOT = Path(__file__).parents[2]
 
@@ -40,6 +45,7 @@ def test_invariants_hold_under_faults(seeds: int) -> None:
     run = run_simulator("--seeds", str(seeds), "--start", str(0 if seeds == SEEDS else SEEDS))
     assert run.returncode == 0, run.stdout + run.stderr
     assert [name for name in LEDGER_OPERATIONS if name not in run.stdout] == [], "the ledger never accepted these"
+    assert [name for name in MARKET_EVENTS if name not in run.stdout] == [], "no tape has these"
 
 
 def test_run_is_independent_of_hash_seed() -> None:

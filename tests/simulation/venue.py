@@ -7,6 +7,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -14,7 +15,7 @@ from exchange.decoding.driver import DecoderDriver
 from exchange.hosting.process import Stop
 from exchange.hosting.process_config import ProcessConfig
 from exchange.market_data.decoder import MarketDataDecoder
-from exchange.records.codec import encode
+from exchange.records.codec import Payload, encode
 from exchange.records.partitions import CLEARING, COMMAND
 from exchange.records.platform import decoder_commands
 from exchange.records.positions import End
@@ -24,12 +25,14 @@ from exchange.records.trading.reference_data import CONFIG
 from exchange.streams.local.storage.disk import Disk
 from operations.admin.operator_peer import operator_peer
 from operations.admin.reference_data import publish_reference_data
+from operations.config.tables import ScheduleTable
 from operations.errors import CheckFailedError, UnreachableError
 from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import FixClient
 from tests.simulation.hosting import DATA, plan_simulation, simulated_venue
 from tests.simulation.ledger_clients import LedgerUser
 from tests.simulation.machines import Machine
+from tests.simulation.market_operator import draw_commands, draw_schedule
 from tests.simulation.members import Member
 from tests.simulation.network import Network
 from tests.simulation.observer import Settled, observe
@@ -67,13 +70,16 @@ class SimulatedVenue:
         self.processes: dict[str, SimulatedProcess] = {}
         self.crashes: list[tuple[str, BaseException]] = []
         self._stopped: set[str] = set()
-        self._operator_tasks: deque[Callable[[], Coroutine[Any, Any, None]]] = deque((_prepare,))
+        self._operator_tasks: deque[Callable[[], Coroutine[Any, Any, None]]] = deque()
         """Pending operator tasks."""
+        self._operator_tasks.append(partial(_prepare, draw_schedule(rng)))
         self.symbols = {entry.symbol: entry.partition for entry in simulated_venue().instruments}
+        self._weighted_symbols = [*self.symbols, *[rng.choice([*self.symbols])] * 6]
+        """Most orders and commands are for one instrument, so that even a short auction has orders to cross."""
         outside = Machine(world, "outside")
         sessions = {entry.comp_id: entry.purpose for entry in simulated_venue().sessions}
         self.members = [
-            Member(name, simulated_venue().comp_id, outside.process(name), self._port(purpose), [*self.symbols])
+            Member(name, simulated_venue().comp_id, outside.process(name), self._port(purpose), self._weighted_symbols)
             for name, purpose in sessions.items()
             if purpose == "order_entry"
         ]
@@ -135,6 +141,19 @@ class SimulatedVenue:
         """Queue an operator reset of a session's sequence numbers."""
         self._operator_tasks.append(partial(_reset_numbers, session))
         self._start_operator()
+
+    def command_market(self) -> None:
+        """Queue operator commands that change phases and amend trades in one symbol partition."""
+        symbol = self.world.rng.choice(self._weighted_symbols)
+        partition = self.symbols[symbol]
+        if commands := draw_commands(self.world.rng, symbol, [*self.settled.get(partition, {}).values()]):
+            self._operator_tasks.append(partial(_send_commands, partition, commands))
+            self._start_operator()
+
+    @property
+    def is_operator_idle(self) -> bool:
+        """Whether the operator has finished all its tasks."""
+        return not self._operator_tasks
 
     def start(self, name: str) -> None:
         """Start a process unless it is running or permanently stopped."""
@@ -245,9 +264,9 @@ def _is_in_sync(client: FixClient, gateway: Any) -> bool:
     return (fix.next_in, fix.next_out) == (client.fix.next_out, client.fix.next_in)
 
 
-async def _prepare() -> None:
+async def _prepare(schedule: ScheduleTable | None) -> None:
     """Publish reference data and activate the installed decoder versions from position 0, as the supervisor does."""
-    await publish_reference_data(simulated_venue(), DATA)
+    await publish_reference_data(replace(simulated_venue(), schedule=schedule), DATA)
     async with operator_peer(simulated_venue(), DATA) as peer:
         await peer.open(COMMAND, decoder_commands.STREAM)
         if not await peer.read(COMMAND, decoder_commands.STREAM):
@@ -266,10 +285,14 @@ async def _prepare() -> None:
 async def _reset_numbers(session: str) -> None:
     """Do the same as `ordinal admin session reset`, without waiting for the gateways to confirm."""
     (home,) = {entry.home_partition for entry in simulated_venue().sessions if entry.comp_id == session}
+    await _send_commands(home, [SessionReset(session, CONFIG, "")])
+
+
+async def _send_commands(partition: str, commands: list[Payload]) -> None:
     async with operator_peer(simulated_venue(), DATA) as peer:
-        await peer.open(home, operator_commands.STREAM)
-        with suppress(CheckFailedError):  # a crash may lose the command, which is allowed
-            await peer.publish(home, operator_commands.STREAM, [encode(SessionReset(session, CONFIG, ""))])
+        await peer.open(partition, operator_commands.STREAM)
+        with suppress(CheckFailedError):  # a crash may lose the commands, which is allowed
+            await peer.publish(partition, operator_commands.STREAM, [*map(encode, commands)])
 
 
 async def _run(body: Callable[[ProcessConfig, Stop], Any], config: ProcessConfig) -> int:

@@ -10,7 +10,7 @@ from exchange.records.clearing.statuses import Status
 from exchange.records.clearing.trades import TradeExecuted
 from exchange.records.clearing.transactions import Transaction
 from exchange.records.partitions import CLEARING
-from exchange.records.trading.trade_tape import Trade
+from exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.reference_ledger import SlowLedger
 from tests.simulation.ledger_clients import HISTORY_LIMIT, Reading
@@ -23,7 +23,7 @@ def check(evidence: Evidence) -> None:
     slow = SlowLedger()
     written: _Balances = {}
     unbooked = {
-        partition: deque(trade for _, trade in evidence.tape(partition) if isinstance(trade, Trade))
+        partition: deque(trade for _, trade in evidence.tape(partition) if isinstance(trade, Trade | TradeAmended))
         for partition in evidence.symbol_partitions()
     }
     for expected_id, transaction in enumerate(evidence.transactions, 1):
@@ -33,6 +33,7 @@ def check(evidence: Evidence) -> None:
         if isinstance(operation, TradeExecuted):
             assert unbooked[partition], f"not on the tape: {transaction}"
             operation = unbooked[partition].popleft()
+            assert transaction.trade_id == _format_trade_id(partition, operation), f"out of order: {transaction}"
         if transaction.status not in (Status.DUPLICATE, Status.REFERENCE_CONFLICT):  # see the submissions checker
             accepted = slow.apply(transaction.id, transaction.time, partition, operation)
             assert accepted == (transaction.status is Status.OK), f"wrong outcome: {transaction}"
@@ -46,6 +47,12 @@ def check(evidence: Evidence) -> None:
     for user in evidence.ledger_users:
         for reading in user.readings:
             _check_reading(reading, evidence.transactions)
+
+
+def _format_trade_id(partition: str, record: Trade | TradeAmended) -> str:
+    if isinstance(record, Trade):
+        return f"{partition}-{record.cause}-T{record.number}"
+    return f"{partition}-{record.trade_cause}-T{record.trade_number}"
 
 
 def _add_entries(balances: _Balances, transaction: Transaction) -> None:

@@ -12,6 +12,7 @@ from exchange.records.registry import decode_record
 from exchange.records.trading.connection_state import (
     GATEWAY_STREAMS,
 )
+from exchange.records.trading.operator_commands import STREAM as OPERATOR
 from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from exchange.records.trading.reference_data import decode_reference_data
 from exchange.symbol_partition.matching.matcher import Matcher
@@ -32,7 +33,7 @@ def check(evidence: Evidence) -> None:
                 request = decode_reference_data(record.payload)
             elif record.stream in ("clock", EPOCHS):
                 request = None
-            elif record.stream.startswith(("orders/", GATEWAY_STREAMS)):
+            elif record.stream == OPERATOR or record.stream.startswith(("orders/", GATEWAY_STREAMS)):
                 request = decode_record(record.payload)
             else:
                 continue

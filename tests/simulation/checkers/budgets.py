@@ -14,7 +14,7 @@ from exchange.records.clearing.trades import TradeExecuted
 from exchange.records.partitions import CLEARING
 from exchange.records.registry import decode_record
 from exchange.records.trading.trade_tape import STREAM as TAPE
-from exchange.records.trading.trade_tape import Trade
+from exchange.records.trading.trade_tape import Trade, TradeAmended
 from exchange.symbol_partition.matching.matcher import Matcher
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.hosting import CREDIT_CHECKED
@@ -22,7 +22,8 @@ from tests.simulation.hosting import CREDIT_CHECKED
 _Event = tuple[tuple[Any, ...], tuple[int, int]]
 """The identifying fields of a record, and its extent in the log."""
 _AMOUNT = ("account", "asset", "amount")
-_TRADE = ("cause", "number")
+_TRADE = ("symbol",)
+"""The balances checker compares the other fields of trades and amendments."""
 
 
 def check(evidence: Evidence) -> None:
@@ -37,7 +38,7 @@ def check(evidence: Evidence) -> None:
         )
         _check_order(
             f"{partition} trade",
-            _select(evidence, partition, TAPE, Trade, _TRADE),
+            _select(evidence, partition, TAPE, Trade | TradeAmended, _TRADE),
             _select(evidence, CLEARING, trades_stream(partition), TradeExecuted, _TRADE),
         )
     for partition, _, decoder in evidence.decoders:
@@ -47,7 +48,7 @@ def check(evidence: Evidence) -> None:
                 assert 0 <= budget.reserved <= budget.amount == held, f"{partition}: {budget}, but {held} is held"
 
 
-def _select(evidence: Evidence, partition: str, stream: str, schema: type, fields: tuple[str, ...]) -> list[_Event]:
+def _select(evidence: Evidence, partition: str, stream: str, schema: Any, fields: tuple[str, ...]) -> list[_Event]:
     return [
         (tuple(getattr(payload, name) for name in fields), evidence.extents[partition][record.position])
         for record in evidence.stream(partition, stream)

@@ -13,7 +13,7 @@ from exchange.records.clearing import operations as op
 from exchange.records.clearing.functions import CallFunction, RegisterFunction, RemoveFunction
 from exchange.records.clearing.trades import ParticipantListed
 from exchange.records.clearing.transactions import ExpireHold
-from exchange.records.trading.trade_tape import Trade
+from exchange.records.trading.trade_tape import AuctionTrade, Trade, TradeAmended
 from tests.exchange.symbol_partition.matching.oracle_books import BUY
 from tests.simulation.hosting import QUOTE
 from tests.simulation.world import SECOND
@@ -48,6 +48,8 @@ class SlowLedger:
         self._set_aside: dict[tuple[str, str], int] = {}
         self._moves: list[tuple[str, str, str, int]] = []
         self._reversible: dict[int, list[tuple[str, str, str, int]]] = {}
+        self._trades: dict[tuple[str, int, int], list[tuple[str, str, str, int]]] = {}
+        """The moves that stand for each trade, by partition, cause and number."""
 
     def apply(self, transaction_id: int, now: int, partition: str, operation: Any) -> bool:
         """Execute an operation, or a trade or report of `partition`. Return whether it is accepted."""
@@ -134,7 +136,10 @@ class SlowLedger:
     def _book(self, record: Any, partition: str, now: int) -> None:
         match record:
             case Trade():
-                self._book_trade(record, partition)
+                self._book_trade(record, partition, isinstance(record, AuctionTrade))
+                self._trades[partition, record.cause, record.number] = self._moves
+            case TradeAmended():
+                self._amend_trade(record, partition)
             case ParticipantListed(account):
                 self._accounts.add(account)
             case ExpireHold(name):
@@ -154,7 +159,16 @@ class SlowLedger:
         self.held[account, asset] += change
         assert self.budgets[account, asset, partition] >= 0, f"{partition} used more {asset} of {account} than is held"
 
-    def _book_trade(self, trade: Trade, partition: str) -> None:
+    def _amend_trade(self, amendment: TradeAmended, partition: str) -> None:
+        key = partition, amendment.trade_cause, amendment.trade_number
+        for source, target, asset, amount in self._trades.pop(key):
+            self._move(target, source, asset, amount)
+        if amendment.quantity:
+            self._moves = self._trades[key] = []
+            self._book_trade(amendment, None, amendment.is_auction)
+
+    def _book_trade(self, trade: Trade | TradeAmended, partition: str | None, is_auction: bool) -> None:
+        """Book a trade or a correction. The payments spend the budgets of `partition`, if any."""
         maker, taker, cash = trade.maker.participant, trade.taker.participant, trade.price * trade.quantity
         buyer, seller = (maker, taker) if trade.maker.attributes.side == BUY else (taker, maker)
         for payer, payee, asset, amount in (buyer, seller, QUOTE, cash), (seller, buyer, trade.symbol, trade.quantity):
@@ -162,7 +176,7 @@ class SlowLedger:
             if (payer, asset, partition) in self.budgets:
                 self._change_budget(payer, asset, partition, -amount)
         if "trade_fee" in self._functions:
-            for account, rate in (maker, 10), (taker, 20):
+            for account, rate in (maker, 10), (taker, 10 if is_auction else 20):
                 assert self.volumes[account] < _SECOND_FEE_TIER, "the load has grown; add the other fee tiers"
                 fee, self.fee_rests[account] = divmod(cash * rate + self.fee_rests[account], 10_000)
                 self._move(account, "@fees", QUOTE, fee)

@@ -1,0 +1,101 @@
+"""Checks properties of trades that hold under any auction or expiry rules, and that all readers follow amendments.
+
+A trade respects its phase and both orders' limits and expiry. The fills that stand in each member's FIX reports and
+the trades of the public feed are those that stand on the tape.
+"""
+
+from collections.abc import Iterable
+from decimal import Decimal
+
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.records.trading.order_entry import Side, TimeInForce
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.trade_tape import AuctionTrade, InstrumentStateChanged, Trade, TradeAmended
+from tests.simulation.checkers.evidence import Evidence
+from tests.simulation.fix_client import ReportBody
+
+_Standing = dict[tuple[int, int], Trade | TradeAmended]
+"""The last record of each trade that is not busted, by cause and number."""
+
+
+def check(evidence: Evidence) -> None:
+    """Raise AssertionError for the first wrong trade, or reader that disagrees with the tape."""
+    fills: dict[str, list[tuple[str, int, int]]] = {member.name: [] for member in evidence.members}
+    for partition in evidence.symbol_partitions():
+        standing, phases = _check_tape(evidence, partition)
+        _check_feed(evidence, partition, standing, phases)
+        for (cause, number), trade in standing.items():
+            for half in (trade.maker, trade.taker):
+                fills[half.session].append((f"{partition}-{cause}-T{number}", trade.price, trade.quantity))
+    for member in evidence.members:
+        found, expected = _find_standing_fills(member.stored_reports), sorted(fills[member.name])
+        assert found == expected, f"{member.name} has the fills {found}, expected {expected}"
+
+
+def _check_tape(evidence: Evidence, partition: str) -> tuple[_Standing, dict[str, TradingPhase]]:
+    standing: _Standing = {}
+    phases: dict[str, TradingPhase] = {}
+    uncross_prices: dict[str, int] = {}
+    for _, record in evidence.tape(partition):
+        if isinstance(record, InstrumentStateChanged):
+            phases[record.symbol] = record.phase
+            uncross_prices.pop(record.symbol, None)
+        elif isinstance(record, Trade):
+            standing[record.cause, record.number] = record
+            is_continuous = phases.get(record.symbol, TradingPhase.CONTINUOUS) is TradingPhase.CONTINUOUS
+            assert is_continuous != isinstance(record, AuctionTrade), f"in phase {phases.get(record.symbol)}: {record}"
+            if not is_continuous:
+                assert uncross_prices.setdefault(record.symbol, record.price) == record.price, f"two prices: {record}"
+            _check_orders(record)
+        elif isinstance(record, TradeAmended):
+            key = record.trade_cause, record.trade_number
+            assert key in standing, f"amends a trade that does not stand: {record}"
+            standing[key] = record
+            if not record.quantity:
+                del standing[key]
+    assert not uncross_prices, f"{partition}: an uncross did not end its auction: {uncross_prices}"
+    return standing, phases
+
+
+def _check_orders(trade: Trade) -> None:
+    for order in (trade.maker.attributes, trade.taker.attributes):
+        if order.price is not None:
+            improvement = order.price - trade.price if order.side == Side.BUY else trade.price - order.price
+            assert improvement >= 0, f"beyond a limit price: {trade}"
+        if order.options is not None and order.options.expire_time:
+            assert trade.transact_time < order.options.expire_time, f"after ExpireTime: {trade}"
+        if order.time_in_force in (TimeInForce.AT_THE_OPENING, TimeInForce.AT_THE_CLOSE):
+            assert isinstance(trade, AuctionTrade), f"an auction order traded continuously: {trade}"
+
+
+def _check_feed(evidence: Evidence, partition: str, standing: _Standing, phases: dict[str, TradingPhase]) -> None:
+    assert evidence.subscriber.feed is not None
+    market = evidence.subscriber.feed.markets[partition]
+    if _ends_mid_event(evidence, partition):
+        return
+    for symbol, instrument in market.instruments.items():
+        assert instrument.phase is phases.get(symbol, TradingPhase.CONTINUOUS), f"public {symbol}: {instrument.phase}"
+        found = [(each.key, each.price, each.quantity) for each in instrument.summary.trades]
+        expected = [(key, each.price, each.quantity) for key, each in standing.items() if each.symbol == symbol]
+        assert found == expected, f"public trades of {symbol}: {found}, expected {expected}"
+
+
+def _ends_mid_event(evidence: Evidence, partition: str) -> bool:
+    """Return whether the last clock tick caused an event, which the feed withholds because nothing ends it."""
+    return any(
+        isinstance(decoder, MarketDataDecoder) and decoder.state.is_mid_event
+        for name, _, decoder in evidence.decoders
+        if name == partition
+    )
+
+
+def _find_standing_fills(reports: Iterable[ReportBody]) -> list[tuple[str, int, int]]:
+    """Return (trade ID, price in cents, quantity) of each fill, following ExecRefID(19) as a member does."""
+    executions = {tags[b"17"]: tags for tags in map(dict, reports) if tags.get(b"150") in (b"F", b"G", b"H")}
+    amended = [tags[b"19"] for tags in executions.values() if tags[b"150"] != b"F"]
+    assert len(amended) == len(executions.keys() & amended), f"ExecRefIDs are unknown or repeated: {sorted(amended)}"
+    return sorted(
+        (tags[b"527"].decode(), int(100 * Decimal(tags[b"31"].decode())), int(tags[b"32"]))
+        for exec_id, tags in executions.items()
+        if tags[b"150"] != b"H" and exec_id not in amended
+    )
