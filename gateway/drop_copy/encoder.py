@@ -28,6 +28,7 @@ from gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT,
     TRADE_CAPTURE_REPORT_REQUEST,
 )
+from gateway.fix.session.writer import encode_business_reject, encode_text
 from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.execution_report import render
 from gateway.messages.gateway_rejects import GatewayRejectReason
@@ -53,11 +54,9 @@ _SUFFIXES: Mapping[bytes, bytes] = {
 """The bytes appended to the body, by MsgType."""
 
 
-_SEQUENCE_FIELDS: Mapping[str, bytes] = {
-    Dialect.STRICT: b"\x01627=1\x01628=%b\x01630=",
-    Dialect.EXTENDED: b"\x011180=%b\x011181=",
-}
-"""By dialect, the template for the ApplID field and the ApplSeqNum tag. The sequence number follows it."""
+_STANDARD_SEQUENCE_FIELDS: Final = b"\x01627=1\x01628=%b\x01630="
+_EXTENDED_SEQUENCE_FIELDS: Final = b"\x011180=%b\x011181="
+"""The templates for the ApplID field and the ApplSeqNum tag. The sequence number follows."""
 
 
 class DropCopyEncoder:
@@ -70,7 +69,8 @@ class DropCopyEncoder:
         self.name = name
         self.symbol_partition, _, self.participant = name.partition("/")
         self._heads: dict[str, bytes] = {}
-        self._sequence_fields = _SEQUENCE_FIELDS[dialect] % name.encode("latin-1")
+        template = _EXTENDED_SEQUENCE_FIELDS if dialect == Dialect.EXTENDED else _STANDARD_SEQUENCE_FIELDS
+        self._sequence_fields = template % name.encode("latin-1")
 
     def report(self, record: Report, session: str) -> Message:
         """Render a record as order entry reports it to `session`, but without the reply routing fields.
@@ -153,6 +153,5 @@ def restrict_to_scope(participant: str, scope: Scope, request: StatusRequest | M
 
 def build_business_reject(message: ApplicationMessage, reject_reason: GatewayRejectReason) -> Message:
     """Build the BusinessMessageReject(j) for an unsupported or unauthorized message."""
-    return BUSINESS_MESSAGE_REJECT, b"45=%d\x01372=%b\x01380=%d\x0158=%b\x01" % (
-        message.msg_seq_num, message.msg_type, reject_reason.reason, reject_reason.format().text.encode("latin-1"),
-    )  # fmt: skip
+    body = encode_business_reject(message.msg_seq_num, message.fields, reject_reason.reason)
+    return BUSINESS_MESSAGE_REJECT, body + encode_text(reject_reason.format())

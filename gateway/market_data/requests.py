@@ -122,7 +122,7 @@ def parse_book_request(
 def validate_instrument(fields: Fields) -> None:
     """Raise RequestRejectedError if a message or group entry qualifies its symbol. Zero counts as absent."""
     for tag in _QUALIFIER_TAGS:
-        if tag in fields and not ZERO.fullmatch(fields[tag]):
+        if tag in fields and not ZERO.fullmatch(fields[tag]) and (tag, fields[tag]) != (b"336", TRADING_SESSION_ID):
             raise _unsupported(tag)
 
 

@@ -23,7 +23,7 @@ from gateway.fix.dictionary.tags import (
     Tag,
 )
 from gateway.fix.reject_reasons import NO_REASON, Reason
-from gateway.fix.session.writer import encode_text
+from gateway.fix.session.writer import encode_business_reject, encode_text
 from gateway.limits import GatewayLimits
 from gateway.market_data.encoder import ListResult, MarketDataEncoder, affects_view, split_by_size
 from gateway.market_data.requests import (
@@ -331,10 +331,5 @@ def render_reject(message: ApplicationMessage, reason: Reason) -> Message:
     if message.msg_type == MARKET_DATA_REQUEST:
         body = encode_fields((b"262", request_id), (b"281", None if code.reason == NO_REASON else code.reason))
         return MARKET_DATA_REQUEST_REJECT, route + body + encode_text(reason)
-    body = encode_fields(
-        (Tag.REF_SEQ_NUM, message.msg_seq_num),
-        (Tag.REF_MSG_TYPE, message.msg_type),
-        (b"379", request_id),
-        (Tag.BUSINESS_REJECT_REASON, _BUSINESS_REJECT_REASONS.get(code, 0)),
-    )
+    body = encode_business_reject(message.msg_seq_num, message.fields, _BUSINESS_REJECT_REASONS.get(code, 0))
     return BUSINESS_MESSAGE_REJECT, route + body + encode_text(reason)

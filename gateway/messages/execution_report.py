@@ -257,6 +257,7 @@ def _format_status_unknown(report: StatusUnknown) -> str:
 def _format_order_rejected(report: OrderRejected, partition: str) -> str:
     if report.attributes is None or report.units is None:
         attributes = format_optional("1", report.account) + _format_symbol_and_side(report)
+        attributes += report.amounts.decode("latin-1")
     else:
         attributes = _format_attributes(report.attributes, UNIT_TEXTS[report.units])
     reason = REJECT_MAPPINGS[report.reject_reason].ord_rej_reason

@@ -104,7 +104,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         11,
         OTHER,
         "OrdType(40) is not supported for this request",
-        "Send 40=1, 2, 3, 4 or K. A replace cannot change the order type.",
+        "Send 40=1, 2, 3, 4, 5, B or K. A replace cannot change the order type.",
     ),
     RejectReason.UNSUPPORTED_TIME_IN_FORCE: RejectMapping(
         11,

@@ -45,16 +45,16 @@ def create_session(
         allow_sequence_reset=allow_sequence_reset,
         send_last_processed=wire_format.dialect == Dialect.EXTENDED,
         translate=None if translation is None else translation.translate,
-        policy=_VenuePolicy(),
+        policy=_VenuePolicy(wire_format),
     )
     return Session(settings, numbers)
 
 
 def wire_format_of(session: Session) -> WireFormat:
     """Return the wire format that `create_session` was given."""
-    settings = session.settings
-    dialect = Dialect.EXTENDED if settings.send_last_processed else Dialect.STRICT
-    return WireFormat(settings.dictionary.begin_string.decode(), dialect.value, settings.time_decimals)
+    policy = session.settings.policy
+    assert isinstance(policy, _VenuePolicy)
+    return policy.wire_format
 
 
 class _VenuePolicy:
@@ -62,6 +62,9 @@ class _VenuePolicy:
 
     value_dependent_tags = VALUE_DEPENDENT_TAGS
     create_message = staticmethod(application_message)
+
+    def __init__(self, wire_format: WireFormat) -> None:
+        self.wire_format = wire_format
 
     def validate_undefined_tag(
         self, dictionary: DataDictionary, msg_type: bytes, tag: bytes

@@ -34,11 +34,12 @@ from exchange.records.trading.order_entry import (
     TimeInForce,
 )
 from exchange.records.trading.reference_data import InstrumentAdded
-from exchange.records.trading.reject_reasons import UNIT_REJECTS, RejectReason
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, RejectReason
 from gateway.fix.codec.fields import (
     DECIMAL_DIGITS,
     MAX_ECHO_BYTES,
     Fields,
+    encode_fields,
     parse_timestamp,
     parse_unsigned,
 )
@@ -82,6 +83,7 @@ _FIX_SIDES = {code: side for side, code in SIDE_CODES.items()} | {b"H": 7}
 _LIMIT = int(OrderType.LIMIT)
 _PRICED_TYPES = frozenset((_LIMIT, int(OrderType.STOP_LIMIT)))
 _PRICED_TYPES_IN_REPLACE = _PRICED_TYPES | {int(OrderType.MARKET_TO_LIMIT)}
+_ECHOED_AMOUNT = re.compile(rb"-?\d{1,30}(?:\.\d{1,30})?")
 _CURRENCY_PAIR = re.compile(rb"(\w{3,})/\w{3,}")
 
 
@@ -112,8 +114,14 @@ _REQUEST_IDENTIFIERS = (b"11", b"41", b"55", b"37", b"1", b"790", b"2362")
 
 
 _SIDES = SupportedValues(RejectReason.UNSUPPORTED_SIDE, {b"%d" % side: side for side in Side})
+_ON_CLOSE_TYPES = {b"5": int(OrderType.MARKET), b"B": _LIMIT}
+"""Market on close and limit on close, with which FIX 4.2 expresses TimeInForce(59)=7."""
 _ORDER_TYPES = SupportedValues(
-    RejectReason.UNSUPPORTED_ORDER_TYPE, {code.encode(): value for value, code in ORDER_TYPE_CODES.items()}
+    RejectReason.UNSUPPORTED_ORDER_TYPE,
+    {code.encode(): value for value, code in ORDER_TYPE_CODES.items()} | _ON_CLOSE_TYPES,
+)
+_ON_CLOSE_TIMES_IN_FORCE = SupportedValues(
+    RejectReason.UNSUPPORTED_TIME_IN_FORCE, dict.fromkeys((b"0", b"7"), int(TimeInForce.AT_THE_CLOSE))
 )
 _TIMES_IN_FORCE = SupportedValues(RejectReason.UNSUPPORTED_TIME_IN_FORCE, {b"%d" % it: int(it) for it in TimeInForce})
 # A live limit order is never IOC or FOK. Checking this here gives it precedence over price errors (rules.md).
@@ -301,7 +309,8 @@ class RequestConverter:
             side = _SIDES[fields[b"54"]]
             order_type = _ORDER_TYPES[fields[b"40"]]
             # TimeInForce absent means day (FIX 4.4 vol. 3, TimeInForce).
-            time_in_force = _TIMES_IN_FORCE[fields.get(b"59", b"0")]
+            times_in_force = _ON_CLOSE_TIMES_IN_FORCE if fields[b"40"] in _ON_CLOSE_TYPES else _TIMES_IN_FORCE
+            time_in_force = times_in_force[fields.get(b"59", b"0")]
             if unsupported or order_type != _LIMIT or (listing.base_currency and b"15" in fields):
                 _check_supported(fields, listing, order_type in _PRICED_TYPES, unsupported)
             instructions = None if is_plain else parse_instructions(fields)
@@ -395,7 +404,10 @@ def _build_change_request(
         return CancelOrder(*shared, side)
     order_type = _ORDER_TYPES[fields[b"40"]]
     times_in_force = _RESTING_TIMES_IN_FORCE if order_type == _LIMIT else _TIMES_IN_FORCE
-    time_in_force = times_in_force[fields[b"59"]] if b"59" in fields else None
+    if fields[b"40"] in _ON_CLOSE_TYPES:
+        time_in_force: int | None = _ON_CLOSE_TIMES_IN_FORCE[fields.get(b"59", b"0")]
+    else:
+        time_in_force = times_in_force[fields[b"59"]] if b"59" in fields else None
     is_priced, is_plain = order_type in _PRICED_TYPES_IN_REPLACE, lacks_options(fields)
     _check_supported(fields, listing, is_priced, unsupported)
     instructions = None if is_plain else parse_instructions(fields)
@@ -446,10 +458,16 @@ def _build_invalid_request(
         return InvalidReplace(*_parse_change_fields(partition, message, route), side, reject_reason, detail)
     assert msg_type == NEW_ORDER_SINGLE, "a status request is not subject to admission"
     cl_ord_id, symbol = fields[b"11"].decode("latin-1"), fields[b"55"].decode("latin-1")
-    account = _get_text(fields, b"1")
-    return InvalidOrder(
-        message.sequence_index, message.msg_seq_num, route, cl_ord_id, account, symbol, side, reject_reason, detail
-    )
+    header = message.sequence_index, message.msg_seq_num, route
+    # An admission reject is no ExecutionReport, and repeats nothing.
+    amounts = b"" if reject_reason in ADMISSION_REJECTS else _encode_amounts(fields)
+    return InvalidOrder(*header, cl_ord_id, _get_text(fields, b"1"), symbol, side, reject_reason, detail, amounts)
+
+
+def _encode_amounts(fields: Fields) -> bytes:
+    """Encode OrderQty(38), Price(44) and StopPx(99) as received. Omit any that an engine might not parse."""
+    amounts = ((tag, fields.get(tag, b"")) for tag in (b"38", b"44", b"99"))
+    return encode_fields(*((tag, value) for tag, value in amounts if _ECHOED_AMOUNT.fullmatch(value)))
 
 
 def _get_text(fields: Fields, tag: bytes) -> str | None:

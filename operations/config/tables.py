@@ -329,7 +329,9 @@ class SessionTable(Table):
         default=[], description="projections of this file that have a scope, in brackets"
     )
     feed_heartbeat_s: int = Field(default=0, ge=0, le=86_400, description="seconds, 0 to 86400; 0: no feed heartbeat")
-    dialect: Literal["strict", "extended"] = Field(default="strict", description='"strict" or "extended"')
+    dialect: Literal["strict", "quickfixj", "extended"] = Field(
+        default="strict", description='"strict", "quickfixj" or "extended"'
+    )
     addresses: list[Network] = Field(
         default=[], description='networks or addresses in brackets and quotes, such as ["10.1.0.0/16", "::1"]'
     )

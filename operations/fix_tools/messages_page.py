@@ -29,7 +29,8 @@ send the fields of a body in any order. [fix.md](../members/fix.md) describes th
 A *required* field is present in every message of its type. For when the venue sends the optional fields, see
 [fix.md](../members/fix.md#what-the-venue-sends). *Only in* lists the FIX versions that have a field, and
 brackets list those that have a value; the default is all versions. The extended dialect applies to drop-copy and market
-data sessions [configured for it](../members/drop-copy.md#the-extended-dialect).
+data sessions [configured for it](../members/drop-copy.md#the-extended-dialect). The
+[quickfixj dialect](../members/engines.md#the-quickfixj-dialect) omits LastUpdateTime(779), and 532=99 in FIX 4.4.
 
 Other tags are accepted if they are informational, and rejected otherwise: see
 [rules.md](../members/rules.md#other-tags).
@@ -80,7 +81,7 @@ Edition = tuple[Version, Dialect]
 Path = tuple[int, ...]
 """The location of a field in a message: the count tags of its enclosing groups, then its own tag."""
 
-_EDITIONS: Final = list(product(Version, Dialect))
+_EDITIONS: Final = list(product(Version, (Dialect.STRICT, Dialect.EXTENDED)))
 _FIELDS: Final = {edition: {field.number: field for field in fields(*edition)} for edition in _EDITIONS}
 
 

@@ -66,7 +66,7 @@ def _describe_value(name: str, value: object) -> object:
     if isinstance(value, tuple | list):
         return tuple(_describe_value(name, item) for item in value)
     if isinstance(value, bytes):
-        return value.decode("latin-1").replace("\x01", "|") if name == "route" else value.hex()
+        return value.decode("latin-1").replace("\x01", "|") if name in ("route", "amounts") else value.hex()
     return value
 
 

@@ -37,7 +37,7 @@ def prepared(*quarantined: int) -> SansIoVenue:
 
 
 def order_rejected(reason: int, reject_text: str, terms: str = "", symbol: str = "ABC", cl_ord_id: str = "X1") -> str:
-    """Build the expected reject. `terms` holds the order's attributes, if they could be converted."""
+    """Build the expected reject. `terms` holds the order's attributes, or its amounts if it could not be converted."""
     ids = f"37=sym-1-20|17=sym-1-20-0|150=8|39=8|103={reason}|11={cl_ord_id}|"
     return f"35=8|{ids}55={symbol}|54=1|{terms}151=0|14=0|6=0|{AT}58={reject_text}|"
 
@@ -69,11 +69,11 @@ REQUESTS = [
      f"35=9|37=sym-1-7|11=A1|41=A1|39=1|434=1|102=6|{AT}58=DUPLICATE_CL_ORD_ID: ClOrdID(11) was used before|"),
     ("D", f"43=Y|122=20260105-08:59:29.999|11=X1|{A}38=10|44=9.90|",
      order_rejected(8, STALE, "40=2|59=0|38=10|44=9.90|")),
-    ("D", f"43=Y|122=20260105-08:59:29.999|11=X1|{A}38=10|44=9.901|", order_rejected(8, STALE)),
+    ("D", f"43=Y|122=20260105-08:59:29.999|11=X1|{A}38=10|44=9.901|", order_rejected(8, STALE, "38=10|44=9.901|")),
     ("G", f"43=Y|122=20260105-08:59:29.999|11=X1|41=A1|{A}38=12|44=9.90|",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={STALE}|"),
     ("D", f"11=X1|55=NONE|54=1|{TIME}38=10|40=2|44=9.90|",
-     order_rejected(1, "UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NONE)", symbol="NONE")),
+     order_rejected(1, "UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NONE)", "38=10|44=9.90|", "NONE")),
     ("F", f"11=X1|41=A1|55=NONE|54=1|{TIME}",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=1|102=99|{AT}"
      "58=UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NONE)|"),
@@ -85,30 +85,36 @@ REQUESTS = [
      "58=UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NONE)|"),
     ("H", "11=A1|55=NONE|54=1|",
      unknown_status("UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue", "NONE", "A1")),
-    ("D", f"11=X1|55=ABC|54=1|{TIME}38=10|40=P|", order_rejected(11, f"{ORDER_TYPE} (P; allowed: 1, 2, 3, 4, K)")),
+    ("D", f"11=X1|55=ABC|54=1|{TIME}38=10|40=P|",
+     order_rejected(11, f"{ORDER_TYPE} (P; allowed: 1, 2, 3, 4, K, 5, B)", "38=10|")),
     ("G", f"11=X1|41=A1|55=ABC|54=1|{TIME}38=10|40=P|",
-     f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={ORDER_TYPE} (P; allowed: 1, 2, 3, 4, K)|"),
-    ("D", f"11=X1|{A}38=10|44=9.90|59=5|", order_rejected(11, f"{TIME_IN_FORCE} (5; allowed: 0, 1, 2, 3, 4, 6, 7)")),
+     f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={ORDER_TYPE} (P; allowed: 1, 2, 3, 4, K, 5, B)|"),
+    ("D", f"11=X1|{A}38=10|44=9.90|59=5|",
+     order_rejected(11, f"{TIME_IN_FORCE} (5; allowed: 0, 1, 2, 3, 4, 6, 7)", "38=10|44=9.90|")),
     ("G", f"11=X1|41=A1|{A}38=10|44=9.90|59=3|",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={TIME_IN_FORCE} (3; allowed: 0, 1, 2, 6, 7)|"),
     ("D", f"11=X1|{A}38=10|44=9.90|210=5|110=5|",
-     order_rejected(11, f"{TERM} (MaxShow(210)=5; omit it)")),
+     order_rejected(11, f"{TERM} (MaxShow(210)=5; omit it)", "38=10|44=9.90|")),
     ("G", f"11=X1|41=A1|{A}38=10|44=9.90|18=G|",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={TERM} (ExecInst(18)=G; omit it or send 1, 5 or 6)|"),
-    ("D", f"11=X1|{A}38=10|", order_rejected(99, "PRICE_MISSING: a limit order needs Price(44)")),
-    ("D", f"11=X1|{A}38=10|44=-1|", order_rejected(99, f"PRICE_MALFORMED: {PRICE} (-1; {NUMBERS})")),
+    ("D", f"11=X1|{A}38=10|", order_rejected(99, "PRICE_MISSING: a limit order needs Price(44)", "38=10|")),
+    ("D", f"11=X1|{A}38=10|44=-1|", order_rejected(99, f"PRICE_MALFORMED: {PRICE} (-1; {NUMBERS})", "38=10|44=-1|")),
     ("D", f"11=X1|{A}38=10|44=9.901|",
-     order_rejected(99, "PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901; tick size 0.01)")),
+     order_rejected(
+         99, "PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901; tick size 0.01)", "38=10|44=9.901|")),
     ("D", f"11=X1|{A}38=10|44=10.500000000000002|",
      order_rejected(
-         99, "PRICE_OFF_TICK: Price(44) is not a multiple of the tick (10.500000000000002; tick size 0.01)")),
+         99, "PRICE_OFF_TICK: Price(44) is not a multiple of the tick (10.500000000000002; tick size 0.01)",
+         "38=10|44=10.500000000000002|")),
     ("F", f"11=X1|41=A1|55=ABC|54=8|{TIME}",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=1|102=99|{AT}"
      "58=UNSUPPORTED_SIDE: Side(54) is not supported (8; allowed: 1, 2, 5, 6)|"),
-    ("D", f"11=X1|{A}44=9.90|", order_rejected(13, "QUANTITY_MISSING: OrderQty(38) is missing")),
-    ("D", f"11=X1|{A}38=-1|44=9.90|", order_rejected(13, f"QUANTITY_MALFORMED: {QUANTITY} (-1; {NUMBERS})")),
+    ("D", f"11=X1|{A}44=9.90|", order_rejected(13, "QUANTITY_MISSING: OrderQty(38) is missing", "44=9.90|")),
+    ("D", f"11=X1|{A}38=-1|44=9.90|",
+     order_rejected(13, f"QUANTITY_MALFORMED: {QUANTITY} (-1; {NUMBERS})", "38=-1|44=9.90|")),
     ("D", f"11=X1|{A}38=1.5|44=9.90|",
-     order_rejected(13, "QUANTITY_OFF_LOT: OrderQty(38) is not a multiple of the lot (1.5; lot size 1)")),
+     order_rejected(
+         13, "QUANTITY_OFF_LOT: OrderQty(38) is not a multiple of the lot (1.5; lot size 1)", "38=1.5|44=9.90|")),
     ("D", f"11=X1|{A}38=1001|44=9.90|",
      order_rejected(
          3, "QUANTITY_TOO_LARGE: OrderQty(38) exceeds the maximum size (1001; allowed: 1 to 1000)",
@@ -354,7 +360,7 @@ def test_unsupported_msg_type_reject_carries_its_code() -> None:
     venue.log_on()
     venue.feed(from_client("V", 2, "262=M1|"))
     reject_text = "UNSUPPORTED_MESSAGE_TYPE: MsgType(35) is not supported on this session"
-    assert venue.take() == [text(from_venue("j", 2, f"45=2|372=V|380=3|58={reject_text}|"))]
+    assert venue.take() == [text(from_venue("j", 2, f"45=2|372=V|379=M1|380=3|58={reject_text}|"))]
     assert venue.session.rejections == {"UNSUPPORTED_MESSAGE_TYPE": 1}
 
 

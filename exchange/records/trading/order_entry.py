@@ -222,7 +222,8 @@ class InvalidOrder(Request, frozen=True, tag=Kind.INVALID_ORDER.value):
     """A NewOrderSingle(D) that the gateway could not route or convert. The matcher rejects it with `reject_reason`.
 
     Written to the session's home symbol partition, so that the reject has IDs, a drop copy and an audit trail. `symbol`
-    and `detail` hold text from the message.
+    and `detail` hold text from the message. `amounts` holds its quantity and prices as encoded FIX fields, which the
+    reject repeats.
     """
 
     cl_ord_id: str
@@ -231,6 +232,7 @@ class InvalidOrder(Request, frozen=True, tag=Kind.INVALID_ORDER.value):
     side: Unsigned
     reject_reason: RejectReason
     detail: str
+    amounts: bytes = b""
 
 
 class InvalidRequest(ChangeRequest, frozen=True):

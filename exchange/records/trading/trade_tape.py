@@ -93,6 +93,7 @@ class OrderRejected(Response, frozen=True, tag=Kind.ORDER_REJECTED.value):
     """An order was rejected. It still has an OrderID, derived from `cause`.
 
     `attributes` and `units` are None if the gateway could not convert the order or the partition lacks the symbol.
+    `amounts` is that of an InvalidOrder.
     """
 
     cl_ord_id: str
@@ -103,6 +104,7 @@ class OrderRejected(Response, frozen=True, tag=Kind.ORDER_REJECTED.value):
     units: Units | None
     reject_reason: RejectReason
     detail: str
+    amounts: bytes = b""
 
 
 class TradeHalf(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):

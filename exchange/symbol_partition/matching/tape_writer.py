@@ -209,7 +209,7 @@ class TapeWriter:
             attributes, units = request.attributes, units_of(request, self._instruments[echoed.symbol])
         record = OrderRejected(
             *self._response_fields(source, request), request.cl_ord_id, echoed.account, echoed.symbol, echoed.side,
-            attributes, units, reject.reason, reject.detail,
+            attributes, units, reject.reason, reject.detail, b"" if isinstance(request, NewOrder) else request.amounts,
         )  # fmt: skip
         self._append(record)
 

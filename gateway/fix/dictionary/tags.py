@@ -86,6 +86,7 @@ class Tag:
     REF_TAG_ID: Final = b"371"
     REF_MSG_TYPE: Final = b"372"
     SESSION_REJECT_REASON: Final = b"373"
+    BUSINESS_REJECT_REF_ID: Final = b"379"
     BUSINESS_REJECT_REASON: Final = b"380"
     MAX_MESSAGE_SIZE: Final = b"383"
     TEST_MESSAGE_INDICATOR: Final = b"464"
@@ -132,6 +133,13 @@ APPLICATION_MSG_TYPES: Final = {
     Version.FIX_5_0_SP2: frozenset((*_TYPES_OF_4_2, *_TYPES_SINCE_4_4, *_TYPES_SINCE_5_0)),
 }
 """The application MsgType(35) values that each version defines, supported or not (FIX 4.4 vol. 2)."""
+
+_BUSINESS_IDS: Final = """
+6:23 D:11 E:66 F:11 G:11 H:11 J:70 K:66 L:66 M:66 R:131 S:117 V:262 Z:117 c:320 e:324 g:335 i:117 q:11 s:548 v:320 x:320
+z:320 AB:11 AC:11 AD:568 AE:571 AF:584 AN:710 BB:909 BE:923 BW:1346 CA:11
+"""
+BUSINESS_ID_TAGS: Final[dict[bytes, bytes]] = dict(pair.split(b":") for pair in _BUSINESS_IDS.encode().split())
+"""Maps the MsgType of a request to the tag that identifies it, which BusinessRejectRefID(379) must repeat."""
 
 _DATA_FIELDS: Final = """
 90:91 93:89 95:96 212:213 348:349 350:351 352:353 354:355 356:357 358:359 360:361 362:363 364:365 445:446 618:619

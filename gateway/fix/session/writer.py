@@ -2,11 +2,12 @@
 
 from collections.abc import Sequence
 
-from gateway.fix.codec.fields import Fields, FieldViolation, encode_fields, printable_value
+from gateway.fix.codec.fields import MAX_ECHO_BYTES, Fields, FieldViolation, encode_fields, printable_value
 from gateway.fix.codec.messages import Message
 from gateway.fix.codec.outbound_frames import FrameEncoder
 from gateway.fix.codec.routing import encode_reply_routing
 from gateway.fix.dictionary.tags import (
+    BUSINESS_ID_TAGS,
     BUSINESS_MESSAGE_REJECT,
     HEARTBEAT,
     LOGOUT,
@@ -102,11 +103,7 @@ class MessageWriter:
     def send_unsupported_type(self, msg_seq_num: int, fields: Fields, now: Instant) -> None:
         """Send a BusinessMessageReject(j) for a valid MsgType that the session does not accept."""
         code = SessionRejectReason.UNSUPPORTED_MESSAGE_TYPE
-        body = encode_fields(
-            (Tag.REF_SEQ_NUM, msg_seq_num),
-            (Tag.REF_MSG_TYPE, fields[Tag.MSG_TYPE]),
-            (Tag.BUSINESS_REJECT_REASON, code.reason),
-        )
+        body = encode_business_reject(msg_seq_num, fields, code.reason)
         self.send(BUSINESS_MESSAGE_REJECT, encode_reply_routing(fields) + body, now, code.format())
 
     def resend(self, msg_seq_num: int, sending_time: int, msg_type: bytes, body: bytes, now: Instant) -> None:
@@ -125,6 +122,18 @@ class MessageWriter:
                 self._state.gap.request_seq_num = 0  # the peer may now skip our own ResendRequest
             self.chunks.append(self._frames.gap_fill(gap_fill.begin, gap_fill.new_seq_no, now.wall))
             self._state.last_sent = now.monotonic
+
+
+def encode_business_reject(msg_seq_num: int, fields: Fields, reason: int) -> bytes:
+    """Encode a BusinessMessageReject(j) of a message, up to BusinessRejectReason(380). An overlong ID is left out."""
+    msg_type = fields[Tag.MSG_TYPE]
+    business_id = fields.get(BUSINESS_ID_TAGS.get(msg_type, b""), b"")
+    return encode_fields(
+        (Tag.REF_SEQ_NUM, msg_seq_num),
+        (Tag.REF_MSG_TYPE, msg_type),
+        (Tag.BUSINESS_REJECT_REF_ID, business_id if 0 < len(business_id) <= MAX_ECHO_BYTES else None),
+        (Tag.BUSINESS_REJECT_REASON, reason),
+    )
 
 
 def encode_text(reason: Reason) -> bytes:

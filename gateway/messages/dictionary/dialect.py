@@ -9,5 +9,8 @@ class Dialect(StrEnum):
     STRICT = "strict"
     """Standard tags and messages only. Every message passes validation against a stock dictionary."""
 
+    QUICKFIXJ = "quickfixj"
+    """Strict, without what the dictionaries of QuickFIX/J reject: tag 779 in snapshots, and 532=99 in FIX 4.4."""
+
     EXTENDED = "extended"
     """Adds FIX 5.0 SP2 tags and messages for which FIX 4.4 has no equivalent."""

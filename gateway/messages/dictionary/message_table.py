@@ -4,7 +4,8 @@ The table is based on the stock dictionary of each version. The extended dialect
 FIX 4.4 (docs/members/drop-copy.md).
 
 A suffix restricts an entry to certain versions: `~2` is FIX 4.2, `~4` FIX 4.4, and `~5` FIX 5.0 SP2 over FIXT.1.1.
-A `+` after the suffix also includes the tag or value in the extended dialect of FIX 4.4 and FIX 5.0 SP2.
+A `+` after the suffix also includes the tag or value in the extended dialect of FIX 4.4 and FIX 5.0 SP2. A `-`
+excludes it from the quickfixj dialect.
 """
 
 import re
@@ -62,7 +63,8 @@ class Derived(NamedTuple):
     """A rule that derives `tag` from tag `source`, where a version or dialect differs from FIX 4.4.
 
     `values` maps source values to target values, with `*` as the default; if it is empty, the value is copied. If
-    `only` is set, `tag` already has a FIX 4.4 value, which is replaced only if it is in `only`.
+    `only` is set, `tag` already has a FIX 4.4 value, which is replaced only if it is in `only`. There, `-` stands for
+    an absent tag.
     """
 
     tag: str
@@ -75,7 +77,7 @@ _VALUES: Final = """
 18 1=NOT_HELD 5=HELD 6=POST_ONLY
 20 0=NEW 1=CANCEL 2=CORRECT 3=STATUS
 39 0=NEW 1=PARTIALLY_FILLED 2=FILLED 4=CANCELED 8=REJECTED C=EXPIRED
-40 1=MARKET 2?=LIMIT 3=STOP 4=STOP_LIMIT 5~2!=MARKET_ON_CLOSE B~2!=LIMIT_ON_CLOSE K~45=MARKET_TO_LIMIT
+40 1?=MARKET 2=LIMIT 3=STOP 4=STOP_LIMIT 5~2=MARKET_ON_CLOSE B~2=LIMIT_ON_CLOSE K~45=MARKET_TO_LIMIT
 54 1=BUY 2=SELL 3!=BUY_MINUS 4!=SELL_PLUS 5=SELL_SHORT 6=SELL_SHORT_EXEMPT 7?!=UNDISCLOSED 8!=CROSS 9!=CROSS_SHORT
   A~45!=CROSS_SHORT_EXEMPT B~45!=AS_DEFINED C~45!=OPPOSITE D~45!=SUBSCRIBE E~45!=REDEEM F~45!=LEND G~45!=BORROW
 59 0=DAY 1=GOOD_TILL_CANCEL 2=AT_THE_OPENING 3=IMMEDIATE_OR_CANCEL 4=FILL_OR_KILL 6=GOOD_TILL_DATE 7~45=AT_THE_CLOSE
@@ -164,9 +166,9 @@ B News 148* 33*(58*)
 j BusinessMessageReject 45 372* 379 380* 58
 r~45 OrderMassCancelReport 37* 1369~5* 11 530* 531* 532 533 55 54 60 58
 AE~45 TradeCaptureReport 571* 487 568 150 748 912 572 880 17 39~4 527 570* 55* 38~4 32* 31* 75* 6 60*
-  552*(54* 37* 11 1 40 58) 797
+  552*(54* 37~4* 11~4 1 40~4 58 37~5* 11~5 40~5) 797
 AQ~45 TradeCaptureReportRequestAck 568* 569* 748 749* 750* 58
-W MarketDataSnapshotFullRefresh 1180~5+ 1181~5+ 262 55* 779~5* 387~2
+W MarketDataSnapshotFullRefresh 1180~5+ 1181~5+ 262 55* 779~5-* 387~2
   268*(269* 278~5+ 270 271 272 273 277~45 286 346 58 2446~+)
 X MarketDataIncrementalRefresh 1180~5+ 1181~5+ 1350~5+ 262
   268*(279* 269 278 55 270 271 272 273 277~45 286 346 387~2 58 2446~+)
@@ -202,6 +204,12 @@ _DERIVED: Final = """
 2 8 20 150 H=1 G=2 I=3 *=0
 2 8 150:F,I 39
 2 8 150:G,H 39 2=2 *=1
+2 8 38:- 150 *=0
+2 8 32 20 1=0
+2 8 31 20 1=0
+2 8 32:- 20 *=0
+2 8 31:- 20 *=0
+2 8 40:K 44 *=2
 2 8 40:1 59 7=5
 2 8 40:2 59 7=B
 2 8 378:99 150 D=4
@@ -209,16 +217,21 @@ _DERIVED: Final = """
 5 8 150:D 636 Y=L
 5 8 851 58 LIQUIDITY_AUCTION=4
 5 r 1369 37
+quickfixj4 r 532:99 531 *=0
 extended4 8 150:D 636 Y=L
 extended4 8 851 58 LIQUIDITY_AUCTION=4
 extended45 8 880 527
 extended45 8 1003 527
 extended45 8 1057 851 1=N 2=Y
 """
-"""One rule per line: version or dialect, MsgType, target tag, source tag and value mapping."""
+"""One rule per line: version or dialect, MsgType, target tag, source tag and value mapping.
+
+FIX 4.2 requires OrderQty(38) in every ExecutionReport, and LastShares(32) and LastPx(31) of 0 in one without an
+execution, which includes a bust (FIX 4.2, ExecutionReport and order state matrix D34).
+"""
 
 _DIGITS: Final = {Version.FIX_4_2: "2", Version.FIX_4_4: "4", Version.FIX_5_0_SP2: "5"}
-_PART = re.compile(r"(\d+)(?:~([\d+]+))?(\*?)(?:\(([^)]*)\))?")
+_PART = re.compile(r"(\d+)(?:~([\d+-]+))?(\*?)(?:\(([^)]*)\))?")
 _VALUE = re.compile(r"([^~?!=]+)(?:~([\d+]+))?([?!]*)=(\w+)")
 
 
@@ -278,6 +291,8 @@ def derived(version: Version, dialect: Dialect) -> Iterator[tuple[str, Derived]]
 
 
 def _apply_dialect(table: str, dialect: Dialect) -> str:
+    if dialect is Dialect.QUICKFIXJ:
+        return re.sub(r"~\d*-", "~-", table)
     return re.sub(r"~\d*\+", "~45", table) if dialect is Dialect.EXTENDED else table
 
 

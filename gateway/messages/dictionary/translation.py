@@ -1,7 +1,7 @@
 """Translates outbound messages to another FIX version or dialect, using only the message table. Sans-I/O.
 
 Every message is rendered once, as strict FIX 4.4 with microseconds. Translation removes tags that the target does not
-define, maps values and adds derived tags.
+define, maps values, adds derived tags and reorders the members of a group.
 """
 
 from collections.abc import Iterable, Mapping
@@ -10,7 +10,7 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from gateway.fix.codec.fields import SOH
-from gateway.fix.dictionary.tags import INCREMENTAL_REFRESH, SECURITY_LIST, SNAPSHOT_FULL_REFRESH
+from gateway.fix.dictionary.tags import INCREMENTAL_REFRESH, SECURITY_LIST, SNAPSHOT_FULL_REFRESH, TRADE_CAPTURE_REPORT
 from gateway.fix.dictionary.version import BY_BEGIN_STRING, Version
 from gateway.fix.instant import MICROSECONDS
 from gateway.messages.dictionary.dialect import Dialect
@@ -27,6 +27,7 @@ from gateway.messages.dictionary.message_table import (
 from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 
 _NEWS: Final = b"B"
+_NO_SIDES: Final = 552
 _RENDERED_TYPES: Final = frozenset(
     message.msg_type.encode()
     for message in messages(Version.FIX_4_4, Dialect.EXTENDED)
@@ -69,6 +70,9 @@ class Translation:
         self._rules: dict[bytes, list[_Rule]] = {}
         for msg_type, rule in derived(version, dialect):
             self._rules.setdefault(msg_type.encode(), []).append(_encode_rule(rule))
+        sides = (part for message in messages(version, dialect) for part in message.parts if part.tag == _NO_SIDES)
+        self._side_tags = [b"%d" % member.tag for group in sides for member in group.parts]
+        """The members of a TradeCaptureReport's side, whose order depends on the version."""
         self._dropped_decimals = MICROSECONDS - wire_format.decimals
 
     def translate(self, msg_type: bytes, body: bytes) -> tuple[bytes, bytes]:
@@ -84,6 +88,8 @@ class Translation:
         rules = self._rules.get(msg_type)
         if rules is not None:
             body_fields = _derive(rules, dict(body_fields))
+        if msg_type == TRADE_CAPTURE_REPORT:
+            _sort_entry(body_fields, self._side_tags)
         return msg_type, b"".join(self._field(tag, value) for tag, value in body_fields if tag in tags)
 
     def _field(self, tag: bytes, value: bytes) -> bytes:
@@ -112,12 +118,19 @@ def _derive(rules: Iterable[_Rule], body_fields: dict[bytes, bytes]) -> list[tup
     """Return the fields with derived tags added. Messages with derived tags never repeat a tag."""
     for tag, source, values, only in rules:
         source_value = body_fields.get(source)
-        if source_value is None or (only and body_fields.get(tag) not in only):
+        if source_value is None or (only and body_fields.get(tag, b"-") not in only):
             continue
         derived_value = values.get(source_value, values.get(b"*")) if values else source_value
         if derived_value is not None:
             body_fields[tag] = derived_value
     return list(body_fields.items())
+
+
+def _sort_entry(body_fields: list[tuple[bytes, bytes]], members: list[bytes]) -> None:
+    """Put the fields of a group's only entry in the order of `members`."""
+    indexes = [index for index, (tag, _) in enumerate(body_fields) if tag in members]
+    entry = slice(indexes[0], indexes[-1] + 1)
+    body_fields[entry] = sorted(body_fields[entry], key=lambda field: members.index(field[0]))
 
 
 def _as_news(msg_type: bytes, header: list[bytes], body_fields: list[bytes]) -> bytes:

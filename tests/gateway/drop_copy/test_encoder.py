@@ -333,8 +333,9 @@ def test_status_request_must_name_a_participant_in_scope(
 def test_disallowed_request_is_rejected_as_not_authorized(
     msg_type: str, reject_reason: GatewayRejectReason, expected_text: str
 ) -> None:
-    response, body = build_business_reject(ApplicationMessage(7, msg_type.encode(), {}, 1), reject_reason)
-    assert (response, text(body)) == (b"j", f"45=7|372={msg_type}|380=6|58={expected_text}|")
+    message = ApplicationMessage(7, msg_type.encode(), {b"35": msg_type.encode(), b"11": b"A1"}, 1)
+    response, body = build_business_reject(message, reject_reason)
+    assert (response, text(body)) == (b"j", f"45=7|372={msg_type}|379=A1|380=6|58={expected_text}|")
 
 
 def order_entry_reports(name: str, event: UserFeedPayload) -> set[tuple[str, str, Message]]:

@@ -180,7 +180,7 @@ async def test_status_requests_are_answered_and_orders_are_rejected() -> None:
         assert (values([status], 150), values([status], 11), numbers([status])) == (["I"], ["A1"], [4])
         await drop_copy.order("A3", "buy 10 ALFA 9.90")
         (reject,) = await drop_copy.frames(1)
-        assert reject.startswith("35=j|49=ORDINAL|56=ACME-DC|34=5|52=T|45=3|372=D|380=6|58=NOT_ON_A_DROP_COPY: ")
+        assert reject.startswith("35=j|49=ORDINAL|56=ACME-DC|34=5|52=T|45=3|372=D|379=A3|380=6|58=NOT_ON_A_DROP_COPY: ")
         await drop_copy.send(drop_copy.frame("AF", "584=M1|585=7|"))
         listed = await drop_copy.frames(3)
         assert sorted(values(listed, 11)) == ["A1", "A2"]

@@ -38,12 +38,12 @@ from gateway.market_data.requests import RequestRejectedError
 from gateway.market_data.subscriber import FixSubscriber, Market, render_reject
 from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from gateway.messages.dictionary.message_table import Part, Port, messages
+from gateway.messages.dictionary.message_table import Port
 from gateway.messages.dictionary.translation import translate_message
 from gateway.messages.dictionary.wire_format import select_wire_format
 from tests.gateway.conftest import Dictionaries, own_dictionaries, stock_dictionaries
 from tests.gateway.market_data.books import BID, OFFER, RebuiltBook, parse_refresh
-from tests.gateway.messages.test_stock_dictionary import Members, stock_of
+from tests.gateway.messages.test_stock_dictionary import stock_of
 
 NOW = 1_767_603_600_123_456_000
 """2026-01-05 09:00:00.123456 UTC."""
@@ -176,18 +176,6 @@ def test_extended_dialect_has_the_aggressor_side(version: Version, tmp_path: Pat
         f"35=X|1180=ALFA|1181=2|1350=0|262=M1|{entry.format(0)}58=CONTINUED|2446=2|",
         f"35=X|1180=ALFA|1181=2|1350=2|262=M1|{entry.format(1)}2446=2|",
     ]
-
-
-@pytest.mark.parametrize("version", Version)
-def test_group_members_are_in_the_order_of_the_stock_dictionary(version: Version) -> None:
-    def check(parts: Iterable[Part], stock: Members) -> None:
-        for group in (part for part in parts if part.parts):
-            ours, theirs = [member.tag for member in group.parts], stock[group.tag][1]
-            assert [tag for tag in ours if tag in theirs] == [tag for tag in theirs if tag in ours]
-
-    for message in messages(version, Dialect.EXTENDED):
-        if message.msg_type in ("W", "X", "y"):
-            check(message.parts, stock_of(version).messages[message.msg_type])
 
 
 @pytest.mark.parametrize("version", Version)

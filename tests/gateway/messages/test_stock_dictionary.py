@@ -114,6 +114,9 @@ def compare_members(where: str, ours: Iterable[Part], stock: Members) -> Iterato
             yield f"{where} {what} {' '.join(map(str, sorted(tags)))}"
     for member in ours:
         if member.parts and member.tag in stock:
+            our_order, their_order = [it.tag for it in member.parts], stock[member.tag][1]
+            if [tag for tag in our_order if tag in their_order] != [tag for tag in their_order if tag in our_order]:
+                yield f"{where}, {member.tag} has another order"
             yield from compare_members(f"{where}, {member.tag}", member.parts, stock[member.tag][1])
 
 

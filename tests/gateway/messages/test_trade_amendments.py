@@ -57,7 +57,7 @@ def test_bust_and_corrections_of_a_filled_order(version: str) -> None:
     assert pick(second, 39, 14, 151, 6) == "2 10000 0 109"
     reports = [venue.amend(first, None, "0"), venue.amend(second, "100", None), venue.amend(second, "120", None)]
     assert [pick(report, 39, 38, 14, 151, 6, 32, 31) for report in reports] == [
-        "4 10000 9000 0 110 1000 100",
+        "4 10000 9000 0 110 " + ("0 0" if version == "FIX.4.2" else "1000 100"),
         "4 10000 9000 0 100 9000 100",
         "4 10000 9000 0 120 9000 120",
     ]

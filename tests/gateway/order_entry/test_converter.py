@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from exchange.records.codec import encode
 from exchange.records.kinds import Kind
@@ -90,8 +91,8 @@ def test_an_order_goes_to_its_symbols_partition_in_ticks_and_lots(
     [
         (ORDER | {"55": "OMEGA", "40": "3"}, RejectReason.UNKNOWN_SYMBOL, "OMEGA"),
         (ORDER | {"55": "alfa"}, RejectReason.UNKNOWN_SYMBOL, "alfa; ALFA is one"),
-        (ORDER | {"40": "6", "59": "5"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "6; allowed: 1, 2, 3, 4, K"),
-        (ORDER | {"40": "P"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "P; allowed: 1, 2, 3, 4, K"),
+        (ORDER | {"40": "6", "59": "5"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "6; allowed: 1, 2, 3, 4, K, 5, B"),
+        (ORDER | {"40": "P"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "P; allowed: 1, 2, 3, 4, K, 5, B"),
         (without("44") | {"59": "5"}, RejectReason.UNSUPPORTED_TIME_IN_FORCE, "5; allowed: 0, 1, 2, 3, 4, 6, 7"),
         (
             ORDER | {"40": "1", "59": "8", "38": "x"},
@@ -117,10 +118,21 @@ def test_an_order_goes_to_its_symbols_partition_in_ticks_and_lots(
 def test_invalid_order_goes_to_the_home_partition(
     fields: dict[str, str], reject_reason: RejectReason, detail: str
 ) -> None:
-    assert convert("D", fields | {"1": "acc"}) == (
-        "sym-9",
-        InvalidOrder(7, 5, b"", "A1", "acc", fields["55"], 1, reject_reason, detail),
-    )
+    partition, record = convert("D", fields | {"1": "acc"})
+    assert partition == "sym-9"
+    assert replace(record, amounts=b"") == InvalidOrder(7, 5, b"", "A1", "acc", fields["55"], 1, reject_reason, detail)
+
+
+@pytest.mark.parametrize(
+    ("changes", "amounts"),
+    [
+        ({"44": "9.901", "99": "-1"}, b"38=10\x0144=9.901\x0199=-1\x01"),
+        ({"44": "1" * 100}, b"38=10\x01"),
+        ({"38": "1E3"}, b"44=9.90\x01"),
+    ],
+)
+def test_invalid_order_keeps_the_amounts_that_an_engine_can_parse(changes: dict[str, str], amounts: bytes) -> None:
+    assert convert("D", ORDER | changes)[1].amounts == amounts
 
 
 @pytest.mark.parametrize(
@@ -183,7 +195,7 @@ def test_replace_names_its_units_if_its_order_id_is_from_another_partition() -> 
     ("changes", "partition", "reject_reason", "detail"),
     [
         ({"55": "OMEGA", "40": "1"}, "sym-9", RejectReason.UNKNOWN_SYMBOL, "OMEGA"),
-        ({"40": "P", "38": "x"}, "sym-1", RejectReason.UNSUPPORTED_ORDER_TYPE, "P; allowed: 1, 2, 3, 4, K"),
+        ({"40": "P", "38": "x"}, "sym-1", RejectReason.UNSUPPORTED_ORDER_TYPE, "P; allowed: 1, 2, 3, 4, K, 5, B"),
         ({"59": "3", "44": "x"}, "sym-1", RejectReason.UNSUPPORTED_TIME_IN_FORCE, "3; allowed: 0, 1, 2, 6, 7"),
         ({"59": "4"}, "sym-1", RejectReason.UNSUPPORTED_TIME_IN_FORCE, "4; allowed: 0, 1, 2, 6, 7"),
         ({"44": "9.901", "38": "x"}, "sym-1", RejectReason.PRICE_OFF_TICK, "9.901; tick size 0.01"),
@@ -291,7 +303,8 @@ def convert_slow_path(msg_type: str, fields: dict[str, str]) -> tuple[str, Order
         ("D", {"97": "Y", "52": "20260105-09:00:00"}, "sym-1", (None, NINE_O_CLOCK, 30 * SECOND, True), ENTERED),
         ("D", AGAIN | {"97": "Y", "44": "9.901"}, "sym-9",
          (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, True),
-         InvalidOrder(7, 5, b"", "A1", None, "ALFA", 1, RejectReason.PRICE_OFF_TICK, "9.901; tick size 0.01")),
+         InvalidOrder(7, 5, b"", "A1", None, "ALFA", 1, RejectReason.PRICE_OFF_TICK, "9.901; tick size 0.01",
+                      b"38=10\x0144=9.901\x01")),
         ("G", AGAIN | {"97": "Y"}, "sym-1", (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, False),
          ReplaceOrder(7, 5, b"", "C1", "A1", None, "ALFA", None, 1, 2, None, 10, 990)),
     ],
@@ -309,7 +322,7 @@ def test_resent_request_is_routed_normally_and_carries_its_sending_times(
     [
         ({}, RejectReason.UNSUPPORTED_TERM, "MaxShow(210)=9.50; omit it"),
         ({"44": "x", "38": "x"}, RejectReason.UNSUPPORTED_TERM, "MaxShow(210)=9.50; omit it"),
-        ({"40": "P"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "P; allowed: 1, 2, 3, 4, K"),
+        ({"40": "P"}, RejectReason.UNSUPPORTED_ORDER_TYPE, "P; allowed: 1, 2, 3, 4, K, 5, B"),
         ({"59": "5"}, RejectReason.UNSUPPORTED_TIME_IN_FORCE, "5; allowed: 0, 1, 2, 3, 4, 6, 7"),
         ({"55": "OMEGA"}, RejectReason.UNKNOWN_SYMBOL, "OMEGA"),
         ({"210": "9" * 100}, RejectReason.UNSUPPORTED_TERM, "MaxShow(210)=" + "9" * 64 + "; omit it"),
@@ -320,8 +333,9 @@ def test_unsupported_field_is_checked_after_order_type_and_time_in_force(
 ) -> None:
     assert convert("D", ORDER) == convert_slow_path("D", ORDER), "this also populates the caches"
     fields = ORDER | {"210": "9.50"} | changes
-    record = InvalidOrder(7, 5, b"", "A1", None, fields["55"], 1, reject_reason, detail)
-    assert convert_slow_path("D", fields) == ("sym-9", record)
+    partition, record = convert_slow_path("D", fields)
+    assert partition == "sym-9"
+    assert replace(record, amounts=b"") == InvalidOrder(7, 5, b"", "A1", None, fields["55"], 1, reject_reason, detail)
 
 
 def test_the_quantity_of_a_currency_pair_must_be_in_its_base_currency() -> None:
@@ -329,7 +343,7 @@ def test_the_quantity_of_a_currency_pair_must_be_in_its_base_currency() -> None:
     order = ORDER | {"55": "EUR/USD"}
     assert convert("D", order | {"15": "EUR"}, entry) == convert("D", order, entry)
     reject = RejectReason.UNSUPPORTED_TERM, "Currency(15)=USD; omit it or send EUR"
-    record = InvalidOrder(7, 5, b"", "A1", None, "EUR/USD", 1, *reject)
+    record = InvalidOrder(7, 5, b"", "A1", None, "EUR/USD", 1, *reject, b"38=10\x0144=9.90\x01")
     assert convert("D", order | {"15": "USD"}, entry) == ("sym-9", record)
 
 

@@ -45,7 +45,7 @@ def test_tick_change_cancels_orders_and_history_keeps_its_units(venue: SansIoVen
     assert pick(venue.send("CL1", "H", "11=FILLED|55=ABC|54=1|"), 39, 38, 44, 14, 6) == ["2 10 9.91 10 9.91"]
     assert pick(order(venue, "FILLED", "9.91", "97=Y|"), 150, 39, 44) == ["I 2 9.91"]
     assert pick(order(venue, "N1", "9.91") + order(venue, "N2", "9.95"), 150, 38, 44, 58) == [
-        "8 - - PRICE_OFF_TICK",
+        "8 10 9.91 PRICE_OFF_TICK",
         "0 10 9.95 -",
     ]
 

@@ -42,6 +42,8 @@ class Market:
         message = quickfix.Message(frame.decode("latin-1"), transport, application, True)
         quickfix.DataDictionary.validate(message, transport, application)
         fields = dict(field.split("=", 1) for field in report.split("|")[:-1])
+        if self.version is Version.FIX_4_2 and fields.get("32") == "0":
+            del fields["32"], fields["31"]  # the other versions have these only in an execution
         if "58" in fields:
             fields["58"] = fields["58"].partition(":")[0]
         return " ".join(f"{tag}={fields[tag]}" for tag in tags.split() if tag in fields)

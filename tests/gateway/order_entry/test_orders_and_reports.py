@@ -62,7 +62,7 @@ async def test_orders_and_cancels_are_answered_on_the_session_that_sent_them() -
             report(
                 "ACME-1",
                 6,
-                "37=sym-1-19|17=sym-1-19-0|150=8|39=8|103=1|11=A2|55=NOPE|54=1|151=0|14=0|6=0|60=T|"
+                "37=sym-1-19|17=sym-1-19-0|150=8|39=8|103=1|11=A2|55=NOPE|54=1|38=1|44=9.90|151=0|14=0|6=0|60=T|"
                 "58=UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NOPE)|",
             )
         ]

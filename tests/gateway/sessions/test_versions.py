@@ -12,7 +12,7 @@ from tests.gateway.in_process_venue import Venue, on_uvloop, venue
 LOGON = "98=0|108=30|554=demo|"
 APPL = {Version.FIX_5_0_SP2: "1137=9|"}
 REPORT = {
-    Version.FIX_4_2: "150=0|39=0|11=A1|55=ALFA|54=1|40=2|59=1|38=10|44=9.90|151=10|14=0|6=0|60=T|20=0|",
+    Version.FIX_4_2: "150=0|39=0|11=A1|55=ALFA|54=1|40=2|59=1|38=10|44=9.90|151=10|14=0|6=0|60=T|20=0|32=0|31=0|",
     Version.FIX_4_4: "150=0|39=0|11=A1|55=ALFA|54=1|40=2|59=1|38=10|44=9.90|151=10|14=0|6=0|60=T|",
 }
 
@@ -82,7 +82,7 @@ async def test_version_change_needs_a_reset_and_applies_to_requeued_reports() ->
         logon, report = await other.frames(2)
         assert logon == "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"
         assert "|34=2|52=T|97=Y|37=" in report
-        assert report.endswith("|60=T|20=0|")
+        assert report.endswith("|60=T|20=0|32=0|31=0|")
 
 
 @on_uvloop

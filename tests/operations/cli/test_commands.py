@@ -440,6 +440,13 @@ def test_quickfix_loads_the_dictionary(tmp_path: Path, capsys: pytest.CaptureFix
     assert dictionary.isMsgField("8", 1181)
 
 
+@pytest.mark.parametrize(("dialect", "is_defined"), [("strict", True), ("quickfixj", False)])
+def test_dictionary_has_last_update_time_by_dialect(tmp_path: Path, dialect: str, is_defined: bool) -> None:
+    options = ["--version", "FIX.5.0SP2", "--gateway", "market_data", "--dialect", dialect]
+    assert run_command(["dictionary", *options, "--directory", str(tmp_path)]) == 0
+    assert quickfix.DataDictionary(str(tmp_path / "FIX50SP2.xml")).isMsgField("W", 779) == is_defined
+
+
 def test_a_password_is_hashed() -> None:
     done = ordinal("hash-password", stdin="secret\n")
     assert done.returncode == 0

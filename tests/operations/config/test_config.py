@@ -452,7 +452,7 @@ def test_invalid_or_inapplicable_session_option_is_rejected(tmp_path: Path) -> N
         '"FIX.5.0SP2" in brackets, or a subset; default: all',
     ]
     assert rejected(with_drop_copy(tmp_path, 'dialect = "fix5"')) == [
-        'venue.toml: session[RISK-DC].dialect: "fix5" is not allowed; allowed: "strict" or "extended"',
+        'venue.toml: session[RISK-DC].dialect: "fix5" is not allowed; allowed: "strict", "quickfixj" or "extended"',
     ]
     keys = ("throttle = true", 'scope_participants = ["GNU"]', 'scope_sessions = ["RISK-DC"]')
     assert rejected(with_drop_copy(tmp_path, *keys)) == [

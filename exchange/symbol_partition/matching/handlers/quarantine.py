@@ -51,7 +51,7 @@ def _reject_request(tape: TapeWriter, source: OrderSource, request: SessionRecor
         return False  # gateways write Latin-1, and could not echo other text
     match request:
         case InvalidOrder():
-            tape.write_order_rejected(source, request, _QUARANTINED)
+            tape.write_order_rejected(source, structs.replace(request, amounts=b""), _QUARANTINED)
         case ChangeRequest():
             tape.write_change_rejected(source, request, _try_resolve_order(source, request), _QUARANTINED)
         case StatusRequest():

@@ -933,6 +933,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         return OrderRejected(
             *self.head(), participant, session, request.route, request.sequence_index, request.msg_seq_num,
             request.cl_ord_id, order.account, order.symbol, order.side, attributes, units, reject_reason, detail,
+            getattr(request, "amounts", b""),
         )  # fmt: skip
 
     def reject_request(

@@ -388,7 +388,7 @@ class RandomProgram:
         )
         rejected = (self.choice.choice(("?", "ALFA")), BUY, reject_reason, "Price(44) 1.005")
         requests = (
-            InvalidOrder(SEQ_INDEX, self.position, b"", cl_ord_id, None, *rejected),
+            InvalidOrder(SEQ_INDEX, self.position, b"", cl_ord_id, None, *rejected, b"38=1\x0144=1.005\x01"),
             InvalidCancel(SEQ_INDEX, self.position, b"", cl_ord_id, orig_cl_ord_id, order_position, *rejected),
             InvalidReplace(SEQ_INDEX, self.position, b"", cl_ord_id, orig_cl_ord_id, order_position, *rejected),
         )

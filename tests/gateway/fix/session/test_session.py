@@ -548,8 +548,9 @@ def test_known_types_get_a_business_reject_and_unknown_ones_a_reject(venue: Venu
     for number, msg_type in enumerate(unsupported, 2):
         assert venue.feed(from_client(msg_type.decode(), number, "262=M1|269=0|269=1|")) == []
     reason = "UNSUPPORTED_MESSAGE_TYPE: MsgType(35) is not supported on this session"
+    references = {b"V": "379=M1|"}
     assert venue.take() == [
-        sent("j", number, f"45={number}|372={msg_type.decode()}|380=3|58={reason}|")
+        sent("j", number, f"45={number}|372={msg_type.decode()}|{references.get(msg_type, '')}380=3|58={reason}|")
         for number, msg_type in enumerate(unsupported, 2)
     ]
     following, invalid = len(unsupported) + 2, "INVALID_MSG_TYPE: no such MsgType(35) in this FIX version"

@@ -71,18 +71,19 @@ def test_mass_replies_pass_quickfix_validation_in_each_version(version: Version)
         check(version, *translate(version, msg_type.encode(), soh(body)))
 
 
+NO_FILL = "32=0|31=0|"
 OF_4_2 = [
-    (ACCEPTED, f"17=sym-1-41-0|150=0|39=0|11=A1|{TERMS}151=10|14=0|6=0|{AT}20=0|"),
+    (ACCEPTED, f"17=sym-1-41-0|150=0|39=0|11=A1|{TERMS}151=10|14=0|6=0|{AT}20=0|{NO_FILL}"),
     (FILL, f"17=sym-1-57-1|150=1|39=1|11=A1|{TERMS}32=3|31=9.89|151=6|14=4|6=9.8925|75=20260105|{AT}20=0|"),
     (LAST_FILL, f"17=sym-1-57-1|150=2|39=2|11=A1|{TERMS}32=6|31=9.90|151=0|14=10|6=9.9|75=20260105|{AT}20=0|"),
-    (CANCELED, f"17=sym-1-60-0|150=4|39=4|11=C1|41=A1|{TERMS}151=0|14=4|6=9.8925|{AT}20=0|"),
-    (REPLACED, f"17=sym-1-60-0|150=5|39=1|11=C1|41=A1|{TERMS}151=6|14=4|6=9.8925|{AT}20=0|"),
+    (CANCELED, f"17=sym-1-60-0|150=4|39=4|11=C1|41=A1|{TERMS}151=0|14=4|6=9.8925|{AT}20=0|{NO_FILL}"),
+    (REPLACED, f"17=sym-1-60-0|150=5|39=1|11=C1|41=A1|{TERMS}151=6|14=4|6=9.8925|{AT}20=0|{NO_FILL}"),
     (REJECTED, f"17=sym-1-41-0|150=8|39=8|103=0|11=A1|55=ABC|54=1|151=0|14=0|6=0|{AT}"
-     "58=PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901)|20=0|"),
+     f"58=PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901)|20=0|38=0|{NO_FILL}"),
     (amend(UNSOLICITED, reason=CancelReason.OPERATOR), f"17=sym-1-60-0|150=4|39=4|11=A1|{TERMS}151=0|14=0|6=0|{AT}"
-     "58=OPERATOR: canceled by the operator of the venue|20=0|"),
-    (RESTATED, f"17=sym-1-60-4|150=D|39=1|11=A1|{TERMS}151=6|14=4|6=9.8925|{AT}378=1|20=0|"),
-    (STATUS, f"17=0|150=1|39=1|11=A1|{TERMS}151=6|14=4|6=9.8925|{AT}20=3|"),
+     f"58=OPERATOR: canceled by the operator of the venue|20=0|{NO_FILL}"),
+    (RESTATED, f"17=sym-1-60-4|150=D|39=1|11=A1|{TERMS}151=6|14=4|6=9.8925|{AT}378=1|20=0|{NO_FILL}"),
+    (STATUS, f"17=0|150=1|39=1|11=A1|{TERMS}151=6|14=4|6=9.8925|{AT}20=3|{NO_FILL}"),
 ]  # fmt: skip
 
 
@@ -98,6 +99,12 @@ def test_extended_dialect_adds_aggressor_and_trade_ids() -> None:
     msg_type, body = translate(Version.FIX_4_4, *render(FILL, "sym-1", "CL1"), Dialect.EXTENDED)
     assert text(body).endswith(f"|{AT[:-1]}456|880=sym-1-57-T2|1003=sym-1-57-T2|1057=N|")
     check(Version.FIX_5_0_SP2, msg_type, body.replace(b"1003=sym-1-57-T2\x01", b""))  # 35=8 has no TradeID
+
+
+@pytest.mark.parametrize(("version", "reason"), [(Version.FIX_4_4, 0), (Version.FIX_5_0_SP2, 99)])
+def test_quickfixj_dialect_has_a_one_digit_mass_cancel_reject_reason_in_fix_4_4(version: Version, reason: int) -> None:
+    _, body = translate(version, b"r", soh("37=NONE|11=MC1|530=7|531=0|532=99|533=0|"), Dialect.QUICKFIXJ)
+    assert f"|531=0|532={reason}|533=0|" in text(body)
 
 
 def test_business_reject_is_unchanged_in_fix_5() -> None:
