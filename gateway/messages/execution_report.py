@@ -61,7 +61,7 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     CancelReason.STOP_OUTSIDE_BAND: "378=8\x0158=STOP_OUTSIDE_BAND: "
     "the limit price was outside the price band when the order was triggered\x01",
     CancelReason.AUCTION_NOT_STARTED: "378=8\x0158=AUCTION_NOT_STARTED: "
-    "the next price is outside the price band, and the order may not start a volatility auction\x01",
+    "the order reaches beyond the price band, and may not cause a volatility auction\x01",
     CancelReason.THROTTLED: "378=8\x0158=THROTTLED: the participant has exceeded records_per_s\x01",
     CancelReason.INSTRUMENT_CHANGED: "378=8\x0158=INSTRUMENT_CHANGED: the tick size or lot size was changed\x01",
     CancelReason.DELISTED: "378=8\x0158=DELISTED: the instrument was delisted\x01",

@@ -153,7 +153,8 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         OTHER,
         OTHER,
         "a stop order needs a StopPx(99) that is a positive multiple of the tick, and other orders take none",
-        "With 40=3 or 40=4, send a positive multiple of the tick size. Otherwise omit it.",
+        "With 40=3 or 40=4, send a positive multiple of the tick size. Otherwise omit it. "
+        "The StopPx of a triggered stop cannot change.",
     ),
     RejectReason.INVALID_MAX_FLOOR: RejectMapping(
         13,

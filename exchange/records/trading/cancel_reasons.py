@@ -29,7 +29,7 @@ class CancelReason(IntEnum):
     STOP_OUTSIDE_BAND = 11
     """The limit price of a stop-limit order was outside the price band when the order was triggered."""
     AUCTION_NOT_STARTED = 12
-    """The order could trade further only in a volatility auction, which it may not start."""
+    """The order would have caused a volatility auction, which it may not."""
     THROTTLED = 51
     """A triggered stop needed a search of the book, and its participant had used up its quota of records."""
     INSTRUMENT_CHANGED = 60

@@ -21,13 +21,13 @@ BASIS_POINTS = 10_000
 
 
 class Starter(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The order that started a volatility auction on the trading day `date`, which is a number YYYYMMDD."""
+    """An order that caused a volatility auction on the trading day `date`, which is a number YYYYMMDD."""
 
     participant: str
     cl_ord_id: str
     date: int
     met_own_order: bool
-    """Whether the best opposite order was the same participant's."""
+    """Whether the order that it met was the same participant's."""
 
 
 class Auction(msgspec.Struct, gc=False):
@@ -35,7 +35,7 @@ class Auction(msgspec.Struct, gc=False):
 
     end: int | None = None
     indicated: AuctionPrice | None = None
-    starter: Starter | None = None
+    starters: tuple[Starter, ...] = ()
 
 
 class Instrument:
@@ -150,6 +150,13 @@ class Instrument:
         self.band_center = price
         self.lowest_price = max(1, price - width)
         self.highest_price = min(MAX_INT, price + width)
+
+    def is_through_band(self, order: Order) -> bool:
+        """Return whether an order is a bid above the band or an offer below it."""
+        price = order.attributes.price
+        if price is None:
+            return False
+        return price > self.highest_price if order.attributes.side is Side.BUY else price < self.lowest_price
 
     def band_limit(self, side: Side) -> int | None:
         """Return the highest price that the band allows for a buy, the lowest for a sell, or None without a band."""

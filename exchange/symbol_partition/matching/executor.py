@@ -20,7 +20,7 @@ from exchange.symbol_partition.matching.market import Market
 from exchange.symbol_partition.matching.price_protection import find_price_bound
 from exchange.symbol_partition.matching.self_trade import find_mode, has_same_owner, list_own_orders, search_minimum
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
-from exchange.symbol_partition.matching.volatility import may_start_auction, restrict_to_band, start_auction
+from exchange.symbol_partition.matching.volatility import is_barred, outlasts_auction, restrict_to_band, start_auction
 from exchange.symbol_partition.order_rules import (
     AT_THE_CLOSE,
     FILL_OR_KILL,
@@ -303,10 +303,14 @@ class Executor:
         self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None
     ) -> bool:
         """Start a volatility auction if only the band has stopped the order. Return False if it is canceled instead."""
-        maker = opposite.first()
+        maker, now = opposite.first(), self._tape.now
+        barred = is_barred(self._market, instrument, taker, now)
         if maker is None or not opposite.is_within(maker.price, limit):
+            if barred and instrument.is_through_band(taker):  # the next opposite order would start an auction
+                self._cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
+                return False
             return True
-        if not may_start_auction(self._market, instrument, taker, self._tape.now):
+        if barred or not outlasts_auction(instrument, taker, now):
             self._cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
             return False
         if (mode := find_mode(taker)) is not None:  # now, because the uncross prevents no self-trade

@@ -20,12 +20,16 @@ def restrict_to_band(instrument: Instrument, opposite: BookSide, limit: int | No
     return min(limit or highest, highest) if is_buy else max(limit or lowest, lowest)
 
 
-def may_start_auction(market: Market, instrument: Instrument, order: Order, now: int) -> bool:
-    """Return whether an order would outlast an auction that starts now, and its participant is not barred."""
+def is_barred(market: Market, instrument: Instrument, order: Order, now: int) -> bool:
+    """Return whether the order's participant may cause no volatility auction in the instrument today."""
+    date = instrument.barred.get(order.participant)
+    return date is not None and date == market.day.find_date(now)
+
+
+def outlasts_auction(instrument: Instrument, order: Order, now: int) -> bool:
+    """Return whether an order's ExpireTime, if any, is after the end of a volatility auction that starts now."""
     options = order.attributes.options
-    if options is not None and 0 < options.expire_time <= _find_end(instrument, now):
-        return False
-    return instrument.barred.get(order.participant) != market.day.find_date(now)
+    return options is None or not 0 < options.expire_time <= _find_end(instrument, now)
 
 
 def start_auction(market: Market, instrument: Instrument, order: Order, maker: Order, tape: TapeWriter) -> None:
@@ -34,20 +38,22 @@ def start_auction(market: Market, instrument: Instrument, order: Order, maker: O
     instrument.enter_phase(TradingPhase.VOLATILITY_AUCTION, end)
     assert instrument.auction is not None
     date, met_own_order = market.day.find_date(tape.now), maker.participant == order.participant
-    instrument.auction.starter = Starter(order.participant, order.cl_ord_id, date, met_own_order)
+    # A resting order through the band is a cause too, because it makes orders at ordinary prices start an auction.
+    causes = (order, maker) if instrument.is_through_band(maker) else (order,)
+    instrument.auction.starters = tuple(Starter(it.participant, it.cl_ord_id, date, met_own_order) for it in causes)
     market.add_deadline(end)
     tape.write_phase(instrument)
 
 
 def update_bars(market: Market, instrument: Instrument, has_two_parties: bool) -> None:
-    """After the trades of an uncross, lift all bars, or bar the participant that interrupted trading for nothing.
+    """After the trades of an uncross, lift all bars, or bar the participants that interrupted trading for nothing.
 
     `has_two_parties` is whether any of the trades was between different participants.
     """
-    starter = None if instrument.auction is None else instrument.auction.starter
     if has_two_parties:
         instrument.barred.clear()
-    elif starter is not None:
+        return
+    for starter in () if instrument.auction is None else instrument.auction.starters:
         has_stayed = starter.cl_ord_id in market.participants[starter.participant].live
         if starter.met_own_order or not has_stayed:  # otherwise the other side withdrew
             instrument.barred[starter.participant] = starter.date

@@ -185,8 +185,8 @@ class SlowAuctions(SlowTrading):
                 tape.append(self.display(order))
         if any(buy.participant != sell.participant for buy, sell in zip(traded[::2], traded[1::2], strict=True)):
             self.bars = {bar: day for bar, day in self.bars.items() if bar[0] != instrument.symbol}
-        elif instrument.starter is not None:
-            order, cl_ord_id, met, day = instrument.starter
+            return tape
+        for order, cl_ord_id, met, day in instrument.starters:
             if met.participant == order.participant or not order.leaves or order.cl_ord_id != cl_ord_id:
                 self.bars[instrument.symbol, order.participant] = day
         return tape

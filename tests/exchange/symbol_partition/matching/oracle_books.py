@@ -64,8 +64,8 @@ class SlowInstrument:
     """The trades since the band was last lifted."""
     ends_at: int | None = None
     indication: tuple[int | None, int, int] = NO_INDICATION
-    starter: "tuple[SlowOrder, str, SlowOrder, int] | None" = None
-    """The order that started the volatility auction, its ClOrdID then, the order that it met, and the trading day."""
+    starters: "tuple[tuple[SlowOrder, str, SlowOrder, int], ...]" = ()
+    """Each order that caused the volatility auction, its ClOrdID then, the order that it met, and the trading day."""
 
     @property
     def halted(self) -> bool:
@@ -313,7 +313,7 @@ class SlowBooks:
     def publish_phase(
         self, instrument: SlowInstrument, phase: TradingPhase, duration_s: int = 0
     ) -> InstrumentStateChanged:
-        instrument.phase, instrument.indication, instrument.starter = phase, NO_INDICATION, None
+        instrument.phase, instrument.indication, instrument.starters = phase, NO_INDICATION, ()
         instrument.ends_at = self.now + duration_s * SECOND if duration_s else None
         return InstrumentStateChanged(*self.head(), instrument.symbol, phase)
 

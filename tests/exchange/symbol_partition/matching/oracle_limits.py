@@ -77,7 +77,7 @@ class SlowLimits(SlowBooks):
         if order.terms.stop_price:
             return order.stop_bound
         if instrument.options.protection_ticks and makers:
-            bounds.append(makers[0].price - sign(order.side) * instrument.options.protection_ticks)
+            bounds.append(max(1, makers[0].price - sign(order.side) * instrument.options.protection_ticks))
         if order.participant in self.credit_checked and instrument.band:
             bounds.append(instrument.band[-1 if order.side == BUY else 0])
         return max(bounds, key=lambda bound: sign(order.side) * bound, default=None)

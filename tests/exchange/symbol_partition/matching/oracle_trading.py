@@ -91,6 +91,15 @@ class SlowTrading(SlowLimits):
         tape = [] if in_auction else self.match(order, bound, band)
         if order.leaves and can_join and not in_auction and self.reachable(order, bound, None):
             tape += self.interrupt(order, bound)
+        elif (
+            order.leaves
+            and can_join
+            and not in_auction
+            and band
+            and self.is_through_band(order)
+            and self.is_barred(order)
+        ):
+            tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.AUCTION_NOT_STARTED))
         if order.leaves == 0:
             if order.terminal_status is None:
                 self.use(order.participant, order.cl_ord_id, order.position)
@@ -109,8 +118,7 @@ class SlowTrading(SlowLimits):
         """Start a volatility auction for an order that the band has stopped, or cancel the order."""
         instrument, makers = self.instruments[order.symbol], self.reachable(order, bound, None)
         duration_s = instrument.options.volatility_auction_s
-        is_barred = self.bars.get((order.symbol, order.participant)) == self.trade_date()
-        if is_barred or 0 < order.terms.expire_time <= self.now + duration_s * SECOND:
+        if self.is_barred(order) or 0 < order.terms.expire_time <= self.now + duration_s * SECOND:
             return [self.mark_canceled(order, UNSOLICITED, CancelReason.AUCTION_NOT_STARTED)]
         tape, ahead = [], 0
         for maker in makers[:FILL_OR_KILL_ORDERS] if prevention_of(order) else []:
@@ -120,8 +128,16 @@ class SlowTrading(SlowLimits):
                 tape += self.prevent(order, maker)
         if order.leaves:
             tape.append(self.publish_phase(instrument, TradingPhase.VOLATILITY_AUCTION, duration_s))
-            instrument.starter = order, order.cl_ord_id, makers[0], self.trade_date()
+            pairs = [(order, makers[0]), *([(makers[0], order)] if self.is_through_band(makers[0]) else [])]
+            instrument.starters = tuple((each, each.cl_ord_id, met, self.trade_date()) for each, met in pairs)
         return tape
+
+    def is_barred(self, order: SlowOrder) -> bool:
+        return self.bars.get((order.symbol, order.participant)) == self.trade_date()
+
+    def is_through_band(self, order: SlowOrder) -> bool:
+        band = self.instruments[order.symbol].band
+        return bool(band and order.price) and (order.price > band[-1] if order.side == BUY else order.price < band[0])
 
     def reachable(self, order: SlowOrder, bound: int | None, band: range | None) -> list[SlowOrder]:
         """Return the opposite orders up to the first whose price the order may not trade at."""

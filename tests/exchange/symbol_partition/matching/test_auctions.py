@@ -218,6 +218,13 @@ def test_indication_follows_replaces_cancels_and_the_reference_price() -> None:
     assert [*map(describe, partition.tick())] == ["indicated 0@None none 0"]
 
 
+def test_replace_cannot_add_a_minimum_that_the_uncross_would_ignore() -> None:
+    venue = Venue()
+    venue.set_phase("OPENING_AUCTION")
+    venue.order("A", BUY, 5, None)
+    assert venue.replace("A", BUY, 1, DAY, 5, None, min_qty=5) == ["UNSUPPORTED_TERM"]
+
+
 def test_indicated_volume_can_exceed_64_bits() -> None:
     venue = Venue()
     venue.set_phase("OPENING_AUCTION")

@@ -212,6 +212,19 @@ def test_participant_is_not_barred_if_the_other_side_withdraws() -> None:
     assert STARTED in venue.order("E", BUY, 1, 130)
 
 
+def test_participant_baits_others_into_an_empty_auction_only_once() -> None:
+    venue = banded_venue()
+    venue.order("A", SELL, 1, 80)
+    assert STARTED in venue.order("b", BUY, 1, 96)
+    venue.cancel("A", SELL)
+    assert venue.tick_at(2.1) == ["CONTINUOUS"]
+    venue.cancel("b", BUY)
+    assert venue.order("C", SELL, 1, 80) == ["Accepted C", "AUCTION_NOT_STARTED C"]
+    assert venue.order("D", SELL, 1, 110) == ["Accepted D"]
+    assert venue.order("E", SELL, 1, 95) == ["Accepted E"]
+    assert venue.order("f", BUY, 2, 110) == ["Accepted f", "Trade E/f 1@95", STARTED, "displayed 1@110"]
+
+
 def test_auction_trade_between_two_participants_lifts_the_bar() -> None:
     venue = banded_venue()
     venue.order("a", SELL, 1, 110)
@@ -223,6 +236,16 @@ def test_auction_trade_between_two_participants_lifts_the_bar() -> None:
     venue.order("D", BUY, 1, 110)
     assert venue.set_phase("CONTINUOUS") == ["AuctionTrade D/a 1@110", "CONTINUOUS"]
     assert STARTED in venue.order("E", BUY, 1, 130)
+
+
+def test_halt_keeps_the_collected_orders_and_the_close_uncrosses_them() -> None:
+    venue = banded_venue(protection_ticks=3)
+    venue.order("A", SELL, 1, 110)
+    venue.order("b", BUY, 2, None)
+    assert venue.send("operator", InstrumentHalted("ALFA", "ana", "")) == ["HALTED"]
+    assert venue.tick_at(3) == []
+    assert venue.set_phase("CLOSING_AUCTION") == ["CLOSING_AUCTION"]
+    assert venue.set_phase("CLOSED") == ["AuctionTrade b/A 1@113", "AUCTION_REMAINDER b", "CLOSED"]
 
 
 def test_stops_wait_through_a_halt_and_the_reopening_price_triggers_them() -> None:
