@@ -161,6 +161,12 @@ BODIES = [
     (amend(UNSOLICITED, reason=CancelReason.STOP_OUTSIDE_BAND), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=8|58=STOP_OUTSIDE_BAND: the limit price was outside the price band when the order was triggered|"),
+    (amend(UNSOLICITED, reason=CancelReason.AUCTION_NOT_STARTED), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
+     "378=8|58=AUCTION_NOT_STARTED: the order reaches beyond the price band, and may not cause a volatility auction|"),
+    (amend(UNSOLICITED, reason=CancelReason.THROTTLED), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
+     "378=8|58=THROTTLED: the participant has exceeded records_per_s|"),
     (TRIGGERED, "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-4|150=D|39=1|11=A1|{ORDER}151=6|14=4|6=9.8925|{AT}"
      "636=Y|378=99|58=TRIGGERED: a trade reached the stop price|"),
