@@ -73,6 +73,7 @@ def _write_config(directory: Path) -> Path:
     config = _LAYOUT.write(directory)
     instruments = "".join(
         f'[[instrument]]\nsymbol = "{symbol}"\npartition = "{partition}"\ntick = "0.01"\nlot = "1"\n'
+        "largest_order = 1000000\n"
         for symbol, partition in offender.SYMBOLS.items()
     )
     config.write_text(config.read_text().partition("[limits]")[0] + instruments + read_clearing_section())
