@@ -31,7 +31,7 @@ def draw_schedule(rng: random.Random) -> ScheduleTable | None:
 
 
 def draw_commands(rng: random.Random, symbol: str, settled: Sequence[ObservedRecord]) -> list[Payload]:
-    """Draw commands for an instrument's partition, given its settled records. Some are rejected, as a second bust is."""
+    """Draw commands for an instrument's partition, given its settled records. The matcher rejects some of them."""
     tape = [trade_tape.decode_tape(payload) for stream, _, _, payload in settled if stream == trade_tape.STREAM]
     trades = [each for each in tape if isinstance(each, trade_tape.Trade)]
     phases = {each.symbol: each.phase for each in tape if isinstance(each, trade_tape.InstrumentStateChanged)}

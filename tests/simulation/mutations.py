@@ -7,8 +7,6 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from msgspec.structs import replace
-
 from exchange.decoding.checkpoints.checkpointer import Checkpointer
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.runner import Runner
@@ -22,7 +20,6 @@ from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.storage import log
 from exchange.streams.local.storage.log_reader import LoadedLog
 from exchange.streams.local.stream_writer import StreamWriter
-from exchange.symbol_partition.matching import snapshot
 from exchange.symbol_partition.matching.market import Market
 from exchange.symbol_partition.matching.matcher import Matcher
 from tests.simulation.clearing_mutations import CLEARING_MUTATIONS, read_live_edge
@@ -162,10 +159,15 @@ def crossing_orders_displayed(_: World) -> Iterator[Replacement]:
     yield PriceLadder, "is_crossed_by", lambda *_: False
 
 
-def auction_end_not_restored(_: World) -> Iterator[Replacement]:
-    """Restart a matcher without the time limits of its auctions."""
-    original = snapshot._restore_instrument
-    yield snapshot, "_restore_instrument", lambda market, state: original(market, replace(state, auction_end=None))
+def schedule_not_restored(_: World) -> Iterator[Replacement]:
+    """Restart a matcher without its schedule, so that it stays in its phase."""
+    original = Matcher.restore
+
+    def restore(self: Matcher, parts: Mapping[str, bytes]) -> None:
+        original(self, parts)
+        self._market.schedule = None
+
+    yield Matcher, "restore", restore
 
 
 def public_bust_ignored(_: World) -> Iterator[Replacement]:
@@ -179,7 +181,7 @@ MUTATIONS: Mapping[str, Mutation] = SESSION_MUTATIONS | CLEARING_MUTATIONS | {
     for mutation in (
         live_partitioner, no_republish, stale_epoch, wall_clock_in_matcher, iterated_set, unsettled_checkpoint,
         torn_tail_kept, failed_sync_trusted, snapshot_after_cut, unsynced_settled, no_replica_comparison,
-        unsettled_market_data, crossing_orders_displayed, auction_end_not_restored, public_bust_ignored,
+        unsettled_market_data, crossing_orders_displayed, schedule_not_restored, public_bust_ignored,
     )
 }  # fmt: skip
 """All mutations, by name."""
@@ -193,7 +195,7 @@ EXPOSING_FAULTS = {
     "unsettled_market_data": ("lose_tail",),
     "live_partitioner": ("lose_tail",),
     "failed_sync_trusted": ("fail_sync", "crash"),
-    "auction_end_not_restored": ("kill_pair",),
+    "schedule_not_restored": ("kill_pair",),
     "iterated_set": ("jump",),
     "fencing_tokens_lost": ("isolate", "cut"),
     "fenced_owner_reclaims": ("isolate", "cut"),
