@@ -125,11 +125,13 @@ endef
 disable_service = { systemctl disable --now $(1); update-rc.d $(1) disable; invoke-rc.d $(1) stop; true; }
 
 # The tests validate docker-compose.yml, which needs no container engine, and start their own PostgreSQL and Prometheus.
+# libfaketime gives a venue a wrong clock.
 .PHONY: system-packages
 system-packages:
 	$(call system_package,command -v docker-compose,docker-compose)
 	$(call system_package,ls /usr/lib/postgresql/*/bin/initdb,postgresql)
 	$(call system_package,command -v prometheus,prometheus,$(call disable_service,prometheus))
+	$(call system_package,ls /usr/lib/*/faketime/libfaketimeMT.so.1,libfaketime)
 
 # The console's tests drive a headless browser.
 .PHONY: chromium

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Mapping
 
+from exchange.records.platform import venue_time
 from exchange.records.platform.epochs import RecordsLost
 from exchange.records.positions import End, Position, StreamEnd
 from exchange.records.trading import operator_commands, reference_data
@@ -34,7 +35,7 @@ log = logger()
 
 
 class OperatorReader:
-    """Reads the settled records of one partition's `refdata` and `operator` streams from the beginning.
+    """Reads the settled records of one partition's `refdata`, `operator` and `_time` streams from the start.
 
     Tracks instruments, participants, sessions and sequence resets. Calls `on_changed` for each record about a
     session or its scope, `on_reset` for each new reset command, and `on_listing` when an instrument is listed, changed
@@ -73,18 +74,21 @@ class OperatorReader:
         self.changed = asyncio.Event()
         self._initial_end: int | None = None
         self._commands_read = 0
-        client.subscribe(partition, self, SETTLED, Position(0), (operator_commands.STREAM, reference_data.STREAM))
+        self._time_records_end = self._time_records_read = 0
+        streams = operator_commands.STREAM, reference_data.STREAM, venue_time.STREAM
+        client.subscribe(partition, self, SETTLED, Position(0), streams)
 
     @property
     def caught_up(self) -> bool:
-        """Whether both streams have been read up to their ends as of the subscription."""
-        if self._initial_end is None or self.commands_end is None:
+        """Whether the streams have been read up to their ends as of the subscription."""
+        if self._initial_end is None or self.commands_end is None or self._time_records_read < self._time_records_end:
             return False
         return self.end >= self._initial_end and self._commands_read >= self.commands_end
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Record the stream ends. A new epoch may have dropped an unsettled command, whose position is then reused."""
         self._initial_end = ends.get(reference_data.STREAM, 0)
+        self._time_records_end = ends.get(venue_time.STREAM, 0)
         current_end = ends.get(operator_commands.STREAM, 0)
         self.commands_end = current_end if self.commands_end is None else min(self.commands_end, current_end)
         self.changed.set()
@@ -94,11 +98,26 @@ class OperatorReader:
         raise AssertionError(f"{self._partition}: settled records cut at {cut}")
 
     def on_records(self, run: ReadRun) -> None:
-        """Apply records of the two streams in order, and ignore stream bindings."""
+        """Apply records of the streams in order, and ignore stream bindings."""
         if run.stream == operator_commands.STREAM:
             self._apply_commands(run)
         elif run.stream == reference_data.STREAM:
             self._apply_reference_data(run)
+        elif run.stream == venue_time.STREAM:
+            for payload in run.payloads:
+                if step := venue_time.measure_step_back(payload, run.sequencing_time):
+                    self._set_back(run.sequencing_time, step)
+            self._time_records_read = run.first + len(run.payloads)
+            self.changed.set()
+
+    def _set_back(self, now: int, step: int) -> None:
+        """Follow venue time back, so that reference data that was published while it was ahead stays in effect."""
+        self._dates.set_back(self._partition, self._created, now)
+        self._scheduled.set_back(now // NANOSECONDS_PER_SECOND, step // NANOSECONDS_PER_SECOND + 1)
+        for session, scopes in self.drop_copy_scopes.items():
+            if scopes[-1][0] > now:
+                self.drop_copy_scopes[session] = [(min(since, now), scope) for since, scope in scopes]
+                self._on_changed(session)
 
     def _apply_reference_data(self, run: ReadRun) -> None:
         if run.first != self.end:

@@ -22,6 +22,7 @@ from exchange.market_data.feed import MarketDataFeed
 from exchange.market_data.limits import MarketDataLimits
 from exchange.records.partitions import SESSION
 from exchange.records.platform.epochs import RecordsLost
+from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from exchange.records.trading.reference_data import SessionAdded, SessionConfigured
 from exchange.streams.tls import server_context
 from exchange.symbol_partition.limits import MatcherLimits
@@ -31,7 +32,7 @@ from gateway.clock import instant
 from gateway.drop_copy.application import DropCopyApplication
 from gateway.drop_copy.scope_history import ScopeHistory
 from gateway.echo.application import EchoApplication
-from gateway.fix.instant import NANOSECONDS_PER_SECOND
+from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.limits import GatewayLimits
 from gateway.market_data.application import MarketDataApplication
 from gateway.message_log.limits import MessageLogLimits
@@ -87,7 +88,7 @@ class Gateway:
         self._drop_copy = DropCopyApplication(
             clients, self._dispatchers, converter, levels, limits, self._scopes_of, self._dispatcher_of
         )
-        feed = MarketDataFeed(clients, config.limits.select(MarketDataLimits))
+        self._feed = feed = MarketDataFeed(clients, config.limits.select(MarketDataLimits))
         self.market_data = MarketDataApplication(feed, self._references, limits)
         self.failures.append(self.market_data.failed)
         applications: dict[str, Application] = {
@@ -208,9 +209,16 @@ class Gateway:
             self._failed.set_exception(error)
 
     def _resets_of(self, session: SessionEntry) -> Resets:
-        resets = self._references[session.home_partition].resets_of(session.comp_id, instant())
+        resets = self._references[session.home_partition].resets_of(session.comp_id, self._read_schedule_time())
         losses = self._list_losses()
         return {**resets, LOSS: max(loss.next_id for _, loss in losses)} if losses else resets
+
+    def _read_schedule_time(self) -> Instant:
+        """Return the current time or, after a step of the clock that the venue has not followed, venue time."""
+        now = instant()
+        ticks = [tick for dispatcher in self._dispatchers.values() for tick in dispatcher.last_ticks.values()]
+        latest = max([0, *ticks, *(market.time for market in self._feed.markets.values())])
+        return Instant(now.monotonic, latest) if 0 < latest < now.wall - MAX_CLOCK_STEP_NS else now
 
     def _list_losses(self) -> list[tuple[str, RecordsLost]]:
         return [(partition, loss) for partition, reader in self._references.items() for loss in reader.losses]

@@ -22,6 +22,7 @@ from exchange.records.clearing.transactions import (
     TransactionReversed,
 )
 from exchange.records.platform.epochs import RecordsLost
+from exchange.records.platform.venue_time import ClockAccepted
 from exchange.records.positions import skip_lost
 
 STATE_PART = "state"
@@ -97,6 +98,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True
         """Apply the next transaction, whatever its status."""
         if type(transaction.operation) is RecordsLost:
             self.lost_ids.append((self.last_id + 1, transaction.id))
+        elif type(transaction.operation) is ClockAccepted:
+            self._limit_holds(transaction.time)
         self.last_id = last_id = transaction.id
         details = transaction.details
         for effect in details.effects:
@@ -108,6 +111,13 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True
         for alert in details.alerts:
             self.alert_counts[alert.reason] = self.alert_counts.get(alert.reason, 0) + 1
             self.last_alert = last_id
+
+    def _limit_holds(self, now: int) -> None:
+        """Let no hold last longer than its timeout from `now`, as one would that was placed while time was ahead."""
+        for name, hold in self.holds.items():
+            latest = now + hold.timeout_s * 1_000_000_000
+            if hold.expires_at > latest:
+                self.holds[name] = msgspec.structs.replace(hold, expires_at=latest)
 
     def _apply_effect(self, effect: Effect) -> None:
         match effect:

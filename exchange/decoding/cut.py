@@ -37,7 +37,7 @@ class CutSchedule:
 
     def due(self, position: Position, sequencing_time: Nanoseconds) -> bool:
         """Whether to cut before the run at `position` is applied. Called for every run of input or of ticks."""
-        if position < self._next_position and sequencing_time < self._next_time:
+        if position < self._next_position and 0 < self._next_time - sequencing_time <= self._interval_ns:
             return False
         is_first = self._next_position == 0
         self._next_position = (position // self._records + 1) * self._records

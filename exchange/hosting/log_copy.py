@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from exchange.hosting.local_storage import find_log_directories
+from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from exchange.records.positions import Nanoseconds
 from exchange.streams.api import HistoryRemovedError, LogError
 from exchange.streams.local.storage.archive import Archive
@@ -63,11 +64,14 @@ def _find_cut(logs: dict[Path, LoadedLog], wall_clock: Callable[[], int]) -> dic
     if len(logs) == 1:
         return ends
     now = wall_clock()
+    remedy = "correct the clock or, if it is right, run ordinal admin accept-clock"
     for directory, loaded in logs.items():
         if _find_last_time(loaded) > now:
-            raise LogError(f"{directory}: has records that are later than this host's clock; correct the clock")
+            raise LogError(f"{directory}: has records that are later than this host's clock; {remedy}")
     for directory, loaded in logs.items():
         load_more(directory, loaded)
+        if loaded.end > ends[directory] and _find_last_time(loaded) < now - MAX_CLOCK_STEP_NS:
+            raise LogError(f"{directory}: is being written at a time far behind this host's clock; {remedy}")
         ends[directory] = next(_find_later_blocks(loaded, ends[directory], now), loaded.end)
     return ends
 

@@ -2,6 +2,7 @@
 
 from exchange.hosting.process_config import ProcessConfig
 from exchange.records.partitions import COMMAND
+from exchange.records.platform import venue_time
 from exchange.records.platform.checkpoints import STREAMS
 from exchange.records.trading import operator_commands, reference_data
 from exchange.streams.limits import StreamLimits
@@ -15,5 +16,5 @@ def build_retention(config: ProcessConfig) -> Retention:
         config.history,
         config.limits.select(StreamLimits).history_s,
         tuple(stream for stream in named if stream.startswith(STREAMS)),
-        (operator_commands.STREAM, reference_data.STREAM),
+        (operator_commands.STREAM, reference_data.STREAM, venue_time.STREAM),
     )

@@ -54,7 +54,7 @@ async def run_sequencer(
             await stop.wait_for_free_space(disk, log_directory(Path(config.data_dir)), limits.log_free_bytes)
         return exit_code_for(error)
     servers = await _listen(sequencer, config.sequencers[config.name])
-    retainer = Retainer(sequencer.log, build_retention(config), lambda: sequencer.committed, wall_clock)
+    retainer = Retainer(sequencer.log, build_retention(config), lambda: sequencer.committed, sequencer.now)
     retaining = asyncio.ensure_future(retainer.run())
     scrubbing = asyncio.ensure_future(Scrubber(lambda: sequencer.log.reader, limits.scrub_bytes_per_s).run())
 

@@ -14,6 +14,7 @@ from exchange.decoding.snapshot import Part
 from exchange.market_data.standing_trades import StandingTrades
 from exchange.market_data.state import STATE_PART, InstrumentState, Level, MarketState, decode_state, encode_state
 from exchange.records.codec import DECODE_ERRORS, encode, try_decode
+from exchange.records.platform import venue_time
 from exchange.records.record import Destination, Outputs
 from exchange.records.trading import heartbeat, market_data, reference_data, trade_tape
 from exchange.records.trading.cancel_reasons import CancelReason
@@ -29,6 +30,7 @@ from exchange.records.trading.market_data import (
     MarketHeartbeat,
     PhaseChanged,
     PublicTrade,
+    TimeSetBack,
     TradingDayStarted,
 )
 from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, Side, TimeInForce
@@ -66,7 +68,7 @@ from exchange.symbol_partition.matching.trading_day import TradingDay
 VERSION = 4
 """Increment when the output or snapshot bytes of the decoder change (docs/internals/decoder-versions.md)."""
 
-_INPUT_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, reference_data.STREAM)
+_INPUT_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, reference_data.STREAM, venue_time.STREAM)
 _HEARTBEAT_INTERVAL_MS = 1_000
 _MIDNIGHT = 0
 """The day end of a venue that has none. Its orders do not expire, but its trade date and statistics change."""
@@ -99,8 +101,6 @@ class _PrivateState(msgspec.Struct, array_like=True):
     resting: dict[int, _RestingOrder] = {}
     expects_more: bool = False
     """Whether the current event must have another tape record, such as a trade of the incoming order."""
-    tick_time: int = 0
-    """The time of the last clock tick."""
     last_day_end: int = 0
     """The end of the last trading day that has ended, or 0 if venue time was set back since."""
 
@@ -137,17 +137,19 @@ class MarketDataDecoder:
         self._trades = StandingTrades()
         self._tick_interval_ms = BASE_TICK_MS
         self._outputs: list[tuple[Destination, bytes]] = []
+        self._now = 0
+        """The sequencing time of the current record."""
         self._changed_levels: dict[tuple[Side, int], LevelUpdate] = {}
 
     def reads(self, stream: str) -> bool:
-        """Return True for the tape, the matcher's heartbeats and reference data."""
+        """Return True for the tape, the matcher's heartbeats, reference data and changes of venue time."""
         return stream in _INPUT_STREAMS
 
     def apply(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
         """Return the output of one record; see exchange.decoding.decoder.Decoder."""
-        self._outputs = []
+        self._outputs, self._now = [], sequencing_time
         if stream == trade_tape.STREAM:
             try:
                 record = decode_tape(payload)
@@ -160,6 +162,10 @@ class MarketDataDecoder:
                 self._on_tick(tick)
         elif stream == reference_data.STREAM:
             self._on_reference_data(payload, position, sequencing_time)
+        elif stream == venue_time.STREAM and venue_time.measure_step_back(payload, sequencing_time):
+            self._private.day.set_back(sequencing_time)
+            self._private.last_day_end = 0
+            self._emit(TimeSetBack(sequencing_time))
         return self._outputs
 
     def reject_quarantined(
@@ -205,10 +211,6 @@ class MarketDataDecoder:
             )  # fmt: skip
 
     def _on_tick(self, tick: heartbeat.MatcherHeartbeat) -> None:
-        if tick.tick_time < self._private.tick_time:
-            self._private.day.set_back(tick.tick_time)
-            self._private.last_day_end = 0
-        self._private.tick_time = tick.tick_time
         self._roll_over(tick.tick_time)
         # The tape and the heartbeats are separate streams, so a heartbeat can arrive between the trades of one order.
         if self._private.expects_more or self._awaited:
@@ -217,6 +219,7 @@ class MarketDataDecoder:
             self._emit(MarketHeartbeat(tick.tick_time))
 
     def _roll_over(self, now: int) -> None:
+        now = min(now, self._now)  # venue time may have been set back since the matcher's input
         day = self._private.day
         if day.next_end is None:
             day.set(DayEndSet(_MIDNIGHT), now)

@@ -20,6 +20,7 @@ from exchange.records.trading.market_data import (
     PhaseChanged,
     PublicTrade,
     PublicTradeAmended,
+    TimeSetBack,
     TradingDayStarted,
 )
 from exchange.records.trading.order_entry import Side
@@ -138,7 +139,7 @@ class MarketState(msgspec.Struct):
                 instrument.summary.add(record.trade)
             self.is_mid_event = not record.ends_event
         elif isinstance(record, MarketHeartbeat):
-            self.time = max(self.time, record.time)
+            self.time = record.time  # not the maximum, because venue time can be set back
             self.is_mid_event = False
         elif isinstance(record, PhaseChanged):
             self._advance(record).enter_phase(record.phase)
@@ -159,6 +160,9 @@ class MarketState(msgspec.Struct):
                     instrument.sequence += 1
                     instrument.time = record.time
                 instrument.summary.start_day()
+        elif isinstance(record, TimeSetBack):
+            for instrument in self.instruments.values():
+                instrument.summary.set_back(record.time)
 
     def _advance(
         self, record: BookChanged | PhaseChanged | InstrumentRedefined | IndicationChanged | PublicTradeAmended

@@ -104,6 +104,12 @@ class TradeSummary(msgspec.Struct):
             self.previous_close = self.trades[-1]
         self.statistics, self.is_closed = None, False
 
+    def set_back(self, now: int) -> None:
+        """Drop the candles that begin after `now`, to which venue time was set back."""
+        for candles in self.candles.values():
+            candles[:] = [candle for candle in candles if candle.start <= now]
+        self.last_dropped = {seconds: min(start, now) for seconds, start in self.last_dropped.items()}
+
     def add(self, trade: PublicTrade) -> None:
         """Include the instrument's next trade."""
         self.refine_units(trade.units)

@@ -83,6 +83,12 @@ class TradingCalendar:
             self._rules.append(rule)
             self._changes.append(now)
 
+    def set_back(self, now: int) -> None:
+        """Apply the latest rule from `now` on, to which venue time was set back. It carries no day."""
+        rule, kept = self._rules[-1]._replace(carried=None), bisect_right(self._changes, now)
+        if rule != self._rules[-1] or kept < len(self._changes):
+            self._rules[kept + 1 :], self._changes[kept:] = [rule], [now]
+
     def find_day(self, time: int) -> int:
         """Return the trading day that contains a time."""
         return self._rules[bisect_right(self._changes, time)].find_day(time)[0]

@@ -49,7 +49,10 @@ class PartitionStatus(Struct, omit_defaults=True):
     """The end at each level: `sequenced`, `committed:1` and so on."""
     streams: int | None = None
     last_append: int | None = None
-    """Wall time at which the last record was sequenced."""
+    """The sequencing time of the last record."""
+    venue_time: int = 0
+    system_time: int = 0
+    """The system clock from which the partition derives `venue_time`, at the same moment. Both are nanoseconds UTC."""
 
 
 class ReplicaDifference(Struct):

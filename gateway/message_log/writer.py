@@ -9,7 +9,7 @@ from pathlib import Path
 
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
-from gateway.clock import wall_time
+from gateway.clock import instant, wall_time
 from gateway.message_log.files import HEADER, UNIDENTIFIED, ChunkKind, RotatingLog, log_directory, logs_directory
 from gateway.message_log.limits import MessageLogLimits
 from gateway.message_log.redaction import Redactor
@@ -108,7 +108,7 @@ class MessageLog:
 
     def _count_dropped(self, size: int, reason: str) -> None:
         self.dropped_bytes += size
-        if (now := wall_time()) >= self._next_warning:
+        if (now := instant().monotonic) >= self._next_warning:
             self._next_warning = now + _WARNING_INTERVAL_NS
             log.warning("message log incomplete", reason=reason, dropped_bytes=self.dropped_bytes)
 

@@ -65,6 +65,12 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "the venue sequenced the request too late; send it again with a new ClOrdID(11)",
         "The venue was stalled, and the request had no effect. Check the price before sending it again.",
     ),
+    RejectReason.CLOCK_NOT_ACCEPTED: RejectMapping(
+        8,
+        OTHER,
+        "the venue's operator must confirm the date before trading continues; cancels are accepted",
+        "The venue was stopped for more than a week, or its clock is wrong. Send the order later, with a new ClOrdID.",
+    ),
     RejectReason.STALE_ORDER: RejectMapping(
         8,
         OTHER,

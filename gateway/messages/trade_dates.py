@@ -26,6 +26,12 @@ class TradeDates:
         self._calendar = self._calendars[min(self._calendars)]
         self._start = self._end = 0
 
+    def set_back(self, partition: str, created: int, now: int) -> None:
+        """Follow a partition's time back to `now`."""
+        if (created, partition) in self._calendars:
+            self._calendars[created, partition].set_back(now)
+            self._start = self._end = 0
+
     def format(self, time: int) -> str:
         """Return the trade date of a time as YYYYMMDD."""
         if not self._start <= time < self._end:

@@ -108,8 +108,8 @@ class StallDetector:
     def receive_time(self, partition: str, wall_time: int) -> int:
         """Return the event time for an order received now, in nanoseconds UTC.
 
-        It is never earlier than the last tick. Sequencing time does not go backwards, so after the wall clock is set
-        back the matcher would otherwise reject every order as late.
+        It is never earlier than the last tick. Venue time does not follow a wall clock that is set back, so
+        the matcher would otherwise reject every order as late.
         """
         return max(wall_time, self._tick_times.get(partition, 0))
 

@@ -36,7 +36,7 @@ _MIN_UNACKED_RECORDS = 16
 Resets = Mapping[str, int]
 """The latest sequence reset of a session, by cause.
 
-An operator command maps its symbol partition to its stream position. The key `SCHEDULE` maps to the scheduled time,
+An operator command maps its symbol partition to its stream position. The key `SCHEDULE` maps to the reset's number,
 and `LOSS` to the `next_id` of the latest RecordsLost.
 """
 SCHEDULE = "schedule"

@@ -55,12 +55,17 @@ def load_zone(name: str) -> ZoneInfo:
 
 
 class ScheduledResets:
-    """Tracks scheduled reset times across changes of the schedule."""
+    """Tracks scheduled resets across changes of the schedule and of venue time.
+
+    A reset's number is its time plus all the steps by which venue time was set back before it. Numbers therefore keep
+    increasing, and a reset that a wrong clock has caused does not hide the following ones.
+    """
 
     def __init__(self) -> None:
         self._schedule: ResetSchedule | None = None
         self._since = 0
         self._before = 0
+        self._steps_back = 0
         self._around = 0, 0
 
     def set(self, schedule: str, now: int) -> None:
@@ -69,10 +74,15 @@ class ScheduledResets:
         self._schedule = ResetSchedule.parse(schedule) if schedule else None
         self._around = 0, 0
 
+    def set_back(self, now: int, step: int) -> None:
+        """Follow venue time back by `step` seconds to `now`. Resets up to `now` remain due."""
+        self._before, self._since = self.last(now), now
+        self._steps_back += step
+
     def last(self, now: int) -> int:
-        """Return the last reset time at or before `now`, or 0 if there is none."""
+        """Return the number of the last reset at or before `now`, or 0 if there is none."""
         last, _ = self._instants(now)
-        return last if last > self._since else self._before
+        return last + self._steps_back if last > self._since else self._before
 
     def following(self, now: int) -> int:
         """Return the next reset time, or 0 if there is none."""

@@ -15,6 +15,7 @@ from exchange.records.trading.reference_data import CONFIG
 from exchange.telemetry.log import set_up_logging
 from gateway.sessions.credentials import hashed_password
 from operations.admin.client import AdminClient, Attribution, accept_loss, check_local_engine, connect_admin
+from operations.admin.clock import accept_clock
 from operations.admin.kill_switch import set_kill_switch
 from operations.cli import completion
 from operations.cli.parameters import Config, Data, read_password
@@ -450,6 +451,22 @@ def reload(
     attribution, data_dir = build_attribution(by, why), data or default_data_dir(config)
     set_up_logging("admin", "critical")
     print(uvloop.run(reload_venue(config, data_dir, attribution.who, attribution.why, dry_run, port_base)))
+
+
+@admin_app.command("accept-clock")
+def accept_system_clock(
+    context: typer.Context, why: Why, data: Data = None, port_base: PortBase = None, by: By = None
+) -> None:
+    """Declare the system clock correct, and set venue time to it, forwards or backwards.
+
+    Use this when health reports that they disagree. Check the clock first: orders that expire cannot be brought back.
+
+    Example: ordinal admin config/demo.toml accept-clock --why "the venue was off for a month"
+    """
+    config: Path = context.obj
+    venue, attribution = load_venue(config, port_base), build_attribution(by, why)
+    set_up_logging("admin", "critical")
+    print(uvloop.run(accept_clock(venue, data or default_data_dir(config), attribution)))
 
 
 @admin_app.command("accept-loss")

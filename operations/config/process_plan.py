@@ -20,7 +20,7 @@ from exchange.hosting.process_config import (
 )
 from exchange.records.clearing.streams import TRANSACTIONS, TRANSACTOR, operations_stream
 from exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE
-from exchange.records.platform import damage, decoder_commands, passwords
+from exchange.records.platform import damage, decoder_commands, passwords, venue_time
 from exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
 from exchange.records.trading import clock, market_data, moved_orders, operator_commands, reference_data
 from exchange.streams.access import Access
@@ -153,7 +153,7 @@ def access_table(venue: Venue) -> tuple[Access, ...]:
     operator_streams = (moved_orders.STREAM, operator_commands.STREAM, reference_data.STREAM)
     operator_writes |= dict.fromkeys(venue.symbol_partitions, operator_streams)
     for partition in venue.partitions:
-        allow(OPERATOR, partition, ("*",), operator_writes.get(partition, ()))
+        allow(OPERATOR, partition, ("*",), (*operator_writes.get(partition, ()), venue_time.STREAM))
         allow(OBSERVER, partition, ("*",), ())
     return tuple(
         Access(process, partition, tuple(sorted(reads)), tuple(sorted(writes)))
@@ -178,7 +178,7 @@ def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permissio
     """Return the permissions that a role needs."""
     if role.kind == "gateway":
         # No access to the tape: gateways get settled results from the user partitions (architecture, rule 3).
-        control_streams = (operator_commands.STREAM, reference_data.STREAM)
+        control_streams = (operator_commands.STREAM, reference_data.STREAM, venue_time.STREAM)
         orders = [
             (name, (*control_streams, "orders/*"), ("gateways/*", "orders/*")) for name in venue.symbol_partitions
         ]
@@ -196,7 +196,7 @@ def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permissio
         # Statements need the trading calendar, which the local engine's history reads from the log files.
         calendars = venue.symbol_partitions if venue.jetstream is not None else ()
         return [
-            *((name, (reference_data.STREAM,), ()) for name in calendars),
+            *((name, (reference_data.STREAM, venue_time.STREAM), ()) for name in calendars),
             (CLEARING, (TRANSACTIONS,), (operations_stream(process),)),
             (COMMAND, (checkpoint_stream(TRANSACTOR, CLEARING, "*"),), ()),
             (STATE, (snapshot_stream(TRANSACTOR, CLEARING, "*"),), ()),

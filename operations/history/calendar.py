@@ -1,8 +1,10 @@
 """Reads the venue's trading calendar from the log."""
 
+import heapq
 from datetime import date, timedelta
 
 from exchange.records.partitions import PartitionKind
+from exchange.records.platform import venue_time
 from exchange.records.trading import reference_data
 from exchange.records.trading.reference_data import CalendarRecord, decode_reference_data
 from exchange.streams.api import History
@@ -31,7 +33,12 @@ def read_calendar(history: History) -> Calendar:
     calendars: list[tuple[int, TradingCalendar]] = []
     for partition in PartitionKind.SYMBOL.select(history.partitions):
         calendar = TradingCalendar()
-        for record in history.stream_records(partition, reference_data.STREAM):
+        streams = (history.stream_records(partition, name) for name in (reference_data.STREAM, venue_time.STREAM))
+        for record in heapq.merge(*streams, key=lambda record: record.position):
+            if record.stream == venue_time.STREAM:
+                if venue_time.measure_step_back(record.payload, record.sequencing_time):
+                    calendar.set_back(record.sequencing_time)
+                continue
             if not record.stream_position:
                 calendars.append((record.sequencing_time, calendar))
             if isinstance(entry := decode_reference_data(record.payload), CalendarRecord):

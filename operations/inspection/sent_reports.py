@@ -22,8 +22,6 @@ from operations.inspection.order_search import encode_needle
 
 Location = tuple[str, int]
 """A report's user stream and stream position."""
-_CLOCK_MARGIN_NS = 60_000_000_000
-"""In a cluster, different clocks stamp the order and the journal."""
 
 
 class SentReport(NamedTuple):
@@ -42,7 +40,7 @@ def find_sent_reports(
 
     A report has a message for each session, and another whenever it is replayed or sent under a new MsgSeqNum.
     """
-    first = find_by_time(log, SESSION, since - _CLOCK_MARGIN_NS, end)
+    first = find_by_time(log, SESSION, since, end)
     streams = {encode_needle(stream) for stream, _ in locations}
     with suppress(HistoryRemovedError):  # the rest of a trace is still useful
         for record in log.search(SESSION, first, end, {encode_needle(position) for _, position in locations}):

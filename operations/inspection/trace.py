@@ -53,7 +53,7 @@ from exchange.symbol_partition.user_partitioner import split_tape_record
 from operations.audit.workers import Progress
 from operations.errors import CheckFailedError
 from operations.history.record_text import RecordJson, price_text, quantity_text, record_to_json, time_text, value_text
-from operations.history.time_search import find_by_time
+from operations.history.time_search import Timeline, find_by_time
 from operations.history.venue_log import VenueLayout, parse_order_id, read_listings
 from operations.inspection.order_search import encode_needle
 from operations.inspection.sent_reports import Location, SentReport, find_sent_reports
@@ -88,6 +88,7 @@ _RESPONSE_FIELDS = (
 """Fields shown in the table, in this order. `--json` prints all fields."""
 _QUANTITIES = ("quantity", "old_quantity", "last_qty", "cum_qty", "leaves_qty", "min_qty", "max_floor")
 _PRICES = ("price", "old_price", "last_px", "stop_price")
+_CLOCK_MARGIN_NS = 60_000_000_000
 
 
 class Request(NamedTuple):
@@ -205,11 +206,20 @@ class _Search:
             self._scan_ledger(ends[CLEARING])
         if self._locations and SESSION in ends:
             self._scan_journals(ends[SESSION])
-        return sorted(self._found.values(), key=lambda traced: traced.record.sequencing_time)
+        timelines = {partition: Timeline(self._log, partition) for partition in ends}
+        return sorted(
+            self._found.values(),
+            key=lambda it: (-timelines[it.partition].count_later_steps(it.record.position), it.record.sequencing_time),
+        )
+
+    def _find_earliest_time(self) -> int:
+        """Return a time before all the order's records, whichever partition's clock has stamped them."""
+        order = self._order
+        return Timeline(self._log, self._partition).correct(order.position, order.sequencing_time) - _CLOCK_MARGIN_NS
 
     def _scan_journals(self, end: End) -> None:
         """Add the outbound messages to the order's reports."""
-        for location, message in find_sent_reports(self._log, self._locations, self._order.sequencing_time, end):
+        for location, message in find_sent_reports(self._log, self._locations, self._find_earliest_time(), end):
             entry = self._found[key := self._locations[location]]
             self._found[key] = entry._replace(sent=(*entry.sent, message))
 
@@ -220,7 +230,7 @@ class _Search:
         remaining = sum(isinstance(report, Fill | FillAmended) for report in reports)
         if not remaining:
             return
-        first = find_by_time(self._log, CLEARING, self._order.sequencing_time, self._log.partitions[CLEARING].end)
+        first = find_by_time(self._log, CLEARING, self._find_earliest_time(), self._log.partitions[CLEARING].end)
         for record in self._log.search(CLEARING, first, end, {encode_needle(fill.transact_time) for fill in fills}):
             if record.stream != TRANSACTIONS:
                 continue

@@ -22,7 +22,7 @@ from exchange.records.positions import End, Position
 from exchange.streams.api import History, HistoryRemovedError, LogError
 from operations.history.calendar import read_calendar
 from operations.history.record_text import escape_cell, time_text
-from operations.history.time_search import find_by_time
+from operations.history.time_search import Timeline, find_by_time
 
 
 class _Row(NamedTuple):
@@ -64,12 +64,15 @@ def write_statement(
         next_day = _count_records_before(history, end_ns, end)
         checkpoint = next(checkpoints_from(history, TRANSACTOR, CLEARING, next_day), None) if next_day < end else None
         is_final = checkpoint is not None
+        timeline = Timeline(history, CLEARING)
         for record in records:
             transaction = decode_transaction(record.payload)
-            if transaction.time >= end_ns or record.position >= end:
-                is_final = transaction.time >= end_ns and next_day < end
+            # A transaction is sequenced before its own time only if venue time was set back in between.
+            time = timeline.correct(record.position, min(transaction.time, record.sequencing_time))
+            if time >= end_ns or record.position >= end:
+                is_final = time >= end_ns and next_day < end
                 break
-            if transaction.time >= start_ns:
+            if time >= start_ns:
                 statement.add(transaction)
             else:
                 view.state.apply(transaction)

@@ -17,6 +17,8 @@ from exchange.hosting.process_config import ProcessConfig, Role
 from exchange.hosting.status_client import name_supervisor
 from exchange.records.clearing.streams import TRANSACTOR
 from exchange.records.partitions import CLEARING, PartitionKind, Ticks, select_by_ticks
+from exchange.records.positions import Nanoseconds
+from exchange.streams.venue_clock import VenueClock
 from exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
 from exchange.telemetry.status import (
     CommitterStatus,
@@ -26,6 +28,7 @@ from exchange.telemetry.status import (
     IndexerStatus,
     LedgerStatus,
     NodeStatus,
+    PartitionStatus,
     ProcessState,
     ProcessStatus,
     SequencerStatus,
@@ -125,7 +128,8 @@ class HealthEvaluator:
         damaged = {name: _log_damage(name, polled) for name in (*self._config.sequencers, *self._committers)}
         checks = (*self._check_nodes(polled, node), *partitions.values())
         checks += (*(check for _, check in replicas), *gateways, *ledgers, *committers)
-        checks += tuple(filter(None, damaged.values()))
+        clock = _check_clock(polled)
+        checks += tuple(filter(None, (*damaged.values(), clock)))
         states = tuple(self._states.differences.values())
         differing = bool(states) or any(_reports_mismatch(result.status) for result in polled.values())
         statuses = select_statuses(polled, GatewayStatus)
@@ -134,7 +138,7 @@ class HealthEvaluator:
         is_reachable = any(check.alive for check in servers)
         trading = self._is_trading(partitions, replicas, now) and is_reachable
         # Damage in a committer's log only costs redundancy. In a sequencer's log it can lock members out.
-        if differing or not trading or any(damaged[name] for name in self._config.sequencers):
+        if differing or not trading or clock or any(damaged[name] for name in self._config.sequencers):
             return Health(FAILED, checks, states)
         return Health(DEGRADED if any(check.reason for check in checks) else OK, checks, states)
 
@@ -347,6 +351,24 @@ def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Check | None:
         return None
     remedy = "restore the file or accept the loss (docs/operators/operations.md, Damaged segments)"
     return Check(f"{process} log", True, True, False, 0.0, _join_reasons([*status.damage, remedy]))
+
+
+def _check_clock(polled: Mapping[str, PollResult]) -> Check | None:
+    """Return a failing check if venue time disagrees with the system clock in any partition."""
+    engines = (result.status for result in polled.values())
+    clocks = (
+        read_clock(partition)
+        for status in engines
+        if isinstance(status, SequencerStatus | IndexerStatus)
+        for partition in status.partitions
+    )
+    reason = next((clock.explain() for clock in clocks if not clock.agrees), None)
+    return None if reason is None else Check("venue time", True, True, False, 0.0, reason)
+
+
+def read_clock(partition: PartitionStatus) -> VenueClock:
+    """Return the state of a running partition's clock."""
+    return VenueClock(Nanoseconds(partition.venue_time), Nanoseconds(partition.system_time))
 
 
 def _join_reasons(reasons: Iterable[str]) -> str:

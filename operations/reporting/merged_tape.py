@@ -17,6 +17,7 @@ from operations.audit.workers import Progress
 from operations.errors import CheckFailedError, UsageError
 from operations.history.calendar import read_calendar
 from operations.history.record_text import time_text
+from operations.history.time_search import Timeline
 from operations.reporting.trading_days import DayBoundary, decode_tape_at, find_boundary
 
 _CUT_ENTRY = re.compile(r"([^=]+)=([0-9]{1,19})")
@@ -24,7 +25,7 @@ _PROGRESS_POSITIONS = 10_000
 
 
 class TapeEvent(NamedTuple):
-    """A decoded tape record and its place in the merge."""
+    """A decoded tape record and its place in the merge. `sequencing_time` is corrected as by Timeline."""
 
     sequencing_time: Nanoseconds
     partition: str
@@ -76,6 +77,7 @@ class MergedTape:
         self._is_running = bool(settled)
         stored = {name: history.partitions[name].end for name in PartitionKind.SYMBOL.select(history.partitions)}
         self._ends = {name: min(end, settled.get(name, end)) for name, end in sorted(stored.items())}
+        self._timelines = {name: Timeline(history, name) for name in self._ends}
         if not any(self._ends.values()):
             raise CheckFailedError("the log has no records in any symbol partition; start the venue first")
         if after is not None:
@@ -156,7 +158,9 @@ class MergedTape:
         start, stop = self._start[partition], self._stops[partition].position
         for first, end in self._history.partitions[partition].split(start, stop, _PROGRESS_POSITIONS):
             progress(partition, first - start, stop - start)
-            yield from self._history.runs(partition, first, end, trade_tape.STREAM.__eq__)
+            for run in self._history.runs(partition, first, end, trade_tape.STREAM.__eq__):
+                time = self._timelines[partition].correct(run.position, run.sequencing_time)
+                yield run if time == run.sequencing_time else msgspec.structs.replace(run, sequencing_time=time)
 
     def _finish_input(self, partition: str) -> None:
         stop = self._stops[partition]
@@ -167,5 +171,8 @@ class MergedTape:
             self._merge.advance(partition, stop.position, self._read_time_before(partition, stop.position))
 
     def _read_time_before(self, partition: str, end: End) -> Nanoseconds:
-        """Return the sequencing time of the last record below `end`, or 0 if there is none."""
-        return next(self._history.records(partition, Position(end - 1))).sequencing_time if end else Nanoseconds(0)
+        """Return the corrected time of the last record below `end`, or 0 if there is none."""
+        if not end:
+            return Nanoseconds(0)
+        record = next(self._history.records(partition, Position(end - 1)))
+        return self._timelines[partition].correct(record.position, record.sequencing_time)

@@ -79,11 +79,11 @@ def access(market_data: bool = False) -> list[Access]:
     rows = []
     for name in SYMBOL_PARTITIONS:
         rows += [
-            Access("operator", name, (), ("refdata", "operator", "clock")),
+            Access("operator", name, (), ("refdata", "operator", "clock", "_time")),
             Access("matcher", name, ("*",), ("heartbeat", "tape")),
             Access("partitioner", name, ("*",), ()),
             Access("marketdata", name, ("*",), ("market-data",)),
-            Access("gateway-1", name, ("operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
+            Access("gateway-1", name, ("_time", "operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
         ]
     for name in ("user-1", "user-2", "user-3"):
         rows += [Access("partitioner", name, (), ("sym-1/*", "sym-2/*")), Access("gateway-1", name, ("*",), ())]

@@ -407,6 +407,7 @@ def test_every_reject_reason_is_tested() -> None:
         "KILL_SWITCH",  # tests/gateway/order_entry/test_kill_switch.py
         "INSTRUMENT_DELISTED", "UNITS_CHANGED", "ORDER_MOVED",  # tests/gateway/order_entry/test_instrument_changes.py
         "LATE_ORDER",  # tests/processes/test_stalls.py
+        "CLOCK_NOT_ACCEPTED",  # tests/processes/test_wrong_clock.py
         "PRICE_BOUND_REQUIRED", "INSUFFICIENT_CREDIT",  # tests/processes/test_credit.py
         *(code for *_, code in ORDER_TYPE_REJECTS),
     }  # fmt: skip

@@ -129,7 +129,8 @@ class RiskDecoder:
                 yield from self._start_round(key, now)
 
     def _expire_rounds(self, now: int) -> Iterator[_Output]:
-        for key in [key for key, each in self._rounds.items() if now - each.started >= ROUND_TIMEOUT_NS]:
+        # A round that starts in the future began before venue time was set back.
+        for key in [key for key, each in self._rounds.items() if not 0 <= now - each.started < ROUND_TIMEOUT_NS]:
             # Streams lose nothing, so unchanged funds need no second request: the late response starts a round.
             if self._rounds.pop(key).funds_changed:
                 yield from self._start_round(key, now)

@@ -11,7 +11,7 @@ class ExpiryQueue:
 
     def __init__(self, holds: Mapping[str, Hold]) -> None:
         self._holds = holds
-        self._rebuild()
+        self.rebuild()
 
     def add(self, hold: Hold) -> None:
         """Index a hold that was just placed."""
@@ -19,7 +19,7 @@ class ExpiryQueue:
             heappush(self._heap, (hold.expires_at, hold.name))
             # A hold that closes early stays in the heap until its expiry time, which may be years away.
             if len(self._heap) > 2 * len(self._holds):
-                self._rebuild()
+                self.rebuild()
 
     def pop_due(self, now: int) -> Hold | None:
         """Remove and return the first open hold that has expired at `now` (nanoseconds UTC), if any."""
@@ -30,5 +30,6 @@ class ExpiryQueue:
                 return hold
         return None
 
-    def _rebuild(self) -> None:
+    def rebuild(self) -> None:
+        """Index the open holds again, as is necessary after their expiry times have changed."""
         self._heap = sorted((hold.expires_at, hold.name) for hold in self._holds.values() if hold.expires_at)

@@ -34,7 +34,7 @@ def place_hold(builder: TransactionBuilder, operation: PlaceHold) -> None:
     pending = sum(isinstance(effect, Hold) - isinstance(effect, HoldClosed) for effect in builder.effects)
     check_capacity(len(builder.state.holds) + pending, builder.ledger.limits.open_holds, "open_holds")
     expires_at = builder.time + operation.timeout_s * _SECOND_NS if operation.timeout_s else 0
-    builder.effects.append(Hold(name, source, target, asset, pack_amount(amount), expires_at))
+    builder.effects.append(Hold(name, source, target, asset, pack_amount(amount), expires_at, operation.timeout_s))
     builder.add_entry(source, asset, 0, amount)
 
 

@@ -31,7 +31,7 @@ from exchange.records.clearing.transactions import (
     next_transaction_id,
 )
 from exchange.records.codec import encode, try_decode
-from exchange.records.platform import epochs
+from exchange.records.platform import epochs, venue_time
 from exchange.records.record import Destination, Outputs
 from exchange.records.trading import clock, reference_data
 
@@ -42,7 +42,7 @@ _Record = TypeVar("_Record")
 _Outcome = tuple[Status, Details]
 _OK = Status.OK  # looking up an enum member is slow
 
-_NAMED_INPUTS = (RISK, clock.STREAM, reference_data.STREAM, epochs.LOSS_STREAM)
+_NAMED_INPUTS = (RISK, clock.STREAM, reference_data.STREAM, epochs.LOSS_STREAM, venue_time.STREAM)
 _MALFORMED = Status.MALFORMED, "the record is malformed, or does not belong in its stream"
 _QUARANTINED = Status.QUARANTINED, "the operator quarantined the record, which had no effect"
 _TOO_LARGE = f"the transaction exceeds {MAX_TRANSACTION_BYTES} bytes; split it"
@@ -59,7 +59,7 @@ class Transactor:
         self._destination = (partition, TRANSACTIONS)
 
     def reads(self, stream: str) -> bool:
-        """Return whether a stream holds operations, trades, allocations, reference data, losses or clock ticks."""
+        """Return whether a stream holds operations, trades, allocations, reference data, losses or time."""
         return stream.startswith((OPERATIONS_PREFIX, TRADES_PREFIX)) or stream in _NAMED_INPUTS
 
     def apply(
@@ -81,13 +81,18 @@ class Transactor:
                 allocate_budget(builder, record)
             elif stream == epochs.LOSS_STREAM:
                 record = _decode(epochs.decode_records_lost, payload)
+            elif stream == venue_time.STREAM:
+                record = _decode(venue_time.decode_clock_accepted, payload)
             else:
                 record = _decode(decode_ledger_refdata, payload)
                 execute_refdata(builder, record)
             outcome = _OK, builder.details()
         except RejectedError as reject:
             outcome = _reject(builder, stream, reject)
-        return (self._emit(builder, stream, stream_position, record, outcome),)
+        output = self._emit(builder, stream, stream_position, record, outcome)
+        if stream == venue_time.STREAM:
+            self.ledger.expiries.rebuild()
+        return (output,)
 
     def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes

@@ -19,6 +19,7 @@ from exchange.records.clearing.trades import MarketRecord, Remainder, TradeCorre
 from exchange.records.codec import Options, Payload
 from exchange.records.kinds import Kind
 from exchange.records.platform.epochs import RecordsLost
+from exchange.records.platform.venue_time import ClockAccepted
 
 ENTRIES_BEFORE_FEES = 4
 MAX_ENTRIES = 256
@@ -55,7 +56,7 @@ class AccountOpened(Payload, frozen=True, tag=Kind.ACCOUNT_OPENED.value):
 
 
 class Hold(Payload, frozen=True, tag=Kind.HOLD.value):
-    """A hold was placed. `expires_at` is in nanoseconds UTC; 0 means never."""
+    """A hold was placed. `expires_at` is in nanoseconds UTC, `timeout_s` after it was placed; 0 means never."""
 
     name: str
     source: str
@@ -63,6 +64,7 @@ class Hold(Payload, frozen=True, tag=Kind.HOLD.value):
     asset: str
     amount: Amount
     expires_at: int = 0
+    timeout_s: int = 0
 
 
 class HoldClosed(Payload, frozen=True, tag=Kind.HOLD_CLOSED.value):
@@ -131,7 +133,7 @@ class Details(Options, frozen=True):
 
 NO_DETAILS = Details()
 
-AnyOperation = Operation | LedgerRefdata | MarketRecord | ExpireHold | AllocateBudget | RecordsLost
+AnyOperation = Operation | LedgerRefdata | MarketRecord | ExpireHold | AllocateBudget | RecordsLost | ClockAccepted
 """Everything that can cause a transaction. Submitters can send only an Operation."""
 
 

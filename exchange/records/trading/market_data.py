@@ -132,6 +132,12 @@ class TradingDayStarted(Payload, frozen=True, tag=Kind.TRADING_DAY_STARTED.value
     time: int
 
 
+class TimeSetBack(Payload, frozen=True, tag=Kind.TIME_SET_BACK.value):
+    """The operator has set venue time back to `time`. Candles that begin later are void."""
+
+    time: int
+
+
 class MarketHeartbeat(Payload, frozen=True, tag=Kind.MARKET_HEARTBEAT.value):
     """The stream is complete up to `time`. Written once a second, and to end an event that is still open."""
 
@@ -152,6 +158,7 @@ MarketDataRecord = (
     | IndicationChanged
     | PublicTradeAmended
     | TradingDayStarted
+    | TimeSetBack
     | MarketHeartbeat
     | InputSkipped
 )

@@ -23,6 +23,8 @@ class RejectReason(IntEnum):
     """ClOrdID(11) belongs to a live order of this participant, or to a remembered terminal or rejected one."""
     LATE_ORDER = 54
     """The request was sequenced more than `stall_timeout_ms` after the gateway received it."""
+    CLOCK_NOT_ACCEPTED = 194
+    """The gateway's clock is more than MAX_CLOCK_STEP_DAYS ahead of venue time, so orders may be overdue to expire."""
     STALE_ORDER = 15
     """The request was resent too long after it was first sent, or after a cancel on disconnect."""
     KILL_SWITCH = 65

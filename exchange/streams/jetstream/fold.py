@@ -9,11 +9,13 @@ from collections.abc import Sequence
 import msgspec
 import zstandard
 
+from exchange.records.platform import venue_time
 from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
 from exchange.streams.api import ReadRun
 from exchange.streams.jetstream.messages import Append, Attempt, Claim, LogEntry, Release, Share
 from exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 from exchange.streams.positional_rule import absorbed_count
+from exchange.streams.venue_clock import VenueClock
 
 EPOCH = Epoch(1)
 """The only epoch. Readers see only committed messages, so a leader election never removes a record."""
@@ -67,14 +69,15 @@ class Placement(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class PartitionFold(msgspec.Struct, array_like=True):
-    """The state of a partition after the message at `sequence`, which the leader stored at `stored_at`.
+    """The state of a partition after the message at `sequence`.
 
+    `clock` derives venue time from the leaders' timestamps, and `sequencing_time` is that of the last record.
     `placements` locates the records of PERMANENT_STREAMS, so that they can be read without the rest of the log.
     """
 
     partition: str
     sequence: int = 0
-    stored_at: Nanoseconds = Nanoseconds(0)
+    clock: VenueClock = msgspec.field(default_factory=VenueClock)
     end: End = End(0)
     sequencing_time: Nanoseconds = Nanoseconds(0)
     streams: dict[str, StreamFold] = {}
@@ -83,7 +86,8 @@ class PartitionFold(msgspec.Struct, array_like=True):
     def apply(self, entry: LogEntry) -> Sequence[ReadRun]:
         """Apply the next entry of the log, and return the records that it appends."""
         assert entry.sequence == self.sequence + 1, "the caller checks for missing messages"
-        self.sequence, self.stored_at = entry.sequence, entry.time
+        self.sequence = entry.sequence
+        self.clock.advance(entry.time)
         attempt = entry.attempt
         if attempt is None:
             return ()
@@ -94,8 +98,9 @@ class PartitionFold(msgspec.Struct, array_like=True):
         if not count:
             return ()
         assert isinstance(attempt, Append)
-        # A new leader's clock may be behind that of the previous one.
-        self.sequencing_time = max(self.sequencing_time, entry.time)
+        if attempt.stream == venue_time.STREAM:
+            self.clock.time = entry.time
+        self.sequencing_time = self.clock.time
         position, self.end = Position(self.end), End(self.end + count)
         if attempt.stream in PERMANENT_STREAMS:
             self.placements.append(Placement(entry.sequence, count, position, self.sequencing_time))

@@ -29,6 +29,8 @@ _INTERVAL_MESSAGES, _INTERVAL_BYTES = 1000, 8 * 1024 * 1024
 """An index entry is due after either amount. A reader folds about this much before its first record."""
 _LOG_BYTES_PER_INDEX_BYTE, _STORED_OVERHEAD_BYTES = 10, 80
 """Index entries take at most a tenth of the log. The server stores each message with its subject and a header."""
+_IDLE_S = 3600.0
+"""An idle log gets an index entry this often, so that its next record is not taken for a step of the clock."""
 log = logger()
 
 
@@ -45,8 +47,11 @@ class _IndexedPartition:
         self._shortened_at: float | None = None
         self._messages = self._bytes = self._index_bytes = 0
         """The amount of log since the last index entry, and that entry's size."""
+        self._active_at = time.monotonic()
+        self._clock_agreed = True
 
     def on_entry(self, entry: LogEntry, runs: Sequence[ReadRun]) -> None:
+        self._active_at = time.monotonic()
         if entry.is_index:
             self._messages, self._bytes, self._index_bytes = 0, 0, entry.size
             return
@@ -68,8 +73,24 @@ class _IndexedPartition:
         is_due = self._messages >= _INTERVAL_MESSAGES or self._bytes >= _INTERVAL_BYTES
         is_due = is_due and self._bytes >= self._index_bytes * _LOG_BYTES_PER_INDEX_BYTE
         # The rest of a backlog may contain another indexer's entry.
-        if not is_due or info is None or fold.sequence < info.state.last_seq:
-            return
+        if is_due and info is not None and fold.sequence >= info.state.last_seq:
+            self._append_index_entry()
+
+    def check_clock(self, now: float) -> None:
+        """Log a change in the clock's state, and have the leader stamp an idle log. `now` is in monotonic seconds."""
+        clock = self.tailer.fold.clock
+        # Only a new timestamp can show that a wrong clock has been corrected.
+        if now - self._active_at > (_IDLE_S if clock.agrees else _CHECK_S / 2) and self._connection.connected:
+            self._append_index_entry()
+        if clock.agrees != self._clock_agreed:
+            self._clock_agreed = clock.agrees
+            if clock.agrees:
+                log.info("clock agrees", partition=self.tailer.fold.partition)
+            else:
+                log.error("clock disagrees", partition=self.tailer.fold.partition, reason=clock.explain())
+
+    def _append_index_entry(self) -> None:
+        fold = self.tailer.fold
         entry = encode_index_entry(fold)
         self._messages, self._bytes, self._index_bytes = 0, 0, len(entry)
         if len(entry) + ENVELOPE_BYTES <= self._connection.max_payload:
@@ -91,7 +112,11 @@ class _IndexedPartition:
     def status(self) -> PartitionStatus:
         fold = self.tailer.fold
         levels: dict[str, int] = {level_name(SEQUENCED): fold.end, level_name(COMMITTED_1): fold.end}
-        return PartitionStatus(fold.partition, EPOCH, levels, len(fold.streams), fold.sequencing_time)
+        # The leader's timestamp cannot be ahead of this host's clock, unless one of the two clocks is wrong.
+        system_time = min(fold.clock.reading, time.time_ns()) if fold.clock.agrees else fold.clock.reading
+        return PartitionStatus(
+            fold.partition, EPOCH, levels, len(fold.streams), fold.sequencing_time, fold.clock.time, system_time
+        )
 
     def replication(self) -> ReplicationStatus:
         info = self.tailer.info
@@ -136,6 +161,7 @@ class Indexer:
             await self._prepare(tuple(self._partitions))
             for partition in self._partitions.values():
                 partition.check_end(time.monotonic())
+                partition.check_clock(time.monotonic())
 
     async def _open(self, partitions: Sequence[str]) -> None:
         """Create the logs of new partitions, and wait until each has been read to its end. Raises LogError."""

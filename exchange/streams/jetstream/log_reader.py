@@ -254,7 +254,7 @@ class LogReader:
         (entry,) = await self.fetch(fold.sequence, count=1)
         if entry.sequence != fold.sequence:
             raise await self._explain_gap(fold.sequence, entry.sequence)
-        if entry.time != fold.stored_at:
+        if entry.time != fold.clock.reading:
             raise LogError(
                 f"JetStream stream {self.name} has been replaced: message {fold.sequence} has changed; "
                 "restore it from a backup"

@@ -1,11 +1,11 @@
 """Applies `history = "remove"`: raises the floors of the logs, and later purges what is below them (decision 72)."""
 
 import asyncio
-import time
 from collections import defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import takewhile
 
 from exchange.records.partitions import COMMAND, SESSION, STATE
 from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
@@ -63,14 +63,17 @@ class Retainer:
             if self.retention.history != REMOVE:
                 continue
             try:
-                await self.apply(time.time_ns())
+                await self.apply(max((tailer.fold.clock.time for tailer in self._tailers.values()), default=0))
             except Exception as error:
                 # A problem with old history must not stop the indexing.
                 is_unexpected = not isinstance(error, LogError | ConnectionError)
                 log.warning("history not removed", reason=reason_of(error), exc_info=is_unexpected)
 
     async def apply(self, now_ns: int) -> None:
-        """Purge up to the floors of the previous pass, which every server has stored by now, and raise the floors."""
+        """Purge up to the floors of the previous pass, which every server has stored by now, and raise the floors.
+
+        `now_ns` is venue time, so that a wrong system clock removes nothing early.
+        """
         for name, floor in self._seen.items():
             if floor.fold.sequence > self._purged.get(name, 0):
                 await self._purge(self._tailers[name].log, floor)
@@ -109,7 +112,7 @@ class Retainer:
         reader = tailer.log
         current, current_at = await reader.fetch_floor(), reader.floor_sequence
         try:
-            fold = await reader.find_fold(lambda fold: fold.stored_at < cutoff and needed.is_after(fold))
+            fold = await reader.find_fold(lambda fold: _correct_time(fold, tailer) < cutoff and needed.is_after(fold))
         except HistoryRemovedError:
             return
         if fold.sequence <= current.fold.sequence:
@@ -143,6 +146,15 @@ class Retainer:
                     raise LogError(f"cannot purge JetStream stream {reader.name}: {error.description}")
 
 
+def _correct_time(fold: PartitionFold, tailer: LogTailer) -> int:
+    """Return the venue time of an earlier state, but at most that of any later permanent record.
+
+    Time is set back only at such a record, so the result never decreases along the log.
+    """
+    later = takewhile(lambda placement: placement.sequence > fold.sequence, reversed(tailer.fold.placements))
+    return min([fold.clock.time, *(placement.sequencing_time for placement in later)])
+
+
 async def _lower_cutoff(tailer: LogTailer, needed: _Needed, cutoff: int) -> int:
     """Return the time at which a partition's first needed record was stored, if that is before `cutoff`."""
     if needed.is_after(tailer.fold):
@@ -150,11 +162,11 @@ async def _lower_cutoff(tailer: LogTailer, needed: _Needed, cutoff: int) -> int:
     last = tailer.fold.sequence
     with suppress(HistoryRemovedError):
         fold = await tailer.log.find_fold(needed.is_after)
-        while fold.stored_at < cutoff:
+        while _correct_time(fold, tailer) < cutoff:
             for entry in await tailer.log.fetch_next(fold.sequence, last):
                 fold.apply(entry)
                 if not needed.is_after(fold):
-                    return min(cutoff, entry.time)
+                    return min(cutoff, _correct_time(fold, tailer))
         return cutoff
     return 0  # a replica needs records that are gone, so keep the rest
 

@@ -3,7 +3,7 @@
 import re
 from dataclasses import dataclass
 
-PERMANENT_STREAMS = frozenset({"operator", "refdata"})
+PERMANENT_STREAMS = frozenset({"operator", "refdata", "_time"})
 """The streams that processes read from position 0 at every start. Retention never removes their records."""
 
 _UNSAFE = re.compile(r"[^A-Za-z0-9_-]")

@@ -32,6 +32,7 @@ from exchange.streams.local.storage.committer import Committed
 from exchange.streams.local.storage.lineage import LogState
 from exchange.streams.local.storage.log import Log
 from exchange.streams.local.subscription import Subscription
+from exchange.streams.venue_clock import VenueClock
 from exchange.telemetry.histogram import Histogram
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDifference, SequencerStatus
@@ -106,13 +107,18 @@ class Sequencer:
         self.log = repaired
         self.log.committed = self._on_committed
         started = Nanoseconds(wall_clock())
-        min_epoch, min_position = (1, 0) if loss is None else (loss.min_epoch, first_unused_id(max(started, loss.at)))
-        self.log.begin_epochs(partitions, started, settle_level, min_epoch, min_position)
+        tables = self.log.reader.partitions.values()
+        self._unused_id = 0 if loss is None else first_unused_id(max(started, loss.at), tables)
+        self.log.begin_epochs(partitions, started, settle_level, 1 if loss is None else loss.min_epoch, self._unused_id)
         self.settle_level = settle_level
         self._committers = committers
         self._levels = range(1, len(committers) + 2)
         # Strictly later than the whole log, so that new records never reorder a merge of the old ones (decision 61).
-        self._now = Nanoseconds(max(table.sequencing_time for table in self.log.reader.partitions.values()) + 1)
+        last_time = max(self.log.reader.partitions[name].sequencing_time for name in partitions)
+        self._clock = VenueClock(Nanoseconds(last_time + 1)) if last_time else VenueClock()
+        self._clocks: dict[Appender, VenueClock] = {}
+        """Each partition's clock. It differs from `_clock` only while the partition awaits its ClockAccepted."""
+        self._clock_agreed = True
         self.peers: dict[ClientConnection, None] = {}
         self.rejected_peers = 0
         self.rejected_requests = 0
@@ -157,6 +163,7 @@ class Sequencer:
         self._readers |= {(appender.number, level): [] for level in (SEQUENCED, *self._levels)}
         self._committed_readers[appender.number] = [self._readers[appender.number, level] for level in self._levels]
         self.appenders[name] = self.by_number[appender.number] = appender
+        self._clocks[appender] = self._clock
         return appender
 
     def _report_start(self) -> None:
@@ -194,7 +201,7 @@ class Sequencer:
         table = self.log.reader.partitions[appender.name]
         first, next_id = next(
             (skipped for skipped in table.lost_ranges if End(skipped[1]) == table.end),
-            (table.end, first_unused_id(max(self.now(), loss.at))),
+            (table.end, self._unused_id),
         )
         record = epochs.RecordsLost(loss.who, loss.why, first, table.sequencing_time, next_id)
         self._append_epoch_record(appender, loss.at, encode(record), epochs.LOSS_STREAM)
@@ -264,11 +271,24 @@ class Sequencer:
         return blocks
 
     def now(self) -> Nanoseconds:
-        """Return the wall-clock time, clamped so that it never goes backwards within the log."""
-        now = self._wall_clock()
-        if now > self._now:
-            self._now = Nanoseconds(now)
-        return self._now
+        """Return venue time, in nanoseconds UTC."""
+        return self._clock.advance(self._wall_clock())
+
+    def accept_clock(self, appender: Appender) -> None:
+        """Set a partition's time to the system clock, from its next record on. That must be a ClockAccepted."""
+        self._seal(appender)
+        if self.now() != self._clock.reading:
+            self._clock = VenueClock()
+        self._clocks[appender] = self._clock
+
+    def _report_clock(self) -> None:
+        if self._clock.agrees == self._clock_agreed:
+            return
+        self._clock_agreed = self._clock.agrees
+        if self._clock_agreed:
+            log.info("clock agrees")
+        else:
+            log.error("clock disagrees", reason=self._clock.explain())
 
     def schedule_flush(self, appender: Appender) -> None:
         """Schedule a flush at the end of this iteration, and seal the block now if it is full."""
@@ -317,7 +337,7 @@ class Sequencer:
             committer.feed()
 
     def _seal(self, appender: Appender) -> None:
-        sealed = appender.seal(self.now(), self.log.synced)
+        sealed = appender.seal(self._clocks[appender].advance(self._wall_clock()), self.log.synced)
         if sealed is None:
             return
         self.log.append(sealed.block, sealed.header, sealed.runs)
@@ -473,6 +493,7 @@ class Sequencer:
             self._commit()
         self._progress_due = False  # only now, or an inline commit would schedule another update
         self._progress_updates += 1
+        self._report_clock()
         for group in self._replica_groups.values():
             lead = group.lead
             group.start_turn(self._progress_updates // _UPDATES_PER_TURN)
@@ -529,11 +550,13 @@ class Sequencer:
 
     def status(self) -> SequencerStatus:
         """Return the document for the status socket."""
+        for clock in self._clocks.values():  # an idle sequencer does not read the system clock otherwise
+            clock.advance(self._wall_clock())
         syncs = sorted(self._sync_ns)
         free_bytes, disk_error = self._check_free_space()
         return SequencerStatus(
             ready=True,
-            partitions=[_partition_status(appender) for appender in self.appenders.values()],
+            partitions=[_partition_status(appender, clock) for appender, clock in self._clocks.items()],
             appended={name: _by_tag(appender, "appended") for name, appender in self.appenders.items()},
             absorbed={name: _by_tag(appender, "absorbed") for name, appender in self.appenders.items()},
             replica_differences=[
@@ -564,7 +587,7 @@ def _reason(error: OSError) -> str:
     return f"{error.strerror} ({error.filename or 'log'})"
 
 
-def _partition_status(appender: Appender) -> PartitionStatus:
+def _partition_status(appender: Appender, clock: VenueClock) -> PartitionStatus:
     levels: dict[str, int] = {level_name(SEQUENCED): appender.sequenced}
     levels |= {level_name(level): end for level, end in enumerate(appender.committed, 1)}
     return PartitionStatus(
@@ -573,6 +596,8 @@ def _partition_status(appender: Appender) -> PartitionStatus:
         levels=levels,
         streams=len(appender.streams),
         last_append=appender.sequencing_time,
+        venue_time=clock.time,
+        system_time=clock.reading,
     )
 
 

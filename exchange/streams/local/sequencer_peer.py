@@ -9,6 +9,7 @@ from hmac import compare_digest
 from typing import cast
 
 from exchange.operating_system import is_trusted_peer
+from exchange.records.platform import venue_time
 from exchange.records.positions import Position, StreamEnd, StreamPosition
 from exchange.streams.api import (
     NEXT_TOKEN,
@@ -305,6 +306,8 @@ class Peer(asyncio.Protocol):
             if len(run.data) > sequencer.limits.record_bytes:
                 self._check_length(run.max_payload_size())
             stream = appender.streams[run.stream]
+            if stream.name == venue_time.STREAM and run.first == StreamPosition(stream.end):
+                sequencer.accept_clock(appender)
             differing_at = stream.differing_at
             gap = appender.publish(stream, self._open_streams[key], run)
             if gap is not None:

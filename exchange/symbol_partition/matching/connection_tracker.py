@@ -95,10 +95,14 @@ class ConnectionState(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=
 
 
 class GatewayState(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
-    """A gateway's current instance, and the tick count at its last heartbeat."""
+    """A gateway's current instance, the tick count at its last heartbeat, and the instance before it.
+
+    Instances are named by the gateway's clock, which may have been set back, so their order means nothing.
+    """
 
     instance_id: int
     last_heartbeat: int
+    previous_id: int | None = None
 
 
 class ConnectionTracker(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -124,6 +128,12 @@ class ConnectionTracker(msgspec.Struct, omit_defaults=True, forbid_unknown_field
         connection = self.sessions.get((participant, session))
         return self.lost_at if connection is None else max(self.lost_at, connection.canceled_at)
 
+    def set_back(self, now: int) -> None:
+        """Date no cancel later than `now`, to which venue time was set back, or every resent order would be stale."""
+        self.lost_at = min(self.lost_at, now)
+        for connection in self.sessions.values():
+            connection.canceled_at = min(connection.canceled_at, now)
+
     def on_epoch_began(self) -> None:
         """Restart all grace periods and gateway timeouts."""
         self.ticks_before_epoch = self.ticks
@@ -133,10 +143,10 @@ class ConnectionTracker(msgspec.Struct, omit_defaults=True, forbid_unknown_field
         gateway = self.gateways.get(name)
         if gateway is None:
             gateway = self.gateways[name] = GatewayState(instance_id, self.ticks)
-        elif instance_id >= gateway.instance_id:
+        elif instance_id != gateway.previous_id:
             gateway.last_heartbeat = self.ticks
-            if instance_id > gateway.instance_id:
-                gateway.instance_id = instance_id
+            if instance_id != gateway.instance_id:
+                gateway.previous_id, gateway.instance_id = gateway.instance_id, instance_id
                 for connection in self.sessions.values():
                     self._disconnect_if_gateway_restarted(connection)
 
@@ -149,7 +159,7 @@ class ConnectionTracker(msgspec.Struct, omit_defaults=True, forbid_unknown_field
 
     def _disconnect_if_gateway_restarted(self, connection: ConnectionState) -> None:
         gateway = self.gateways.get(connection.gateway)
-        if gateway is not None and connection.instance_id < gateway.instance_id and connection.disconnected_at is None:
+        if gateway is not None and connection.instance_id != gateway.instance_id and connection.disconnected_at is None:
             connection.disconnected_at = self.ticks
 
     def on_disconnected(self, participant: str, session: str, record: SessionDisconnected) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from exchange.decoding.snapshot import Part
 from exchange.records.clearing.credit import BUDGETS, CREDIT
 from exchange.records.codec import encode, try_decode
-from exchange.records.platform import epochs, projection
+from exchange.records.platform import epochs, projection, venue_time
 from exchange.records.record import Destination, Outputs
 from exchange.records.trading import (
     clock,
@@ -69,7 +69,7 @@ VERSION = 5
 
 _IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, BUDGETS, market_data.STREAM, "streams")
 _ORDER_STREAMS = "orders/"
-_STREAMS_WITH_DEADLINES = (reference_data.STREAM, operator_commands.STREAM)
+_STREAMS_WITH_DEADLINES = (reference_data.STREAM, operator_commands.STREAM, venue_time.STREAM)
 """Their records can change the day end, the schedule or an auction's time limit."""
 
 
@@ -236,6 +236,11 @@ class Matcher:
                 self._operator.on_command(command)
             else:
                 self._tape.write_input_rejected(stream)
+        elif stream == venue_time.STREAM:
+            if step := venue_time.measure_step_back(payload, now):
+                self._market.day.set_back(now)
+                self._market.connections.set_back(now)
+                self._phases.set_back(step)
         elif stream == epochs.STREAM:
             if isinstance(try_decode(epochs.decode_epoch_record, payload), epochs.EpochBegan):
                 self._market.connections.on_epoch_began()

@@ -14,6 +14,7 @@ from exchange.market_data.decoder import MarketDataDecoder
 from exchange.market_data.state import STATE_PART, decode_state
 from exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle, TradeSummary
 from exchange.records.codec import MAX_INT, encode
+from exchange.records.platform.venue_time import ClockAccepted
 from exchange.records.trading.heartbeat import MatcherHeartbeat
 from exchange.records.trading.market_data import PublicTrade
 from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
@@ -184,7 +185,9 @@ def test_previous_close_is_the_last_trade_of_the_last_day_that_has_one(has_calen
 def test_trade_belongs_to_its_day_although_the_next_heartbeat_overtakes_it() -> None:
     venue = Venue()
     venue.trade(100)
-    venue.unread += venue.decode("heartbeat", encode(MatcherHeartbeat(1, venue.now + DAY_NS)))
+    venue.time_offset += DAY_NS
+    venue.unread += venue.decode("heartbeat", encode(MatcherHeartbeat(1, venue.now)))
+    venue.time_offset -= DAY_NS
     late = venue.trade(101)
     assert (venue.closes(), venue.day()) == ((101, None), None)
     venue.time_offset += DAY_NS
@@ -197,7 +200,8 @@ def test_days_end_as_usual_after_time_is_set_back() -> None:
     venue = Venue()
     venue.wait(0)
     venue.wait(5 * DAY_NS)
-    venue.wait(-5 * DAY_NS)
+    previous_time, venue.time_offset = venue.now, 0
+    venue.put("_time", ClockAccepted(previous_time, "jane", ""))
     venue.trade(100)
     assert venue.day() == (100, 100, 100, 100, 1, 1)
     venue.wait(DAY_NS)
@@ -286,3 +290,20 @@ def test_summary_equals_that_of_the_trades_that_stand(
                 if symbol == "ALFA":
                     last_price = venue.matcher.instruments[symbol].last_trade_price
                     assert last_price == (100 * standing[-1].price if standing else None)
+
+
+def test_trading_day_and_candles_return_from_a_false_future() -> None:
+    venue = Venue()
+    venue.trade(100)
+    venue.wait(5 * DAY_NS)
+    venue.trade(101)
+    previous_time, venue.time_offset = venue.now, 0
+    venue.put("_time", ClockAccepted(previous_time, "jane", ""))
+    venue.trade(102)
+    venue.restart()
+    summary = venue.state.instruments["ALFA"].summary
+    assert [(candle.open, candle.close) for candle in summary.candles[3_600]] == [(100, 102)]
+    venue.wait(DAY_NS)
+    venue.restart()
+    summary = venue.state.instruments["ALFA"].summary
+    assert (summary.statistics, summary.previous_close.price) == (None, 102)

@@ -110,3 +110,17 @@ def test_date_numbers_follow_the_gregorian_calendar() -> None:
     for day in range(-10, 50_000):
         expected = date(1970, 1, 1) + timedelta(day)
         assert to_date_number(day) == expected.year * 10_000 + expected.month * 100 + expected.day
+
+
+def test_change_in_a_false_future_applies_from_the_time_that_was_set_back() -> None:
+    calendar, day = TradingCalendar(), TradingDay(None, None)
+    for record, now in (
+        (CalendarSet(22 * 3600, ZoneOffsets("UTC", 0), True), 0),
+        (CalendarSet(17 * 3600, ZoneOffsets("UTC", 0), False), 5 * DAY),
+    ):
+        calendar.apply(record, now)
+        day.set(record, now)
+    calendar.set_back(DAY + HOUR)
+    day.set_back(DAY + HOUR)
+    assert (day.find_date(DAY + HOUR), day.next_end) == (19700102, DAY + 17 * HOUR)
+    assert calendar.find_span(1) == (22 * HOUR, DAY + 17 * HOUR)

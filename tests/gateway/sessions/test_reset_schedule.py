@@ -96,3 +96,12 @@ def test_missing_time_zone_data_error_names_the_package(monkeypatch: pytest.Monk
             ResetSchedule.parse("daily 17:00 Europe/Vaduz")
     finally:
         zoneinfo.reset_tzpath()
+
+
+def test_reset_in_a_false_future_does_not_hide_the_following_ones() -> None:
+    resets = ScheduledResets()
+    resets.set("daily 17:00 UTC", seconds("2026-01-05 09:00:00"))
+    applied = resets.last(seconds("2026-01-08 18:00:00"))
+    resets.set_back(seconds("2026-01-05 18:00:00"), 3 * _A_DAY)
+    is_due = [resets.last(seconds(now)) > applied for now in ("2026-01-06 16:59:59", "2026-01-06 17:00:00")]
+    assert is_due == [False, True]

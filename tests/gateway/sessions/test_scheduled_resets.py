@@ -182,3 +182,19 @@ async def test_reset_notice_is_sent_once_if_configured(monkeypatch: pytest.Monke
         running.gateway.announce_resets()
         assert await acme.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=3|52=T|112=A|"]
         assert await bolt.heartbeat("A") == ["35=0|49=ORDINAL|56=BOLT-1|34=2|52=T|112=A|"]
+
+
+@on_uvloop
+async def test_clock_that_the_venue_does_not_follow_causes_no_reset(days: Days) -> None:
+    async with venue() as running:
+        await set_schedule(running)
+        acme = await running.logged_on()
+        await tick(running, 1)
+        await acme.order("A1", "buy 10 ALFA 9.90")  # its report follows the tick's heartbeat
+        await acme.frames(1)
+        days.passed = 365
+        running.gateway.reset_sessions()
+        assert values(await acme.heartbeat("still here"), 58) == []
+        days.passed = 1
+        running.gateway.reset_sessions()
+        assert await acme.frames(1) == [RESET.format("ACME-1", 4)]

@@ -27,8 +27,8 @@ def test_permissions_follow_from_roles() -> None:
         ),
         Access("matcher-a", "state", ("matcher/sym-1/*", "matcher/sym-2/*"), ("matcher/sym-1/a", "matcher/sym-2/a")),
         Access("matcher-a", "sym-2", ("*",), ("budgets", "heartbeat", "tape")),
-        Access("gateway-1", "sym-1", ("operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
-        Access("gateway-1", "sym-2", ("operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
+        Access("gateway-1", "sym-1", ("_time", "operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
+        Access("gateway-1", "sym-2", ("_time", "operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
         Access("gateway-1", "user-1", ("*",), ()),
         Access("gateway-1", "user-2", ("*",), ()),
         Access("gateway-1", "session", ("*",), ("*",)),
@@ -67,7 +67,7 @@ def test_only_matchers_write_the_tape_and_no_gateway_reads_it() -> None:
 
 def test_the_operator_writes_reference_data_and_commands_and_the_observer_nothing() -> None:
     assert [row for row in access_table(demo_venue()) if row.process in ("operator", "observer")] == [
-        Access(process, partition, ("*",), writes if process == "operator" else ())
+        Access(process, partition, ("*",), ("_time", *writes) if process == "operator" else ())
         for partition, writes in (
             ("sym-1", ("moved-orders", "operator", "refdata")), ("sym-2", ("moved-orders", "operator", "refdata")),
             ("user-1", ()), ("user-2", ()),

@@ -254,7 +254,7 @@ async def test_order_is_traced_although_older_reports_are_gone(
     read = LocalHistory.stream_records
 
     def read_retained(history: LocalHistory, partition: str, stream: str, first: int = 0) -> object:
-        if (partition, first) == ("user-1", 0):
+        if (partition, stream, first) == ("user-1", "sym-1/ACME", 0):
             raise error
         return read(history, partition, stream, first)
 

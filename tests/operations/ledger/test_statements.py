@@ -13,6 +13,7 @@ from exchange.clearing.service.errors import HistoryUnavailableError, NotFoundEr
 from exchange.hosting.history import open_local_history
 from exchange.records.clearing.operations import DefineAsset, Deposit, PlaceHold, Submission
 from exchange.records.clearing.trades import TradeBusted
+from exchange.records.platform.venue_time import ClockAccepted
 from exchange.records.trading.reference_data import LimitSet
 from operations.ledger.statements import write_statement
 from tests.exchange.clearing.partition import TRADE
@@ -36,7 +37,8 @@ def read_statement(
 
 @pytest.fixture
 async def venue(tmp_path: Path) -> AsyncIterator[LedgerVenue]:
-    async with funded_venue(tmp_path, segment_bytes=3 * 1024 * 1024) as running:
+    start_time = int(datetime(2099, 12, 30, tzinfo=UTC).timestamp()) * 10**9
+    async with funded_venue(tmp_path, start_time, segment_bytes=3 * 1024 * 1024) as running:
         await running.checkpoint()
         set_day(running, 2, -1)
         await running.submit(DefineAsset("BTC", 8), Deposit("alice", "BTC", str(2**70)))
@@ -131,3 +133,23 @@ async def test_only_a_day_with_removed_history_fails(venue: LedgerVenue) -> None
     assert read_statement(venue, 3, "alice")[0][-1] == "alice,USD,closing,,199.99,0.00"
     with pytest.raises(HistoryUnavailableError, match="the history of 2100-01-02 has been removed"):
         read_statement(venue, 2, "bob")
+
+
+async def test_transactions_of_a_false_future_belong_to_the_day_on_which_time_was_set_back(venue: LedgerVenue) -> None:
+    set_day(venue, 5)
+    await venue.service.submit(transfers(1))
+    await venue.checkpoint()
+    previous_time = venue.wall_time
+    set_day(venue, 2, 10**9)
+    await venue.publish("_time", ClockAccepted(previous_time, "ada", ""))
+    await venue.service.submit(transfers(2))
+    rows = [
+        "bob,USD,opening,,0.00,0.00",
+        "bob,USD,entry,0.01,0.01,0.00,7,2100-01-05T00:00:00.000000Z,transfer,1",
+        "bob,USD,entry,0.02,0.03,0.00,9,2100-01-02T00:00:01.000000Z,transfer,2",
+        "bob,USD,closing,,0.03,0.00",
+    ]
+    assert read_statement(venue, 2, "bob") == (rows, False)
+    set_day(venue, 6)
+    await venue.service.submit(transfers(3))
+    assert read_statement(venue, 5, "bob") == (["bob,USD,opening,,0.03,0.00", "bob,USD,closing,,0.03,0.00"], True)

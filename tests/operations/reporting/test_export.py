@@ -10,6 +10,7 @@ import pytest
 from pyarrow import parquet
 
 from exchange.hosting.history import open_local_history
+from exchange.records.platform.venue_time import ClockAccepted
 from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidOrder,
@@ -278,3 +279,24 @@ async def test_an_unwritable_directory_is_reported(market: Market) -> None:
     async with market.running():
         market.out.touch()
     assert await market.run("export") == (1, "", f"export to {market.out} failed: File exists\n")
+
+
+async def test_rows_of_a_false_future_belong_to_the_day_on_which_time_was_set_back(market: Market) -> None:
+    async with market.running():
+        await market.order("ACME-1", "before", "BUY 1 ALFA 990")
+        await market.tick("2030-01-03T10:00:00")
+        for number in range(9):
+            await market.order("ACME-1", f"ahead{number}", "BUY 1 GAMA 3", TimeInForce.IMMEDIATE_OR_CANCEL)
+        accepted = ClockAccepted(market.now, "ada", "")
+        market.set_time("2030-01-01T11:00:00")
+        for partition in ("sym-1", "sym-2"):
+            await market.send(partition, "_time", accepted)
+    async with market.running():
+        await market.order("ACME-1", "after", "BUY 1 ALFA 990")
+        await market.tick("2030-01-01T22:00:00")
+        await market.tick("2030-01-03T10:00:00")
+        await market.order("ACME-1", "later", "BUY 1 ALFA 990")
+    ahead = [f"{event} ahead{number}" for number in range(9) for event in ("ACCEPTED", "CANCELED")]
+    first_day = ["ACCEPTED before", "EXPIRED before", *ahead, "ACCEPTED after", "EXPIRED after"]
+    for day, rows in (("2030-01-01", first_day), ("2030-01-02", []), ("2030-01-03", ["ACCEPTED later"])):
+        assert read_rows(await market.report("export", "--day", day), "event", "cl_ord_id") == rows

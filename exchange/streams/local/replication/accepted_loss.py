@@ -5,12 +5,15 @@ appended as a record (architecture, epochs).
 """
 
 import json
+from collections.abc import Iterable
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from exchange.records.positions import Nanoseconds
 from exchange.streams.local.storage.committer import write_file
 from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.log_table import PartitionTable
+from exchange.streams.venue_clock import TOLERANCE_NS
 
 _NAME = "loss-accepted.json"
 
@@ -29,13 +32,15 @@ class AcceptedLoss:
         return self.at // 1_000_000_000
 
 
-def first_unused_id(now: int) -> int:
+def first_unused_id(now: int, survivors: Iterable[PartitionTable] = ()) -> int:
     """Return a position or transaction id above all that a lost log has used by `now` (nanoseconds UTC).
 
     It is the time in microseconds, since no partition sustains a million records a second. JavaScript represents it
-    exactly until the year 2255 (decision 85).
+    exactly until the year 2255 (decision 85). A surviving partition is ahead of that time if an earlier loss was
+    accepted with a wrong clock. The microseconds are then counted from its end.
     """
-    return now // 1000
+    ahead = [table for table in survivors if table.end * 1000 > now + TOLERANCE_NS]
+    return max([now // 1000, *(table.end + (now - table.sequencing_time) // 1000 for table in ahead)])
 
 
 def save_accepted_loss(data_dir: Path, loss: AcceptedLoss, disk: Disk = DISK) -> None:

@@ -20,21 +20,21 @@ log = logger()
 
 
 class Retainer:
-    """The retention task. `committed` returns the log offset that every committer has synced."""
+    """The retention task. `committed` returns the log offset that every committer has synced, and `now` venue time."""
 
     def __init__(
         self,
         source: Log,
         retention: Retention,
         committed: Callable[[], int],
-        wall_clock: Callable[[], int],
+        now: Callable[[], int],
         poll_s: float = POLL_S,
     ) -> None:
         self._poll_s = poll_s
         self._log = source
         self.retention = retention
         self._committed = committed
-        self._wall_clock = wall_clock
+        self._now = now
         self._processed = 0
         self._free_point = 0
         self._loop = asyncio.get_running_loop()
@@ -73,11 +73,13 @@ class Retainer:
             self._processed += 1
 
     def _is_next_expired(self) -> bool:
-        reader = self._log.reader
-        if self._processed + 1 >= len(reader.segments):
-            return False
-        newest = last_time(reader.disk, reader.segments[self._processed])
-        return newest is not None and newest <= self._wall_clock() - self.retention.age_s * _SECOND_NS
+        reader, now = self._log.reader, self._now()
+        for index in range(self._processed, len(reader.segments) - 1):
+            newest = last_time(reader.disk, reader.segments[index])
+            # A segment that ends in the future was written before venue time was set back. It expires with the next.
+            if newest is None or newest <= now:
+                return newest is not None and newest <= now - self.retention.age_s * _SECOND_NS
+        return False
 
     def _retain(self, segment: Segment, journals: Mapping[int, int], done: asyncio.Future[bool]) -> None:
         """Archive one segment. Runs on the worker thread."""

@@ -5,6 +5,7 @@ Checks follow the declaration order of `RejectReason`: if several fail, the firs
 
 from msgspec import structs
 
+from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.order_entry import (
     CancelOrder,
@@ -165,6 +166,8 @@ class OrderHandler:
         limit = self._market.stall_timeout_ns
         if delay > limit:
             return Reject(RejectReason.LATE_ORDER, f"delay {delay // MILLISECOND} ms, limit {limit // MILLISECOND} ms")
+        if delay < -MAX_CLOCK_STEP_NS:
+            return Reject(RejectReason.CLOCK_NOT_ACCEPTED)
         if stale:
             return Reject(RejectReason.STALE_ORDER)
         if self._market.kill_switches and not is_cancel and (switch := self._market.find_kill_switch(source)):

@@ -35,6 +35,14 @@ class PhaseHandler:
         if market.scheduled_phase is not previous:
             self._enter_scheduled_phase()
 
+    def set_back(self, step: int) -> None:
+        """Follow venue time back by `step` nanoseconds. Auctions keep the time that they had left."""
+        for instrument in self._market.instruments.values():
+            if instrument.auction is not None and instrument.auction.end is not None:
+                instrument.auction.end = max(self._tape.now, instrument.auction.end - step)
+        if self._market.schedule is not None:
+            self.on_schedule(self._market.schedule[0])
+
     def on_command(self, command: PhaseSet, named: Instrument | None) -> None:
         """Apply or reject a command. `named` is its instrument, or None if it is for all."""
         self.apply_deadlines()

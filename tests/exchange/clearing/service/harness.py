@@ -134,9 +134,10 @@ class LedgerVenue:
 
 
 @asynccontextmanager
-async def funded_venue(directory: Path, **limits: int) -> AsyncIterator[LedgerVenue]:
+async def funded_venue(directory: Path, start_time: int = START_TIME, **limits: int) -> AsyncIterator[LedgerVenue]:
     """Run a venue after four transactions, in which alice has 100.00 USD and bob has nothing."""
     venue = LedgerVenue(directory, StreamLimits(**{"inline_sync_bytes": 1, "level_interval_ms": 1} | limits))
+    venue.wall_time = start_time
     try:
         await venue.start_sequencer()
         await venue.start_transactor()

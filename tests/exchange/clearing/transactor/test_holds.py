@@ -12,6 +12,7 @@ from exchange.records.clearing.transactions import (
     Entry,
     ExpireHold,
 )
+from exchange.records.platform.venue_time import ClockAccepted
 from tests.exchange.clearing.partition import SECOND, funded
 
 
@@ -78,3 +79,15 @@ def test_quarantined_tick_leaves_expiry_to_the_next() -> None:
     partition.submit(hold("h", 1, 1))
     partition.now += SECOND
     assert (partition.put("clock", b"", quarantined=True), len(partition.tick())) == ([], 1)
+
+
+def test_no_hold_outlasts_its_timeout_after_time_is_set_back() -> None:
+    partition = funded(A=100, B=0)
+    start = partition.now
+    partition.submit(Chain((hold("before", 1, 7200), hold("never", 1))))
+    partition.tick(3600)
+    partition.submit(hold("ahead", 1, 60))
+    previous_time, partition.now = partition.now, start + 10 * SECOND
+    assert partition.put("_time", ClockAccepted(previous_time, "ada", ""))[0].status is Status.OK
+    expired = [[each.operation.hold for each in partition.tick(seconds)] for seconds in (59, 1, 7129, 1, 10**6)]
+    assert expired == [[], ["ahead"], [], ["before"], []]

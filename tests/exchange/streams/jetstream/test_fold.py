@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from exchange.records.platform import decoder_commands
+from exchange.records.platform import decoder_commands, venue_time
 from exchange.records.trading import operator_commands, reference_data
 from exchange.streams.jetstream.fold import PartitionFold, decode_index_entry, encode_index_entry
 from exchange.streams.jetstream.log_reader import parse_time
@@ -85,6 +85,49 @@ def test_sequencing_time_does_not_go_back_with_a_new_leader() -> None:
     assert [run.sequencing_time for entry in entries for run in fold.apply(entry)] == [50, 50, 60]
 
 
+def fold_times(*seconds: float, accepted_at: int | None = None) -> list[float]:
+    """Return the sequencing times for the leader's timestamps. Before each, the fold resumes from an index entry."""
+    fold, times = PartitionFold("sym-1"), []
+    for index, second in enumerate(seconds):
+        fold = decode_index_entry(encode_index_entry(fold))
+        stream = venue_time.STREAM if index == accepted_at else "clock"
+        (run,) = fold.apply(LogEntry(index + 1, int(second * 1e9), 0, append(stream, fold.end_of(stream), "a")))
+        times.append(run.sequencing_time / 1e9)
+    return times
+
+
+WEEK, YEAR = 7 * 86_400, 365 * 86_400
+
+
+@pytest.mark.parametrize(
+    ("timestamps", "accepted_at", "times"),
+    [
+        pytest.param((1, 2, YEAR + 3, YEAR + 4, YEAR + 5, 6), None, [1, 2, 2, 3, 4, 6], id="a year ahead"),
+        pytest.param((1, YEAR, 3, YEAR + 2, 5), None, [1, 1, 3, 3, 5], id="one leader of two a year ahead"),
+        pytest.param((YEAR, 1, 2, YEAR + 3), None, [YEAR, YEAR, YEAR + 0.9, YEAR + 3], id="a year behind"),
+        pytest.param((1, WEEK + 1, 2 * WEEK + 2), None, [1, WEEK + 1, WEEK + 1], id="the limit"),
+        pytest.param((1, YEAR, YEAR + 1, YEAR + 2), 2, [1, 1, YEAR + 1, YEAR + 2], id="accepted forwards"),
+        pytest.param((601, 2, 3, 4, 5, 6), 4, [601, 601, 601.9, 602.8, 5, 6], id="accepted backwards"),
+        pytest.param((30, 20, 25, 35, 36), None, [30, 30, 34.5, 35, 36], id="a small step back is absorbed"),
+        pytest.param((601, 2, 599, 600), None, [601, 601, 601, 601.9], id="a correction is not elapsed time"),
+    ],
+)
+def test_sequencing_time_survives_a_wrong_clock(
+    timestamps: tuple[int, ...], accepted_at: int | None, times: list[float]
+) -> None:
+    assert fold_times(*timestamps, accepted_at=accepted_at) == times
+
+
+def test_only_an_appended_record_accepts_the_clock() -> None:
+    fold = PartitionFold("sym-1")
+    fold.apply(LogEntry(1, 10**12, 0, append(venue_time.STREAM, 0, "a")))
+    fold.apply(LogEntry(2, 10**9, 0, append(venue_time.STREAM, 0, "a")))
+    assert fold.clock.explain() == (
+        "venue time 1970-01-01T00:16:40Z is 0:16:39 ahead of the system clock, 1970-01-01T00:00:01Z; correct the "
+        "system clock or, if it is right, run: ordinal admin CONFIG accept-clock --why TEXT"
+    )
+
+
 STREAMS = st.sampled_from(["tape", "refdata"])
 ATTEMPTS = st.one_of(
     st.builds(
@@ -149,4 +192,9 @@ def test_names_cannot_add_tokens_or_wildcards_to_a_subject() -> None:
 
 
 def test_streams_that_are_read_from_the_start_are_permanent() -> None:
-    assert {reference_data.STREAM, operator_commands.STREAM, decoder_commands.STREAM} == PERMANENT_STREAMS
+    assert {
+        reference_data.STREAM,
+        operator_commands.STREAM,
+        decoder_commands.STREAM,
+        venue_time.STREAM,
+    } == PERMANENT_STREAMS

@@ -67,3 +67,13 @@ async def test_partition_added_later_does_not_reuse_positions_either(data: Path)
     async with sequencer(data) as running:
         await running.begin(("sym-2", "user-1"), AccessTable(ACCESS))
         assert (running.appenders["sym-2"].end, running.appenders["user-1"].end) == (NEXT, 0)
+
+
+async def test_positions_stay_unused_after_a_loss_that_was_accepted_with_a_wrong_clock(tmp_path: Path) -> None:
+    year = 365 * 86_400 * 10**6
+    async with sequencer(tmp_path, wall_clock=lambda: NEXT * 1000), client(tmp_path, "writer") as writer:
+        await publish(writer, b"A")
+    await start_after_loss(tmp_path, NEXT + year, StreamLimits(), b"B")
+    await start_after_loss(tmp_path, NEXT + 5_000_000, StreamLimits(), b"C")
+    positions = [it.position for it in open_local_history(tmp_path).stream_records("sym-1", "tape")]
+    assert positions == [1, NEXT + year, NEXT + year + 5_000_000]

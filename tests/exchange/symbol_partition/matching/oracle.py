@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from decimal import Decimal
+from itertools import groupby
 from typing import Any
 
 from msgspec import structs
@@ -142,6 +143,8 @@ class SlowConnection:
     position: int
     connected_at: int
     record: SessionConnected
+    heartbeats: int
+    """The number of gateway heartbeats up to the connect."""
     disconnected_at: int | None = None
     is_over: bool = False
 
@@ -675,7 +678,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
     # Cancel on disconnect
 
     def on_gateway_alive(self, gateway: str, instance_id: int) -> None:
-        if all(instance_id >= former for name, former, _ in self.heartbeats if name == gateway):
+        instances = [each for each, _ in groupby(each for name, each, _ in self.heartbeats if name == gateway)]
+        if instances[-2:-1] != [instance_id]:
             self.heartbeats.append((gateway, instance_id, self.ticks))
 
     def latest(self, participant: str, session: str) -> SlowConnection | None:
@@ -698,7 +702,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             case SessionConnected():
                 self.on_gateway_alive(record.gateway, record.instance_id)
                 if record.fencing_token > max(fencing_token, canceled_for):
-                    self.connections.append(SlowConnection(participant, session, self.position, self.ticks, record))
+                    self.connections.append(
+                        SlowConnection(participant, session, self.position, self.ticks, record, len(self.heartbeats))
+                    )
             case SessionDisconnected() if latest is not None and record.fencing_token == fencing_token:
                 if not record.cancels:
                     latest.is_over = True
@@ -712,10 +718,11 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
     def disconnected_since(self, connection: SlowConnection) -> int | None:
         """Return the tick count at which the session disconnected or its gateway failed, or None."""
         gateway, instance_id = connection.record.gateway, connection.record.instance_id
+        before = [each for each in self.heartbeats[: connection.heartbeats] if each[0] == gateway]
         since = [
             max(ticks, connection.connected_at)
-            for name, other, ticks in self.heartbeats
-            if name == gateway and other > instance_id
+            for name, other, ticks in [before[-1], *self.heartbeats[connection.heartbeats :]]
+            if name == gateway and other != instance_id
         ]
         since += [] if connection.disconnected_at is None else [connection.disconnected_at]
         if since:

@@ -127,6 +127,15 @@ def test_gateway_restart_disconnects_its_sessions() -> None:
     assert partition.ticks_until_canceled(GATEWAY_TIMEOUT_TICKS) is None
 
 
+def test_gateway_that_restarts_with_an_earlier_clock_keeps_its_new_sessions() -> None:
+    partition = ConnectedPartition(instance_id=9)
+    partition.connect(2, instance_id=5)
+    for _ in range(3):
+        partition.send_heartbeat(9)  # the replaced instance
+        partition.send_heartbeat(5)
+        assert partition.ticks_until_canceled(GATEWAY_TIMEOUT_TICKS) is None
+
+
 def test_new_epoch_restarts_timeout_and_grace_period() -> None:
     partition = ConnectedPartition()
     partition.ticks_until_canceled(GATEWAY_TIMEOUT_TICKS + GRACE)

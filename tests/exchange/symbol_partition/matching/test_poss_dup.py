@@ -6,6 +6,7 @@ import pytest
 from msgspec import structs
 
 from exchange.records.platform.epochs import RecordsLost
+from exchange.records.platform.venue_time import ClockAccepted
 from exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
 from exchange.records.trading.order_entry import (
     InvalidOrder,
@@ -184,3 +185,14 @@ def test_accepted_loss_halts_cancels_and_makes_earlier_orders_stale() -> None:
         RejectReason.STALE_ORDER
     ]
     assert outcomes(partition.resend(partition.make_order("A2"), partition.now - lost_at - 1)) == ["OrderAccepted"]
+
+
+def test_cancel_while_time_was_ahead_does_not_make_later_orders_stale() -> None:
+    partition = ResendPartition()
+    partition.time_offset = 600 * SECOND
+    partition.put("operator", RecordsLost("ada", "it burnt", 0, 0, 0))
+    partition.resume()
+    previous_time, partition.time_offset = partition.now, 0
+    partition.put("_time", ClockAccepted(previous_time, "ada", ""))
+    partition.time_offset = SECOND
+    assert outcomes(partition.resend(partition.make_order("A2"))) == ["OrderAccepted"]

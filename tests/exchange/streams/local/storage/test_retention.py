@@ -9,6 +9,7 @@ import pytest
 
 from exchange.records.positions import Position
 from exchange.records.record import Record
+from exchange.streams.access import Access
 from exchange.streams.api import HistoryRemovedError
 from exchange.streams.levels import COMMITTED_1
 from exchange.streams.limits import StreamLimits
@@ -163,3 +164,24 @@ async def test_a_read_of_named_streams_does_not_touch_earlier_blocks_of_the_segm
     segment.path.unlink()
     streams = frozenset([partition.stream("tape").number])
     assert len(list(log.blocks_of_streams(partition.number, streams, partition.end - 5))) == 5
+
+
+async def test_segments_of_a_false_future_expire_with_the_next_one(tmp_path: Path) -> None:
+    day, access = 86_400 * 10**9, (Access("writer", "sym-1", ("*",), ("*",)),)
+    now = 5 * day
+    async with (
+        sequencer(tmp_path, StreamLimits(segment_blocks=2), access=access, wall_clock=lambda: now) as running,
+        client(tmp_path, "writer") as writer,
+    ):
+        for stream in ("tape", "_time"):
+            publication = writer.publication("sym-1", stream, None, from_end=True)
+            await publication.wait_open()
+            now = 5 * day if stream == "tape" else day
+            for _ in range(6):
+                publication.stage([b"x"])
+                await publication.wait_settled()
+        now = 2 * day
+        retainer = Retainer(running.log, Retention(ARCHIVE, 3600), lambda: running.committed, running.now, 0.001)
+        running_retainer = asyncio.ensure_future(retainer.run())
+        await until(lambda: retainer.status().segments == len(running.log.reader.segments) - 1)
+        running_retainer.cancel()

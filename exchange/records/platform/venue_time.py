@@ -1,0 +1,43 @@
+"""The record with which the operator sets venue time to the system clock, and the limit that requires it (decision 94).
+
+Venue time is the sequencing time that a partition would assign now. Times are in nanoseconds UTC.
+"""
+
+from collections.abc import Callable
+
+import msgspec
+
+from exchange.records.codec import Payload, try_decode
+from exchange.records.kinds import Kind
+
+STREAM = "_time"
+"""The stream of ClockAccepted in every partition. Retention never removes it. No CompID has such a name."""
+
+MAX_CLOCK_STEP_DAYS = 7
+"""The longest forward step of the system clock that venue time follows without a ClockAccepted."""
+MAX_CLOCK_STEP_NS = MAX_CLOCK_STEP_DAYS * 86_400 * 1_000_000_000
+
+
+class ClockAccepted(Payload, frozen=True, tag=Kind.CLOCK_ACCEPTED.value):
+    """Declares the system clock correct. The record is sequenced at that clock's time, however far away that is.
+
+    Sequencing time can decrease only at this record. `previous_time` is venue time just before it.
+    """
+
+    previous_time: int
+    who: str
+    why: str
+
+
+_decode: Callable[[bytes], ClockAccepted] = msgspec.msgpack.Decoder(ClockAccepted).decode
+
+
+def decode_clock_accepted(payload: bytes) -> ClockAccepted:
+    """Decode a record of the stream. Raises one of DECODE_ERRORS if it is malformed."""
+    return _decode(payload)
+
+
+def measure_step_back(payload: bytes, now: int) -> int:
+    """Return the nanoseconds by which a record sequenced at `now` set venue time back, or 0 if it did not."""
+    record = try_decode(decode_clock_accepted, payload)
+    return 0 if record is None else max(0, record.previous_time - now)
