@@ -273,6 +273,7 @@ class DropCopyHandler(SessionHandler):
                 for writer in writers:
                     writer.stage([request.payload], Nanoseconds(instant().wall))
                 self._session.in_flight += 1  # count it only now: an unpublished request gets no response
+                self._session.charge_if_queued(1)
                 drop_copy.on_status_request(request.key, request.participant)
                 if not self._owned.live:
                     self._owned.catch_up()

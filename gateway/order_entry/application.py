@@ -162,7 +162,8 @@ class OrderEntryHandler(SessionHandler):
         entry, sequenced = self._session.entry, self.orders.sequenced
         convert, home = self._application.converter.convert, entry.home_partition
         defaults = list_default_fields(entry.options)
-        is_unrestricted = self._throttle is None and not self._gate.closed_partitions(now.monotonic)
+        is_stalled = bool(self._gate.closed_partitions(now.monotonic))
+        is_unrestricted = self._throttle is None and not is_stalled
         staged: dict[str, tuple[ApplicationMessage, list[bytes]]] = {}
         for message in messages:
             if sequenced and message.msg_seq_num in sequenced:
@@ -188,6 +189,8 @@ class OrderEntryHandler(SessionHandler):
                     staged[partition] = message, [payload]
         for partition, (first, payloads) in staged.items():
             self._publish(partition, first, payloads, now)
+        if not is_stalled:  # the queue of a stalled partition must not slow the orders for the others
+            self._session.charge_if_queued(len(messages))
         self._session.check_in_flight()
 
     def _admit(self, message: ApplicationMessage, now: Instant) -> RoutedRequest | SessionReject:

@@ -11,7 +11,7 @@ from gateway.fix.reject_reasons import Reason
 from gateway.messages.gateway_rejects import GatewayRejectReason
 from gateway.sessions.handler import ConnectionEnd
 from gateway.sessions.owned_session import OwnedSession
-from gateway.transport.allowance import REJECT_COST
+from gateway.transport.allowance import QUEUED_COST, QUEUED_REQUESTS, REJECT_COST
 from gateway.transport.fix_connection import FixConnection
 
 
@@ -88,6 +88,11 @@ class SessionContext:
         """Record that one in-flight request has been answered."""
         if self.in_flight:
             self.in_flight -= 1
+
+    def charge_if_queued(self, requests: int) -> None:
+        """Charge the allowance for new requests that wait behind many others of this session."""
+        if self.in_flight > QUEUED_REQUESTS and self.connection is not None:
+            self.connection.charge(requests * QUEUED_COST)
 
     def on_reject(self, reason: RejectReason) -> None:
         """Count a reject by the matcher. A participant that ignores THROTTLED rejects is read more slowly."""
