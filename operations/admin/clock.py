@@ -25,9 +25,10 @@ async def accept_clock(venue: Venue, data_dir: Path, attribution: Attribution) -
     Raises UnreachableError if the venue is not running, UsageError if it has other partitions than the config, and
     CheckFailedError if a record is not confirmed. The command can then be repeated.
     """
-    if all(clock.agrees for clock in (await _fetch_clocks(venue, data_dir)).values()):
+    worst = max((await _fetch_clocks(venue, data_dir)).values(), key=lambda clock: abs(clock.time - clock.reading))
+    if worst.agrees:
         return "venue time agrees with the system clock; nothing was published"
-    lines = []
+    lines = [f"venue time set from {time_text(worst.time)} to {time_text(worst.reading)}"]
     async with operator_peer(venue, data_dir) as peer:
         for partition in venue.partitions:
             await peer.open(partition, venue_time.STREAM)
@@ -35,8 +36,7 @@ async def accept_clock(venue: Venue, data_dir: Path, attribution: Attribution) -
         for partition, clock in (await _fetch_clocks(venue, data_dir)).items():
             payload = encode_checked(ClockAccepted(clock.time, attribution.who, attribution.why))
             confirmation = await peer.publish(partition, venue_time.STREAM, [payload], repeatable=True)
-            step = f"from {time_text(clock.time)} to {time_text(clock.reading)}"
-            lines.append(f"venue time set {step}: {partition} position {confirmation.positions[0]}")
+            lines.append(f"{partition} position {confirmation.positions[0]}")
     await asyncio.sleep(_NEXT_TICK_S)
     return "\n".join(lines)
 

@@ -265,3 +265,18 @@ async def test_unsuitable_server_is_rejected(admin: Connection, tmp_path: Path, 
         UNSAFE.format(log=name.replace("command", "sym-1")) + "num_replicas is 1; set it to 3",
         "JetStream is not enabled for NATS user admin; enable it on the servers and in the account",
     ]
+
+
+async def test_idle_log_is_stamped_so_that_its_time_keeps_up(
+    admin: Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("exchange.streams.jetstream.indexer._CHECK_S", 0.05)
+    monkeypatch.setattr("exchange.streams.jetstream.indexer._IDLE_S", 0.01)
+    config = configure(tmp_path, admin.address)
+    async with running(config):
+        status = await wait_for_status(config, lambda it: it.ready and all(each.venue_time for each in it.partitions))
+        latest = max(each.venue_time for each in status.partitions)
+        status = await wait_for_status(config, lambda it: all(each.venue_time > latest for each in it.partitions))
+        assert {(each.levels["sequenced"], each.venue_time - each.system_time) for each in status.partitions} == {
+            (0, 0)
+        }
