@@ -25,6 +25,18 @@ def _free_ports(count: int) -> list[int]:
         return [listener.getsockname()[1] for listener in listeners]
 
 
+def flip_bit(store: Path, marker: bytes) -> None:
+    """Damage the first message that contains `marker` in each block file of the logs under a server's store."""
+    found = False
+    for block in store.glob("jetstream/*/streams/*/msgs/*.blk"):
+        if (offset := block.read_bytes().find(marker)) >= 0:
+            found = True
+            with block.open("r+b") as file:
+                file.seek(offset)
+                file.write(bytes([marker[0] ^ 1]))
+    assert found, marker
+
+
 class NatsCluster:
     """`size` servers, named n0, n1 and so on, that accept `users` and ADMIN with any subject. None is started yet."""
 
@@ -61,6 +73,12 @@ class NatsCluster:
         """Kill a server with SIGKILL."""
         process = self._processes.pop(name)
         process.kill()
+        process.wait()
+
+    def stop(self, name: str) -> None:
+        """Stop a server in order. It then no longer has a Raft log from which it could repair its store."""
+        process = self._processes.pop(name)
+        process.terminate()
         process.wait()
 
     def pause(self, name: str) -> None:

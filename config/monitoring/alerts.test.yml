@@ -117,6 +117,22 @@ tests:
               summary: "The disk of small has under 2 GiB free, or will be full within 4 hours."
               runbook: docs/operators/monitoring.md#ordinaldiskfilling
 
+  - name: only the damaged store alerts
+    interval: 1m
+    input_series:
+      - series: 'ordinal_server_store_fault{job="ordinal",instance="m",server="n1",fault="damaged"}'
+        values: '0x5'
+      - series: 'ordinal_server_store_fault{job="ordinal",instance="m",server="n2",fault="damaged"}'
+        values: '1x5'
+    alert_rule_test:
+      - alertname: OrdinalServerStoreFault
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: ordinal, server: n2, fault: damaged, severity: critical}
+            exp_annotations:
+              summary: "The store of NATS server n2 is damaged."
+              runbook: docs/operators/monitoring.md#ordinalserverstorefault
+
   - name: only the slow disk alerts
     interval: 1m
     input_series:

@@ -55,6 +55,14 @@ groups:
           summary: "The disk of {{ $labels.sequencer }} has under 2 GiB free, or will be full within 4 hours."
           runbook: docs/operators/monitoring.md#ordinaldiskfilling
 
+      - alert: OrdinalServerStoreFault
+        expr: max by (job, server, fault) (ordinal_server_store_fault) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The store of NATS server {{ $labels.server }} is {{ $labels.fault }}."
+          runbook: docs/operators/monitoring.md#ordinalserverstorefault
+
       - alert: OrdinalSlowSync
         expr: max by (job, sequencer) (histogram_quantile(0.99, rate(ordinal_log_sync_seconds_bucket[5m]))) > 0.05
         for: 5m

@@ -195,6 +195,8 @@ class ProcessConfig:
     """Set if the venue uses the JetStream engine. `sequencers` is then empty, and every partition's is JETSTREAM."""
     node: str | None = None
     """The node on which the process runs. None on the local engine, and for a command."""
+    nats_store: str | None = None
+    """The store directory of the node's own NATS server, if it has one."""
     nodes: Mapping[str, NodeEntry] = field(default_factory=dict)
     """The nodes of a cluster, by name. Only monitors, auditors and commands have them."""
 

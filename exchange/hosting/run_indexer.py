@@ -1,5 +1,7 @@
 """The indexer process of a JetStream venue's node: `python -m exchange.hosting.run_indexer CONFIG.json`."""
 
+from pathlib import Path
+
 from exchange.hosting.process import EXIT_NO_RESTART, Stop, exit_code_for, freeze_memory, run_process, serve
 from exchange.hosting.process_config import ProcessConfig
 from exchange.hosting.retention import build_retention
@@ -18,6 +20,8 @@ async def run_indexer(config: ProcessConfig, stop: Stop) -> int:
     indexer = Indexer(config.jetstream, config.name, config.limits.select(StreamLimits), build_retention(config))
     freeze_memory()
     indexer.start([home.name for home in config.partitions])
+    if config.node is not None and config.nats_store is not None:
+        indexer.watch_store(config.node, Path(config.nats_store))
     status_server = await serve(config, indexer.status)
     try:
         await stop.wait([indexer.failed])

@@ -42,4 +42,4 @@ class StreamLimits:
     history_s: int = 604_800
     """Minimum age of a sealed segment before the `history` policy of `[durability]` applies to it."""
     scrub_bytes_per_s: int = 256 * 1024
-    """Rate at which a sequencer or committer verifies sealed segments. Damage that it finds is reported by health."""
+    """Rate at which a sequencer, committer or indexer verifies stored history. Health reports the damage it finds."""

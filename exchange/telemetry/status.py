@@ -125,6 +125,26 @@ class ReplicationStatus(Struct):
     """The size of the partition's log on each server."""
 
 
+class LogDamage(Struct, frozen=True):
+    """A message that a NATS server's copy of a partition lacks. `server` is None if no server has it."""
+
+    partition: str
+    server: str | None
+    sequence: int
+
+
+class StoreStatus(Struct, frozen=True):
+    """The store of a node's own NATS server."""
+
+    server: str
+    free_bytes: int
+    free_bytes_low: bool
+    is_limited: bool
+    """Whether `free_bytes` is what the server's `max_file_store` leaves, because the disk has more."""
+    is_stopped: bool
+    """Whether the server has disabled JetStream, as it does after a failed write."""
+
+
 class IndexerStatus(ProcessStatus, tag="indexer"):
     """The status of an indexer: the partitions of a JetStream venue, as seen from its node."""
 
@@ -134,6 +154,9 @@ class IndexerStatus(ProcessStatus, tag="indexer"):
     replica_differences: list[ReplicaDifference]
     replication: dict[str, ReplicationStatus]
     """By partition."""
+    damage: list[LogDamage] = []
+    store: StoreStatus | None = None
+    """None if the node has no server of its own."""
 
 
 class FollowerStatus(Struct):

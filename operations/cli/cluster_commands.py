@@ -8,7 +8,7 @@ from exchange.telemetry.log import hide_routine_events, set_up_logging
 from operations.cli.parameters import Bots, Config, Data, Host, Node, PlainTcp, PortBase
 from operations.cli.venue_command import describe_data, list_endpoints, print_banner
 from operations.config.loader import load_venue
-from operations.config.process_plan import join_address
+from operations.config.process_plan import join_address, nats_store_dir
 from operations.errors import UsageError
 from operations.order_flow.bots import launch
 from operations.supervisor.data_directory import prepare_data_dir
@@ -18,7 +18,7 @@ from operations.supervisor.local_cluster import (
     run_local_cluster,
     server_process_name,
 )
-from operations.supervisor.nats_server import STORE, find_server, write_server_config
+from operations.supervisor.nats_server import find_server, write_server_config
 
 
 def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, bots: Bots = False) -> None:
@@ -33,7 +33,7 @@ def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, b
     program = find_server()
     data_dir = prepare_data_dir(venue, data)
     bot_plan = launch.plan_bots(venue, data_dir) if bots else None
-    is_new = not any((data_dir / node / STORE).exists() for node in venue.server_nodes)
+    is_new = not any(nats_store_dir(data_dir / node).exists() for node in venue.server_nodes)
 
     def announce(pids: Mapping[str, int]) -> None:
         lines = list_endpoints(venue, None, bots)

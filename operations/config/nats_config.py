@@ -4,12 +4,15 @@ import json
 from collections.abc import Mapping
 from pathlib import Path
 
-from exchange.hosting.nats_users import SubjectPermissions, subject_permissions
+from exchange.hosting.nats_users import SubjectPermissions, Subjects, subject_permissions
 from operations.config.process_plan import OBSERVER, OPERATOR, access_table, join_address, nats_password
 from operations.config.venue import AUDITOR, INDEXER, Venue
 
 _ROUTE_USER = "ROUTE"
 """The user as which servers connect to each other. No process can have this name, or derive its password."""
+_SYSTEM_ACCOUNT = "$SYS"
+_MAX_FILE_STORE = 2**60
+"""No limit. The default is three quarters of the space that is free at start-up, and freeing more does not raise it."""
 _STATUS_READERS = ("monitor", AUDITOR, OPERATOR, OBSERVER)
 _LEDGER_METHODS = {"monitor": ("GET",), OPERATOR: ("GET", "POST")}
 
@@ -47,7 +50,7 @@ def format_server_config(venue: Venue, node: str, store_dir: Path) -> str:
         "server_name": node,
         "listen": join_address(host, own.nats_port),
         # Without this sync setting, a server acknowledges records that a power failure can still destroy.
-        "jetstream": {"store_dir": str(store_dir), "sync_interval": "always"},
+        "jetstream": {"store_dir": str(store_dir), "sync_interval": "always", "max_file_store": _MAX_FILE_STORE},
     }
     password = nats_password(venue, _ROUTE_USER)
     others = [join_address(it.host, it.route_port) for name, it in venue.server_nodes.items() if name != node]
@@ -66,11 +69,16 @@ def format_server_config(venue: Venue, node: str, store_dir: Path) -> str:
         cluster["tls"] = tls | {"ca_file": settings.authorities}
     if others:
         config["cluster"] = cluster
-    config["accounts"] = _build_account(venue)
+    subjects = Subjects(venue.name)
+    services = {"$SYS.REQ.SERVER.PING.JSZ": subjects.stores, "$SYS.REQ.SERVER.*.RELOAD": subjects.reload("*")}
+    imports = [{"service": {"account": _SYSTEM_ACCOUNT, "subject": name}, "to": to} for name, to in services.items()]
+    system = {"exports": [{"service": name} for name in services]}
+    config["accounts"] = {_SYSTEM_ACCOUNT: system} | _build_account(venue, imports=imports)
+    config["system_account"] = _SYSTEM_ACCOUNT
     return _format_entries(config)
 
 
-def _build_account(venue: Venue) -> dict[str, object]:
+def _build_account(venue: Venue, **settings: object) -> dict[str, object]:
     users = [
         {
             "user": name,
@@ -83,7 +91,7 @@ def _build_account(venue: Venue) -> dict[str, object]:
         }
         for name, allowed in user_permissions(venue).items()
     ]
-    return {f"ordinal-{venue.name}": {"jetstream": "enabled", "users": users}}
+    return {f"ordinal-{venue.name}": {"jetstream": "enabled", "users": users, **settings}}
 
 
 def _format_entries(entries: Mapping[str, object]) -> str:

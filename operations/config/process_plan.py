@@ -62,6 +62,11 @@ def default_data_dir(config: Path) -> Path:
     return root / "data" / file.stem
 
 
+def nats_store_dir(data_dir: Path) -> Path:
+    """Return the directory in which a node's NATS server stores the logs."""
+    return data_dir / "nats"
+
+
 def run_dir(data_dir: Path) -> Path:
     """Return the directory for sockets and process configs."""
     return data_dir / "run"
@@ -253,6 +258,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         projections=dict(venue.projections),
         jetstream=_jetstream_address(venue, process),
         node=process.node,
+        nats_store=str(nats_store_dir(data_dir)) if process.node in venue.server_nodes else None,
         nodes=_node_entries(venue) if process.family in ("monitor", AUDITOR, OPERATOR, OBSERVER) else {},
     )
 

@@ -34,7 +34,14 @@ from exchange.telemetry.status import (
     SequencerStatus,
 )
 from operations.config.venue import AUDITOR
-from operations.monitoring.cluster import NO_INDEXER, NO_LEADER, list_indexers, select_indexer
+from operations.monitoring.cluster import (
+    NO_INDEXER,
+    check_lost_messages,
+    check_stores,
+    explain_no_leader,
+    list_indexers,
+    select_indexer,
+)
 from operations.monitoring.replica_states import ReplicaStates
 from operations.monitoring.status_poller import PollResult, select_statuses
 
@@ -116,8 +123,7 @@ class HealthEvaluator:
         if self._config.jetstream is None:
             partitions = {name: self._check_partition(name, polled, node, now) for name in self._homes}
         else:
-            indexer = select_indexer(self._config, polled)
-            partitions = {name: self._check_replicated_partition(name, indexer, now) for name in self._homes}
+            partitions = {name: self._check_replicated_partition(name, polled, now) for name in self._homes}
         for process, role in self._replicas:
             self._states.observe(role, find_decoder_status(polled[process].status, role))
         replicas = [(role, self._check_replica(process, role, polled, node, now)) for process, role in self._replicas]
@@ -126,7 +132,8 @@ class HealthEvaluator:
         ledgers = [self._check_ledger(name, polled, node, can_execute, now) for name in self._ledgers]
         committers = [self._check_committer(name, polled, node, now) for name in self._committers]
         damaged = {name: _log_damage(name, polled) for name in (*self._config.sequencers, *self._committers)}
-        checks = (*self._check_nodes(polled, node), *partitions.values())
+        lost = check_lost_messages(polled)
+        checks = (*check_stores(polled), *lost, *self._check_nodes(polled, node), *partitions.values())
         checks += (*(check for _, check in replicas), *gateways, *ledgers, *committers)
         clock = _check_clock(polled)
         checks += tuple(filter(None, (*damaged.values(), clock)))
@@ -138,7 +145,7 @@ class HealthEvaluator:
         is_reachable = any(check.alive for check in servers)
         trading = self._is_trading(partitions, replicas, now) and is_reachable
         # Damage in a committer's log only costs redundancy. In a sequencer's log it can lock members out.
-        if differing or not trading or clock or any(damaged[name] for name in self._config.sequencers):
+        if differing or lost or not trading or clock or any(damaged[name] for name in self._config.sequencers):
             return Health(FAILED, checks, states)
         return Health(DEGRADED if any(check.reason for check in checks) else OK, checks, states)
 
@@ -188,14 +195,14 @@ class HealthEvaluator:
         ]
         return Check(name, True, caught_up, current, tracker.age_s(now), _join_reasons(reasons))
 
-    def _check_replicated_partition(self, name: str, indexer: IndexerStatus | None, now: float) -> Check:
+    def _check_replicated_partition(self, name: str, polled: Mapping[str, PollResult], now: float) -> Check:
         """Check a partition on JetStream, where every sequenced record is settled."""
-        tracker = self._tracker(name)
+        tracker, indexer = self._tracker(name), select_indexer(self._config, polled)
         if indexer is None:
             return _disconnected_check(name, tracker, NO_INDEXER, now)
         replication = indexer.replication.get(name)
         if replication is None or replication.leader is None:
-            return _disconnected_check(name, tracker, NO_LEADER, now)
+            return _disconnected_check(name, tracker, explain_no_leader(polled), now)
         tracker.observe(next((row.levels["sequenced"] for row in indexer.partitions if row.name == name), -1), now)
         # Under load, a healthy follower is often a few messages behind.
         self._behind_since[name] = behind = {

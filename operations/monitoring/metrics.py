@@ -28,12 +28,20 @@ from exchange.telemetry.status import (
 )
 from gateway.messages.order_rejects import CODES
 from operations.config.venue import AUDITOR
-from operations.monitoring.cluster import list_indexers, list_nodes, list_supervisors, select_indexer
+from operations.monitoring.cluster import (
+    list_damage,
+    list_indexers,
+    list_nodes,
+    list_stores,
+    list_supervisors,
+    select_indexer,
+)
 from operations.monitoring.status_poller import PollResult, select_statuses
 from operations.monitoring.trading import PartitionTotals, update_totals
 
 _NANOSECONDS = 1_000_000_000
 _MICROSECONDS = 1_000_000
+_FREE_BYTES = "Free bytes on the log's disk."
 _REPLICA_DIFFERENCES = "Streams whose replicas wrote different bytes at one position."
 
 Samples = Iterable[tuple[tuple[str, ...], float | None]]
@@ -154,6 +162,14 @@ def _cluster_metrics(
         "node_up", "1 for a node whose supervisor answered the last poll.", ("node",),
         (((node.name,), node.running) for node in list_nodes(config, polled)),
     )  # fmt: skip
+    stores = list_stores(polled)
+    yield _gauge("log_free_bytes", _FREE_BYTES, ("sequencer",), (((it.server,), it.free_bytes) for it in stores))
+    faults = {(it.server, "stopped"): it.is_stopped for it in stores} | {(it.server, "damaged"): False for it in stores}
+    faults |= {(it.server, "damaged"): True for it in list_damage(polled) if it.server is not None}
+    yield _gauge(
+        "server_store_fault", "1 for a NATS server whose store has stopped or is damaged.", ("server", "fault"),
+        faults.items(),
+    )  # fmt: skip
     indexer = select_indexer(config, polled)
     if indexer is None:
         return
@@ -236,7 +252,7 @@ def _log_metrics(sequencers: Mapping[str, SequencerStatus]) -> Iterator[Metric]:
         "log_unsettled_bytes", "Bytes appended and not yet synced.", label,
         ((key, log.unsettled_bytes) for key, log in logs),
     )  # fmt: skip
-    yield _gauge("log_free_bytes", "Free bytes on the log's disk.", label, ((key, log.free_bytes) for key, log in logs))
+    yield _gauge("log_free_bytes", _FREE_BYTES, label, ((key, log.free_bytes) for key, log in logs))
     yield _gauge(
         "log_sync_seconds_median", "Median time of the last syncs.", label,
         (((name,), status.log.sync_us_p50 / _MICROSECONDS) for name, status in sequencers.items()),

@@ -15,6 +15,8 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
+import msgspec
+
 from exchange.streams.address import OLDEST_SERVER, JetStreamAddress
 from exchange.streams.api import StreamClientError
 from exchange.streams.jetstream.nats_library import Client, Msg, NatsError, NoServersError
@@ -42,6 +44,10 @@ class NoRespondersError(ConnectionError):
     """Nothing is subscribed to the subject of a request."""
 
 
+class _NoReplyError(ConnectionError):
+    """The replies to a request were not complete in time."""
+
+
 class _Request:
     """Collects the replies to one request, up to the one for which `is_last` is true."""
 
@@ -51,6 +57,27 @@ class _Request:
         """If the request was sent more than once, the replies to only the send that was answered first."""
         self.complete: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         """False if the connection was lost."""
+
+
+class _TracedServer(msgspec.Struct):
+    name: str
+
+
+class _TraceStep(msgspec.Struct):
+    type: str
+
+
+class _TraceEvent(msgspec.Struct):
+    """What one server did with a traced message."""
+
+    server: _TracedServer
+    events: list[_TraceStep] = []
+
+
+def _find_final_server(message: Msg) -> str | None:
+    """Return the server that sent a trace event, unless it forwarded the traced message."""
+    event = msgspec.json.decode(message.data, type=_TraceEvent)
+    return None if any(step.type == "eg" for step in event.events) else event.server.name
 
 
 class Connection:
@@ -197,12 +224,33 @@ class Connection:
             for inbox in inboxes:
                 del self._requests[inbox]
         if not request.complete.done():
-            raise ConnectionError(f"no reply within {timeout_s:g} s")
+            raise _NoReplyError(f"no reply within {timeout_s:g} s")
         if not request.complete.result():
             raise ConnectionError("connection lost")
         if status_of(request.replies[-1]) == "503":
             raise NoRespondersError("no responders")
         return request.replies
+
+    async def request_traced(
+        self, subject: str, payload: bytes, timeout_s: float, is_last: Callable[[Msg], bool]
+    ) -> tuple[str, list[Msg]]:
+        """Send a request that the servers answer themselves. Return the name of the one that got it, and its replies.
+
+        There are no replies if that server did not finish them in time. Raises ConnectionError if none got it.
+        """
+        trace = _Request(lambda event: _find_final_server(event) is not None)
+        inbox, replies = f"{self.inbox}.{next(self._request_ids)}", []
+        self._requests[inbox] = trace
+        try:
+            replies = await self.request_many(subject, payload, timeout_s, is_last, headers={"Nats-Trace-Dest": inbox})
+            await asyncio.wait((trace.complete,), timeout=timeout_s)
+        except _NoReplyError:
+            pass
+        finally:
+            del self._requests[inbox]
+        if not trace.complete.done() or not trace.complete.result():
+            raise ConnectionError("no server received the request")
+        return str(_find_final_server(trace.replies[-1])), replies
 
     async def _on_reply(self, reply: Msg) -> None:
         request = self._requests.get(reply.subject)

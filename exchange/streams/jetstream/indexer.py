@@ -4,21 +4,32 @@ import asyncio
 import time
 from collections import defaultdict
 from collections.abc import Sequence
+from pathlib import Path
 
 from exchange.streams.address import JETSTREAM, JetStreamAddress
 from exchange.streams.api import ReadRun
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.fold import EPOCH, encode_index_entry
 from exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, SuspectedLogError, check_server, prepare_logs
+from exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
 from exchange.streams.jetstream.messages import Append, Difference, LogEntry
 from exchange.streams.jetstream.retainer import Retainer
+from exchange.streams.jetstream.scrubber import Scrubber
+from exchange.streams.jetstream.store_watcher import StoreWatcher
 from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from exchange.streams.levels import COMMITTED_1, SEQUENCED, level_name
 from exchange.streams.limits import StreamLimits
 from exchange.streams.retention import Retention
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import IndexerStatus, LinkStatus, PartitionStatus, ReplicaDifference, ReplicationStatus
+from exchange.telemetry.status import (
+    IndexerStatus,
+    LinkStatus,
+    PartitionStatus,
+    ReplicaDifference,
+    ReplicationStatus,
+    StoreStatus,
+)
 
 _POLL_S = 0.5
 _CHECK_S, _SUSPECT_S = 5.0, 3.0
@@ -27,8 +38,8 @@ _SHORTENED_S = 30.0
 """How long a truncated end must persist to be an error. A deposed leader reports an old end until it steps down."""
 _INTERVAL_MESSAGES, _INTERVAL_BYTES = 1000, 8 * 1024 * 1024
 """An index entry is due after either amount. A reader folds about this much before its first record."""
-_LOG_BYTES_PER_INDEX_BYTE, _STORED_OVERHEAD_BYTES = 10, 80
-"""Index entries take at most a tenth of the log. The server stores each message with its subject and a header."""
+_LOG_BYTES_PER_INDEX_BYTE = 10
+"""Index entries take at most a tenth of the log."""
 _IDLE_S = 3600.0
 """An idle log gets an index entry this often, so that its next record is not taken for a step of the clock."""
 log = logger()
@@ -56,7 +67,7 @@ class _IndexedPartition:
             self._messages, self._bytes, self._index_bytes = 0, 0, entry.size
             return
         self._messages += 1
-        self._bytes += entry.size + _STORED_OVERHEAD_BYTES
+        self._bytes += entry.size + STORED_OVERHEAD_BYTES
         attempt = entry.attempt
         if isinstance(attempt, Difference):
             self.differences.setdefault(attempt.stream, attempt.position)
@@ -139,6 +150,8 @@ class Indexer:
         self._partitions: dict[str, _IndexedPartition] = {}
         self._tailers: dict[str, LogTailer] = {}
         self._retainer = Retainer(self._connection, self._tailers, retention)
+        self._scrubber: Scrubber | None = None
+        self._watcher: StoreWatcher | None = None
         self._reason = "the logs are not checked yet"
         self.failed = self._connection.failed
 
@@ -146,6 +159,11 @@ class Indexer:
         """Connect, open `partitions`, and keep checking all logs."""
         self._connection.start()
         self._connection.spawn(self._run(partitions))
+
+    def watch_store(self, server: str, directory: Path) -> None:
+        """Report the free space of the node's own server, and resume that server after a full disk."""
+        self._watcher = StoreWatcher(self._connection, server, directory, self._limits.log_free_bytes)
+        self._connection.spawn(self._watcher.run())
 
     async def close(self) -> None:
         """Disconnect."""
@@ -155,7 +173,9 @@ class Indexer:
         await self._open(partitions)
         self.is_ready = True
         log.info("logs ready", partitions=len(partitions))
-        self._connection.spawn(self._retainer.run())
+        self._scrubber = Scrubber(self._connection, self._tailers, self._limits.scrub_bytes_per_s)
+        for work in (self._retainer.run(), self._scrubber.read_forever(), self._scrubber.review_forever()):
+            self._connection.spawn(work)
         while True:
             await asyncio.sleep(_CHECK_S)
             await self._prepare(tuple(self._partitions))
@@ -181,7 +201,9 @@ class Indexer:
                 await prepare_logs(self._connection, partitions)
             except SuspectedLogError as error:
                 self._reason, suspected_at = reason_of(error), suspected_at or loop.time()
-                if loop.time() > suspected_at + _SUSPECT_S:
+                if self._store is not None and self._store.is_stopped:
+                    self._reason, suspected_at = f"the disk of NATS server {self._store.server} is full", None
+                elif loop.time() > suspected_at + _SUSPECT_S:
                     raise
             except ConnectionError as error:
                 self._reason, suspected_at = reason_of(error), None
@@ -189,6 +211,10 @@ class Indexer:
                 self._reason = ""
                 return
             await asyncio.sleep(RETRY_S)
+
+    @property
+    def _store(self) -> StoreStatus | None:
+        return None if self._watcher is None else self._watcher.status
 
     def status(self) -> IndexerStatus:
         """Return the document for the status socket."""
@@ -207,4 +233,6 @@ class Indexer:
                 for stream, position in partition.differences.items()
             ],
             replication={name: partition.replication() for name, partition in opened.items()},
+            damage=[] if self._scrubber is None else self._scrubber.list_damage(),
+            store=self._store,
         )

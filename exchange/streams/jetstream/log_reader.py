@@ -4,6 +4,7 @@ import asyncio
 import copy
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache, partial
 from typing import Any
@@ -21,6 +22,10 @@ from exchange.telemetry.reasons import reason_of
 
 BATCH_MESSAGES, _BATCH_BYTES = 1024, 1024 * 1024
 """A batch ends with the message that reaches either limit."""
+STORED_OVERHEAD_BYTES = 80
+"""The server stores each message with its subject and a header."""
+_SAMPLE_TIMEOUT_S, _SAMPLES_PER_ROUND, _SAMPLE_ROUNDS = 1.0, 4, 10
+"""A direct get cannot be addressed to one server, so it is repeated until each has answered."""
 _INFO_TIMEOUT_S, _READ_TIMEOUT_S = 1.0, 3.0
 _READ_SENDS = 12
 """A direct get goes to a random server, which may be on a host whose failure the others have not noticed yet."""
@@ -88,8 +93,12 @@ class LogInfo(msgspec.Struct):
 
     def is_leader_isolated(self, silence_s: float) -> bool:
         """Return whether the leader has heard from too few followers for a quorum in the last `silence_s`."""
+        return self.cluster is not None and 2 * self.count_active_followers(silence_s) < len(self.cluster.followers)
+
+    def count_active_followers(self, silence_s: float) -> int:
+        """Return the number of followers that the leader has heard from in the last `silence_s`."""
         followers = [] if self.cluster is None else self.cluster.followers
-        return 2 * sum(0 < follower.active < silence_s * 1e9 for follower in followers) < len(followers)
+        return sum(0 < follower.active < silence_s * 1e9 for follower in followers)
 
 
 def log_metadata(venue: str, partition: str) -> dict[str, str]:
@@ -110,6 +119,8 @@ class LogReader:
         self._floor = Floor(PartitionFold(partition))
         self._connection = connection
         self._index_subject = connection.subjects.index(partition)
+        self._all_subjects = connection.subjects.log(partition)
+        self._get_subject = f"$JS.API.DIRECT.GET.{self.name}"
 
     async def fetch_info(self, timeout_s: float = _INFO_TIMEOUT_S) -> LogInfo:
         """Ask the leader for the log's state. Raises LogError if the JetStream stream is not this partition's log."""
@@ -151,8 +162,8 @@ class LogReader:
 
     async def _get(self, **request: int | str) -> list[Msg]:
         """Return the messages that a direct get selects, without the status message that ends a batch."""
-        is_last = (lambda reply: bool(status_of(reply))) if "batch" in request else (lambda _: True)
-        subject, payload = f"$JS.API.DIRECT.GET.{self.name}", msgspec.json.encode(request)
+        is_last = _ends_batch if "batch" in request else (lambda _: True)
+        subject, payload = self._get_subject, msgspec.json.encode(request)
         try:
             replies = await self._connection.request_many(subject, payload, _READ_TIMEOUT_S, is_last, _READ_SENDS)
         except ConnectionError as error:
@@ -161,18 +172,69 @@ class LogReader:
         if status not in ("", "204", "404"):
             raise ConnectionError(f"{self.partition} cannot be read: status {status}")
         if "batch" in request:
-            # Each reply names its predecessor, which reveals replies that were dropped on the way.
-            sequences = ["0", *((reply.headers or {}).get("Nats-Sequence") for reply in replies[:-1])]
-            if [(reply.headers or {}).get("Nats-Last-Sequence", "0") for reply in replies] != sequences:
-                raise ConnectionError(f"{self.partition} cannot be read: a batch is incomplete")
+            self._check_batch(replies)
         return replies[:-1] if status else replies
+
+    def _check_batch(self, replies: Sequence[Msg]) -> None:
+        """Raise ConnectionError if replies were dropped on the way. Each reply names its predecessor."""
+        sequences = ["0", *((reply.headers or {}).get("Nats-Sequence") for reply in replies[:-1])]
+        if [(reply.headers or {}).get("Nats-Last-Sequence", "0") for reply in replies] != sequences:
+            raise ConnectionError(f"{self.partition} cannot be read: a batch is incomplete")
+
+    async def sample(
+        self, first: int, subject: str | None, count: int, max_bytes: int = _BATCH_BYTES
+    ) -> tuple[str, list[LogEntry]]:
+        """Ask a random server for a batch, as `fetch` does. Return its name and its entries, if it sent any.
+
+        A server skips a damaged message, and does not reply at all if the file of the first one is unreadable.
+        """
+        request = {"seq": first, "next_by_subj": subject or self._all_subjects, "batch": count, "max_bytes": max_bytes}
+        payload = msgspec.json.encode(request)
+        server, replies = await self._connection.request_traced(
+            self._get_subject, payload, _SAMPLE_TIMEOUT_S, _ends_batch
+        )
+        if replies:
+            self._check_batch(replies)
+        return server, [self.parse(message) for message in replies[:-1]]
+
+    async def _sample_all(self, first: int, subject: str | None, count: int) -> dict[str, list[LogEntry]]:
+        """Return the batch of each running server that answers, by server name."""
+        running = 1 + (await self.fetch_info()).count_active_followers(_LEASE_S)
+        batches: dict[str, list[LogEntry]] = {}
+
+        async def add_sample() -> None:
+            with suppress(ConnectionError):
+                server, entries = await self.sample(first, subject, count)
+                batches[server] = entries or batches.get(server, [])
+
+        for _ in range(_SAMPLE_ROUNDS):
+            await asyncio.gather(*(add_sample() for _ in range(_SAMPLES_PER_ROUND)))
+            if len(batches) >= running:
+                break
+        return batches
+
+    async def fetch_copies(self, sequence: int) -> dict[str, LogEntry | None]:
+        """Return one message as each server that answers has it, or None for a server that lacks it."""
+        batches = await self._sample_all(sequence, None, 1)
+        return {
+            server: next((it for it in batch if it.sequence == sequence), None) for server, batch in batches.items()
+        }
+
+    async def fetch_merged(self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES) -> list[LogEntry]:
+        """Return a batch as `fetch` does, but with every entry that any running server has."""
+        batches = [batch for batch in (await self._sample_all(first, subject, count)).values() if batch]
+        if not batches:
+            return await self.fetch(first, subject, count)
+        merged = {entry.sequence: entry for batch in batches for entry in batch}
+        last = min(batch[-1].sequence for batch in batches)
+        return [merged[sequence] for sequence in sorted(merged) if sequence <= last]
 
     async def fetch(self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES) -> list[LogEntry]:
         """Return a batch of entries from sequence number `first`, optionally only those on `subject`.
 
         The caller must know that such an entry exists. Raises ConnectionError if the answering server lacks it.
         """
-        subject = subject or self._connection.subjects.log(self.partition)
+        subject = subject or self._all_subjects
         for _ in range(_LAG_RETRIES):
             if found := await self._get(seq=first, next_by_subj=subject, batch=count, max_bytes=_BATCH_BYTES):
                 return [self.parse(message) for message in found]
@@ -183,13 +245,26 @@ class LogReader:
     async def fetch_next(self, sequence: int, last: int) -> list[LogEntry]:
         """Return a batch of the consecutive entries that follow `sequence`, up to `last`, which must exist.
 
-        Raises HistoryRemovedError, or another LogError if a message is missing (architecture, rule 13).
+        Raises HistoryRemovedError, or another LogError if no server has a message (architecture, rule 13).
         """
         entries = await self.fetch(sequence + 1, count=min(BATCH_MESSAGES, last - sequence))
-        for expected, entry in enumerate(entries, sequence + 1):
-            if entry.sequence != expected:
-                raise await self._explain_gap(expected, entry.sequence)
-        return entries
+        consecutive = [entry for expected, entry in enumerate(entries, sequence + 1) if entry.sequence == expected]
+        return consecutive or [await self._fetch_skipped(sequence + 1, entries[0].sequence)]
+
+    async def _fetch_skipped(self, first: int, end: int, *, is_permanent: bool = False) -> LogEntry:
+        """Return the message `first` from an intact server, after one server has skipped from there to `end`."""
+        copies = await self.fetch_copies(first)
+        for entry in copies.values():
+            if entry is not None:
+                return entry
+        if not is_permanent and first < (floor := await self._fetch_floor_above(first)).fold.sequence:
+            raise self._removed_error(floor)
+        if len(copies) < self._connection.address.replicas:
+            raise ConnectionError(
+                f"{self.partition} cannot be read: message {first} is on none of the servers that answer "
+                f"({', '.join(sorted(copies))}); start the others"
+            )
+        raise self.missing_error(first, end)
 
     async def find_first(self, subject: str) -> int | None:
         """Return the sequence number of the oldest message on a subject, if there is one."""
@@ -217,10 +292,6 @@ class LogReader:
             await asyncio.sleep(_LAG_RETRY_S)
         return self._floor
 
-    async def _explain_gap(self, first: int, end: int) -> LogError:
-        floor = await self._fetch_floor_above(first)
-        return self._removed_error(floor) if first < floor.fold.sequence else self.missing_error(first, end)
-
     def _removed_error(self, floor: Floor) -> HistoryRemovedError:
         return HistoryRemovedError(f"{self.partition}: retention has removed the records before {floor.fold.end}")
 
@@ -232,7 +303,10 @@ class LogReader:
         )
 
     async def check_complete(self, info: LogInfo) -> None:
-        """Raise LogError if `info` shows that messages are missing which retention has not removed."""
+        """Raise LogError if `info` shows that messages are missing which retention has not removed.
+
+        `info` describes only the leader's copy. The scrubber finds out whether the others have the same holes.
+        """
         state = info.state
         if state.messages == state.last_seq:
             return
@@ -240,8 +314,8 @@ class LogReader:
         complete_from = max(1, fold.sequence)
         oldest = fold.placements[0].sequence if fold.placements else complete_from
         if state.first_seq > oldest:
-            raise self.missing_error(oldest, state.first_seq)
-        if state.last_seq - state.messages >= complete_from:
+            await self._fetch_skipped(oldest, state.first_seq, is_permanent=bool(fold.placements))
+        if self._connection.address.replicas == 1 and state.last_seq - state.messages >= complete_from:
             raise LogError(
                 f"JetStream stream {self.name} is truncated: {state.last_seq - state.messages} of its "
                 f"{state.last_seq} messages are missing; restore it from a backup"
@@ -251,9 +325,7 @@ class LogReader:
         """Raise LogError unless the log still has the last message that `fold` has applied."""
         if not fold.sequence:
             return
-        (entry,) = await self.fetch(fold.sequence, count=1)
-        if entry.sequence != fold.sequence:
-            raise await self._explain_gap(fold.sequence, entry.sequence)
+        (entry,) = await self.fetch_next(fold.sequence - 1, fold.sequence)
         if entry.time != fold.clock.reading:
             raise LogError(
                 f"JetStream stream {self.name} has been replaced: message {fold.sequence} has changed; "
@@ -298,13 +370,20 @@ class LogReader:
         attempts = {entry.sequence: entry.attempt for entry in entries}
         runs: list[ReadRun] = []
         for placement in placements[start : start + len(entries)]:
-            if placement.sequence > entries[-1].sequence:
+            sequence = placement.sequence
+            if sequence > entries[-1].sequence:
                 break
-            attempt = attempts.get(placement.sequence)
+            attempt = attempts.get(sequence)
+            if attempt is None:
+                attempt = (await self._fetch_skipped(sequence, sequence + 1, is_permanent=True)).attempt
             if not isinstance(attempt, Append):
-                raise self.missing_error(placement.sequence, placement.sequence + 1)
+                raise self.missing_error(sequence, sequence + 1)
             runs += place_records(attempt, placement.count, placement.position, placement.sequencing_time)
         return runs
+
+
+def _ends_batch(reply: Msg) -> bool:
+    return bool(status_of(reply))
 
 
 def _sequence_of(message: Msg) -> int:

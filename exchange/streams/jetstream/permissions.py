@@ -34,13 +34,15 @@ def subject_permissions(
 ) -> SubjectPermissions:
     """Return the permissions that `process` needs for its rows of `access`.
 
-    With `indexes` it may also create, index and purge those partitions' logs. With `reads_status` it may request the
-    status of any node's processes, and with `serves_status` answer such requests. It may send requests with
-    `ledger_methods` to any ledger service, and with `serves_ledger` answer those sent to `process`.
+    With `indexes` it may also create, index and purge those partitions' logs, move their leaders and resume the
+    servers' stores. With `reads_status` it may request the status of any node's processes, and with `serves_status`
+    answer such requests. It may send requests with `ledger_methods` to any ledger service, and with `serves_ledger`
+    answer those sent to `process`.
     """
     subjects = Subjects(venue)
     status = subjects.status("*")
-    publish = {f"{subjects.root}.owner.>"}
+    # A server sends trace events only to a subject on which the requester may publish.
+    publish = {f"{subjects.root}.owner.>", f"{subjects.inbox(process)}.>"}
     subscribe = {f"{subjects.inbox(process)}.>", subjects.owner(process, "*")}
     for row in access:
         if row.process != process:
@@ -52,7 +54,8 @@ def subject_permissions(
             publish.update(_match_subjects(subjects, row.partition, pattern))
         if indexes:
             publish |= {"$JS.API.INFO", subjects.index(row.partition), subjects.floor(row.partition)}
-            publish |= {f"{_STREAM_API}.{action}.{log}" for action in ("CREATE", "UPDATE", "PURGE")}
+            publish |= {f"{_STREAM_API}.{action}.{log}" for action in ("CREATE", "UPDATE", "PURGE", "LEADER.STEPDOWN")}
+            publish |= {subjects.stores, subjects.reload("*")}
     if reads_status:
         publish.add(status)
     if serves_status:

@@ -30,9 +30,14 @@ class StreamReader:
         cursor = max(near, key=lambda cursor: cursor.sequence) if near else await self.find_cursor(stream, first)
         sequence, state = cursor.sequence, copy.copy(cursor.state)
         payloads: list[bytes] = []
+        is_merging = False
         while not payloads:
             count = min(BATCH_MESSAGES, max(_MIN_MESSAGES, first - state.end + (max_records or BATCH_MESSAGES)))
-            entries = await self._fetch_after(stream, sequence, count)
+            entries = await self._fetch_after(stream, sequence, count, is_merging=is_merging)
+            if entries is not None and not is_merging and _has_gap(state, entries):
+                # Either a writer's message was lost in an election, or a damaged server has skipped one.
+                self._cursors.pop(stream, None)
+                entries, is_merging = None, True
             if entries is None:
                 cursor = await self.find_cursor(stream, first)
                 sequence, state = cursor.sequence, copy.copy(cursor.state)
@@ -50,14 +55,16 @@ class StreamReader:
         self._remember(stream, sequence, state)
         return payloads
 
-    async def _fetch_after(self, stream: str, sequence: int, count: int) -> list[LogEntry] | None:
+    async def _fetch_after(self, stream: str, sequence: int, count: int, *, is_merging: bool) -> list[LogEntry] | None:
         """Return a stream's next entries, or None if retention may have removed some of them.
 
         A filtered read cannot reveal missing messages, so the floor is checked after it.
         """
+        fetch = self._log.fetch_merged if is_merging else self._log.fetch
         try:
-            entries = await self._log.fetch(sequence + 1, self._log.subject_of(stream), count)
+            entries = await fetch(sequence + 1, self._log.subject_of(stream), count)
         except ConnectionError:
+            self._cursors.pop(stream, None)  # a cursor may have passed a message that a damaged server skipped
             if await self._is_below_floor(stream, sequence):
                 return None
             raise
@@ -86,3 +93,13 @@ class StreamReader:
         cursors.append(StreamCursor(sequence, copy.copy(state)))
         if len(self._cursors) > _CACHED_STREAMS:
             self._cursors.popitem(last=False)
+
+
+def _has_gap(state: StreamFold, entries: list[LogEntry]) -> bool:
+    """Return whether any entry builds on records or on a claim that neither `state` nor the entries before it have."""
+    state = copy.copy(state)
+    for attempt in (entry.attempt for entry in entries if entry.attempt is not None):
+        if isinstance(attempt, Append) and (attempt.fencing_token, attempt.first) > (state.fencing_token, state.end):
+            return True
+        state.apply(attempt)
+    return False

@@ -62,6 +62,15 @@ class Subjects:
         """Return the subject on which a ledger service answers the operator's requests with one HTTP method."""
         return f"{self.root}.ledger.{process}.{method}"
 
+    @property
+    def stores(self) -> str:
+        """The subject on which the venue's own servers report the state of their stores."""
+        return f"{self.root}.servers.stores"
+
+    def reload(self, server_id: str) -> str:
+        """Return the subject on which one of the venue's own servers reloads its config."""
+        return f"{self.root}.servers.reload.{server_id}"
+
     def inbox(self, process: str) -> str:
         """Return the prefix of the subjects on which a process receives replies."""
         return f"{self.root}.inbox.{escape_token(process)}"

@@ -13,6 +13,7 @@ from exchange.telemetry.status import (
     IndexerStatus,
     LedgerIndexes,
     LedgerStatus,
+    LogDamage,
     MonitorStatus,
     NodeStatus,
     PartitionStatus,
@@ -20,6 +21,7 @@ from exchange.telemetry.status import (
     ProcessStatus,
     ReplicaDifference,
     ReplicationStatus,
+    StoreStatus,
 )
 from operations.config.loader import load_venue
 from operations.config.process_plan import plan_processes
@@ -162,6 +164,33 @@ def test_follower_degrades_its_partition_only_if_it_stays_behind() -> None:
     assert (watch.health.status, watch.pipeline.problems) == ("degraded", {"sym-1": "follower n3 has not caught up"})
     assert watch.scrape("partition_follower_caught_up", partition="sym-1") == [("n2", 1), ("n3", 0)]
     assert watch.scrape("partition_leader", partition="sym-1") == [("n1", 1)]
+
+
+def report(indexer: str, **fields: object) -> Fault:
+    """Change fields of one indexer's status."""
+    return lambda polled: polled.update({indexer: PollResult(replace(polled[indexer].status, **fields), "", 0)})
+
+
+def test_store_that_nears_its_limit_degrades_health_on_every_node() -> None:
+    watch = Watch().advance(report("indexer-n2", store=StoreStatus("n2", 4096, True, True, False)))
+    assert (watch.health.status, watch.pipeline.problems) == (
+        "degraded",
+        {"server n2": "its max_file_store is nearly full: 4096 bytes free"},
+    )
+    assert watch.scrape("log_free_bytes") == [("n2", 4096)]
+
+
+def test_restore_is_advised_only_for_a_message_that_no_server_has() -> None:
+    runbook = "(docs/operators/cluster.md, A damaged store)"
+    watch = Watch().advance(report("indexer-n2", damage=[LogDamage("sym-1", "n3", 7)]))
+    advice = "its copy of sym-1 is damaged at message 7, which another server has: replace this server's store"
+    assert (watch.health.status, watch.pipeline.problems) == ("degraded", {"server n3": f"{advice} {runbook}"})
+    assert watch.scrape("server_store_fault") == [("n3", "damaged", 1)]
+    watch.advance(report("indexer-n2", damage=[LogDamage("sym-1", None, 7)]))
+    assert (watch.health.status, watch.pipeline.problems) == (
+        "failed",
+        {"sym-1 log": f"no server has message 7: restore the logs from a backup {runbook}"},
+    )
 
 
 def test_any_one_indexer_is_enough() -> None:

@@ -1,5 +1,6 @@
 """Retention removes only what no checkpoint or failover needs, and readers of the rest get HistoryRemovedError."""
 
+import asyncio
 import time
 from typing import Any
 
@@ -14,9 +15,11 @@ from exchange.streams.jetstream.history import JetStreamHistory
 from exchange.streams.jetstream.log_admin import call_api, prepare_logs
 from exchange.streams.jetstream.messages import Append, Claim, LogEntry
 from exchange.streams.jetstream.retainer import Retainer
+from exchange.streams.jetstream.scrubber import Scrubber
 from exchange.streams.jetstream.tailer import LogTailer
 from exchange.streams.levels import SETTLED
 from exchange.streams.retention import REMOVE, Retention
+from exchange.telemetry.status import LogDamage
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
 from tests.exchange.streams.local.harness import Recorder
 from tests.nats_cluster import ADMIN
@@ -183,6 +186,25 @@ async def test_purged_log_opens_and_accepts_records(venue: Venue) -> None:
     await call_api(venue.admin, f"STREAM.PURGE.{venue.writers['sym-1'].log.name}", {"seq": 2}, 30)
     with pytest.raises(LogError, match="is truncated: messages 1 to 6 are missing"):
         await prepare_logs(venue.admin, PARTITIONS)
+
+
+async def test_scrubber_tells_removed_messages_from_a_lost_permanent_one(
+    venue: Venue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("_REVIEW_S", "_PAUSE_S"):
+        monkeypatch.setattr(f"exchange.streams.jetstream.scrubber.{name}", 0.01)
+    for stream in ("tape", "refdata", "tape", "operator", "tape"):
+        await venue.write_blocks("sym-1", stream, 1)
+    await venue.retain()
+    log = venue.writers["sym-1"].log
+    await call_api(venue.admin, f"STREAM.PURGE.{log.name}", {"filter": log.subject_of("operator")}, 30)
+    scrubber = Scrubber(venue.admin, venue.tailers, 2**26)
+    for work in (scrubber.read_forever(), scrubber.review_forever()):
+        venue.admin.spawn(work)
+    async with asyncio.timeout(60):
+        while not scrubber.list_damage():  # noqa: ASYNC110 - a plain attribute
+            await asyncio.sleep(0.01)
+    assert scrubber.list_damage() == [LogDamage("sym-1", None, 7)]
 
 
 async def test_reader_that_is_overtaken_by_the_purge_reports_the_removal(venue: Venue) -> None:

@@ -1,0 +1,161 @@
+"""Finds the NATS servers whose copy of a log lacks messages (decision 99).
+
+A server verifies a message's checksum only when it reads it, and then skips a damaged message without an error. The
+scrubber therefore reads the logs continuously. Each read goes to a random server.
+"""
+
+import asyncio
+import time
+from bisect import bisect_right
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.fold import PartitionFold
+from exchange.streams.jetstream.log_admin import call_api
+from exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES, LogInfo
+from exchange.streams.jetstream.tailer import LogTailer
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import LogDamage
+
+_BATCH_MESSAGES, _BATCH_BYTES = 256, 64 * 1024
+_LEAST_BYTES = 8 * 1024
+"""The least that a read counts for against the rate."""
+_REST_S = 5.0
+"""The least time between the starts of two passes over one log."""
+_CYCLE_S, _PAUSE_S = 30.0, 12.0
+"""All indexers pause at the start of each cycle. A server rereads a file only after 10 s without a read from it."""
+_REVIEW_S = 2.0
+"""The interval at which findings are checked again. A finding is reported only once that has confirmed it."""
+_IDLE_S, _TIMEOUT_S = 0.5, 1.0
+log = logger()
+
+
+@dataclass(slots=True)
+class _Finding:
+    """A message that a server lacked. A slow server can appear to lack one for a moment."""
+
+    sequence: int
+    is_confirmed: bool = False
+
+
+class _ScrubbedLog:
+    """The progress and the findings in one log. Methods raise ConnectionError if the cluster does not answer."""
+
+    def __init__(self, connection: Connection, tailer: LogTailer) -> None:
+        self._connection = connection
+        self._tailer = tailer
+        self._checked = self._last = 0
+        """The sequence numbers up to which the current pass has read, and at which it ends."""
+        self._next_pass_at = 0.0
+        self._findings: dict[str | None, _Finding] = {}
+        """At most one per server, and under None a message that no server has."""
+
+    def list_damage(self) -> list[LogDamage]:
+        partition = self._tailer.log.partition
+        return [LogDamage(partition, server, it.sequence) for server, it in self._findings.items() if it.is_confirmed]
+
+    async def read_batch(self, now: float) -> int:
+        """Check the next batch, if one is due. Return the number of bytes that it counts for."""
+        if self._checked >= self._last:
+            if now < self._next_pass_at:
+                return 0
+            self._checked, self._last, self._next_pass_at = 0, self._tailer.fold.sequence, now + _REST_S
+        reader = self._tailer.log
+        floor = (await reader.fetch_floor()).fold
+        first = _find_next_kept(floor, self._checked)
+        if first > self._last:
+            self._checked = self._last
+            return 0
+        _, entries = await reader.sample(first, None, _BATCH_MESSAGES, _BATCH_BYTES)
+        for entry in entries:
+            if entry.sequence == _find_next_kept(floor, self._checked):
+                self._checked = entry.sequence
+        if self._checked < first:
+            await self._examine(first, is_review=False)
+            self._checked = first
+        return max(_LEAST_BYTES, sum(entry.size + STORED_OVERHEAD_BYTES for entry in entries))
+
+    async def review(self) -> None:
+        """Confirm or drop each finding, and move the leader off a damaged server."""
+        for sequence in {finding.sequence for finding in self._findings.values()}:
+            await self._examine(sequence, is_review=True)
+        info, damaged = self._tailer.info, {damage.server for damage in self.list_damage()}
+        if info is None or info.cluster is None or info.cluster.leader not in damaged - {None}:
+            return
+        # A server that catches up copies the leader's log, including its holes.
+        if intact := sorted(_list_current(info) - self._findings.keys()):
+            action, request = f"STREAM.LEADER.STEPDOWN.{self._tailer.log.name}", {"placement": {"preferred": intact[0]}}
+            await call_api(self._connection, action, request, _TIMEOUT_S)
+
+    async def _examine(self, sequence: int, *, is_review: bool) -> None:
+        """Ask every server for one message, and update the findings."""
+        reader = self._tailer.log
+        copies = await reader.fetch_copies(sequence)
+        holders = {server for server, entry in copies.items() if entry is not None}
+        # The floor is fetched last, because retention may have removed the message meanwhile.
+        if _find_next_kept((await reader.fetch_floor()).fold, sequence - 1) != sequence:
+            self._drop(self._findings, sequence)
+            return
+        lacking: set[str | None] = set()
+        if holders:
+            self._drop((*holders, None), sequence)
+            lacking |= (copies.keys() - holders) & _list_current(await reader.fetch_info())
+        elif len(copies) >= self._connection.address.replicas:
+            lacking.add(None)
+        for server in lacking:
+            finding = self._findings.setdefault(server, _Finding(sequence))
+            if is_review and finding.sequence == sequence and not finding.is_confirmed:
+                finding.is_confirmed = True
+                log.error("log damaged", partition=reader.partition, server=server or "all", sequence=sequence)
+
+    def _drop(self, servers: Iterable[str | None], sequence: int) -> None:
+        for server in self._findings.keys() & set(servers):
+            if self._findings[server].sequence == sequence:
+                del self._findings[server]
+
+
+class Scrubber:
+    """The scrubbing task of one indexer. It reads the logs in turn, at `bytes_per_s` on average."""
+
+    def __init__(self, connection: Connection, tailers: Mapping[str, LogTailer], bytes_per_s: int) -> None:
+        self._logs = [_ScrubbedLog(connection, tailer) for tailer in tailers.values()]
+        self._bytes_per_s = bytes_per_s
+
+    def list_damage(self) -> list[LogDamage]:
+        """Return the confirmed findings."""
+        return [damage for scrubbed in self._logs for damage in scrubbed.list_damage()]
+
+    async def read_forever(self) -> None:
+        """Read the logs until cancelled."""
+        while True:
+            await asyncio.sleep(max(0.0, _PAUSE_S - time.time() % _CYCLE_S))
+            size = 0
+            for scrubbed in self._logs:
+                with suppress(ConnectionError):
+                    size += await scrubbed.read_batch(asyncio.get_running_loop().time())
+            await asyncio.sleep(size / self._bytes_per_s * (1 - _PAUSE_S / _CYCLE_S) or _IDLE_S)
+
+    async def review_forever(self) -> None:
+        """Keep the findings up to date until cancelled."""
+        while True:
+            await asyncio.sleep(_REVIEW_S)
+            for scrubbed in self._logs:
+                with suppress(ConnectionError):
+                    await scrubbed.review()
+
+
+def _find_next_kept(floor: PartitionFold, sequence: int) -> int:
+    """Return the first message after `sequence` that is either permanent or not below the floor."""
+    if sequence + 1 >= floor.sequence:
+        return sequence + 1
+    index = bisect_right(floor.placements, sequence, key=lambda placement: placement.sequence)
+    return floor.placements[index].sequence if index < len(floor.placements) else floor.sequence
+
+
+def _list_current(info: LogInfo) -> set[str]:
+    """Return the leader and the followers that have caught up with it."""
+    if info.cluster is None or info.cluster.leader is None:
+        return set()
+    return {info.cluster.leader, *(follower.name for follower in info.cluster.followers if follower.current)}
