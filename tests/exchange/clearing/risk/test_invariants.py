@@ -8,7 +8,7 @@ import pytest
 
 from exchange.decoding.spec import ReadLevel
 from exchange.records.clearing.credit import AllocateBudget, BudgetReturned, SetAside
-from exchange.records.clearing.operations import Withdrawal
+from exchange.records.clearing.operations import Deposit, Withdrawal
 from exchange.records.clearing.statuses import Status
 from exchange.records.clearing.transactions import decode_transaction
 from tests.exchange.clearing.risk.credit_venue import (
@@ -135,3 +135,18 @@ def test_funds_are_never_overcommitted(seeds: int) -> None:
         "returned budget", "lost credit", "lost budgets", "lost risk", "lost transactions", "lost trades/sym-1",
     )  # fmt: skip
     assert [event for event in expected if coverage[event] < seeds] == []
+
+
+def test_tiny_fills_can_spend_exactly_the_deposit() -> None:
+    venue = CreditVenue()
+    venue.submit(Deposit("DUNE", "USD", 27))
+    venue.run()
+    venue.order("DUNE", "DUST", BUY, 90, 100)  # rejected, which moves the whole budget to this partition
+    venue.run()
+    venue.order("DUNE", "DUST", BUY, 90, 100)  # 90 lots at 0.3 cents
+    for _ in range(90):
+        venue.order("ACME", "DUST", SELL, 1, 100, IOC)
+    venue.run()
+    accounts = venue.stages["transactor:clearing"].decoder.ledger.state.accounts
+    assert accounts["DUNE"].balances == {"USD": (0, 0), "DUST": (90, 90)}
+    assert (accounts["ACME"].balances["USD"], accounts["@rounding"].balances["USD"]) == ((27, 0), (0, 0))

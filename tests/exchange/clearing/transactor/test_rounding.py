@@ -9,10 +9,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import astuple, replace
 
+from exchange.hosting.process_config import TokenEntry
 from exchange.records.clearing.credit import AllocateBudget, BudgetOpened
 from exchange.records.clearing.operations import DefineAsset, Deposit, Transfer, Withdrawal
 from exchange.records.clearing.statuses import Status
 from exchange.records.clearing.trades import AuctionTradeExecuted, TradeBusted, TradeCorrected, TradeExecuted
+from operations.ledger.api.presenter import Presenter
 from tests.exchange.clearing.partition import TRADE, TRADES, ClearingPartition, funded
 from tests.exchange.clearing.transactor.test_busts import amend
 from tests.exchange.clearing.transactor.test_functions import amounts, load_example, with_function
@@ -43,6 +45,16 @@ def test_rounding_account_keeps_the_difference() -> None:
     assert not partition.transactions[-3].is_fee(4)
     for operation in (Withdrawal("@rounding", "USD", 1), Transfer("@rounding", "BOLT", "USD", 1)):
         assert partition.submit(operation).status is Status.RESERVED
+
+
+def test_api_shows_the_remainders_exactly() -> None:
+    partition = funded()
+    trade = partition.trade(**DUST)
+    presenter = Presenter(partition.transactor.ledger.state.assets, TokenEntry("admin", "", "admin"))
+    assert presenter.present_transaction(trade).effects[-2:] == [
+        {"type": "remainder", "account": account, "symbol": "ALFA", "asset": "USD", "owed": owed, "prepaid": {}}
+        for account, owed in (("ACME", "0.0055"), ("BOLT", "0.0045"))
+    ]
 
 
 def test_quantity_finer_than_its_asset_is_carried_too() -> None:
@@ -179,6 +191,14 @@ def test_prepayment_cannot_be_both_refunded_and_spent(partitions: tuple[str, str
         for partition in partitions:
             market.fill(TradeExecuted, partition, buy, terms | {"quantity": 9}, 1)
     assert market.gains["DUNE", "ALFA", "USD"] == 0
+
+
+def test_sale_does_not_debit_a_checked_seller_that_is_ahead() -> None:
+    market = Market()
+    for buyer, seller, price in (("DUNE", "ACME", 1), ("ACME", "DUNE", 2), ("DUNE", "ACME", 9), ("ACME", "DUNE", 1)):
+        terms = {"price": price, "price_decimals": 3, "quantity": 1}
+        market.fill(TradeExecuted, "sym-1", {"buyer": buyer, "seller": seller}, terms, 1)
+    assert market.gains["DUNE", "ALFA", "USD"] == Fraction(7, 10)
 
 
 def test_bust_restores_the_balance_of_a_checked_buyer() -> None:
