@@ -65,7 +65,7 @@ from exchange.records.trading.trade_tape import (
 )
 from exchange.symbol_partition.matching.trading_day import TradingDay
 
-VERSION = 4
+VERSION = 5
 """Increment when the output or snapshot bytes of the decoder change (docs/internals/decoder-versions.md)."""
 
 _INPUT_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, reference_data.STREAM, venue_time.STREAM)

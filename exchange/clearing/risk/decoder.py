@@ -24,7 +24,7 @@ from exchange.records.codec import DECODE_ERRORS, encode
 from exchange.records.record import Destination, Outputs
 from exchange.records.trading import clock
 
-VERSION = 2
+VERSION = 3
 """Increment when the output or snapshot bytes of the risk decoder change (docs/internals/decoder-versions.md)."""
 
 ROUND_TIMEOUT_NS = 2_000_000_000

@@ -35,7 +35,7 @@ from exchange.records.platform import epochs, venue_time
 from exchange.records.record import Destination, Outputs
 from exchange.records.trading import clock, reference_data
 
-VERSION = 3
+VERSION = 4
 """Increment this when output or snapshot bytes change for any input (docs/internals/decoder-versions.md)."""
 
 _Record = TypeVar("_Record")

@@ -64,7 +64,7 @@ from exchange.symbol_partition.matching.order_lookup import list_cl_ord_ids
 from exchange.symbol_partition.matching.snapshot import restore_market, snapshot_market
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 
-VERSION = 5
+VERSION = 6
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
 _IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, BUDGETS, market_data.STREAM, "streams")
