@@ -282,8 +282,12 @@ async def _listen(certification: Certification) -> AsyncIterator[AcceptQueue]:
     except OSError as error:
         where = f"{certification.host}:{certification.port}"
         raise UnreachableError(f"{where}: cannot listen there: {system_reason_of(error)}") from error
-    async with server:
+    try:
         yield accepted
+    finally:
+        server.close()  # since Python 3.12, `async with server` would wait for every peer to disconnect
+        while not accepted.empty():
+            accepted.get_nowait()[1].close()
 
 
 async def _play(certification: Certification, steps: list[Step], accepted: AcceptQueue) -> str:

@@ -143,6 +143,21 @@ async def test_an_initiator_and_an_acceptor_can_be_played_against_each_other(tmp
     }
 
 
+async def test_listener_closes_a_connection_that_no_step_expects(tmp_path: Path) -> None:
+    (tmp_path / "a.fix").write_text("eCONNECT\neDISCONNECT\n")
+    port = free_port()
+    listening = play_all(Certification("127.0.0.1", port, NAMES, listen=True), tmp_path)
+    outcome = asyncio.ensure_future(anext(listening))
+    await until(lambda: is_in_use(port))
+    (_, expected), (reader, extra) = [await asyncio.open_connection("127.0.0.1", port) for _ in range(2)]
+    expected.close()
+    assert (await outcome).failure == ""
+    async with asyncio.timeout(30):
+        await listening.aclose()
+        assert await reader.read() == b""
+    extra.close()
+
+
 async def test_connection_reset_fails_the_transcript(tmp_path: Path) -> None:
     def reset(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.transport.abort()
