@@ -43,9 +43,9 @@ async def test_matcher_timeout_reports_the_position_and_the_command_applies_late
         for pid in matchers:
             os.kill(pid, signal.SIGCONT)
     (line,) = caught.value.lines
-    assert re.sub(r"\b\d+\b(?! s)", "N", line) == (
+    assert re.sub(r"\b\d+\b(?! s)", "N", line.replace(str(DEMO), "CONFIG")) == (
         "sym-N position N: published, but no matcher responded in 2 s. It will be applied when one runs. Do not "
-        f"repeat it; check ordinal tail {DEMO} sym-N --stream tape --from N"
+        "repeat it; check ordinal tail CONFIG sym-N --stream tape --from N"
     )
     async with connect_admin(demo_venue(), running.data, ANA) as admin_client:
         assert re.fullmatch(r"ALFA resumed: sym-1 position \d+", await admin_client.resume("ALFA"))
