@@ -14,6 +14,15 @@ INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_CLUSTER := $(VENV)/.installed-cluster
 INSTALLED_BENCH := $(VENV)/.installed-bench
 JSPUREFIX := build/jspurefix/.installed
+NEWEST := python3.14
+
+# `make PYTHON=...` replaces a venv of another interpreter. Without it, the existing venv is kept.
+identify = $(shell $(1) -c 'import sys; print(sys.base_prefix, sys.version)' 2>/dev/null)
+ifneq ($(origin PYTHON),file)
+ifneq ($(call identify,$(PYTHON)),$(call identify,$(BIN)/python))
+.PHONY: $(BIN)/pip $(INSTALLED) $(INSTALLED_TEST) $(INSTALLED_CLUSTER) $(INSTALLED_BENCH)
+endif
+endif
 
 .PHONY: run run-cluster test test-long test-jetstream soak golden oracle simulate fuzz check bench vendor clean bytecode
 
@@ -37,6 +46,23 @@ test: check system-packages bytecode
 
 test-long: $(INSTALLED_TEST) system-packages chromium network-tools $(JSPUREFIX) bytecode
 	$(BIN)/pytest -m "long and not soak"
+
+# A short subset on the newest supported Python, in a venv of its own. The interpreter comes from PATH or conda-forge.
+.PHONY: test-newest test-subset
+test-newest: PATH := $(PATH):$(CURDIR)/build/$(NEWEST)/bin
+test-newest: CONDA = $(shell command -v micromamba || command -v mamba || command -v conda)
+test-newest:
+	@$(NEWEST) -c 'import ensurepip' 2>/dev/null || test -z '$(CONDA)' || $(CONDA) create --yes --quiet \
+		--prefix '$(CURDIR)/build/$(NEWEST)' --override-channels --channel conda-forge $(NEWEST:python%=python=%)
+	@if $(NEWEST) -c 'import ensurepip' 2>/dev/null; then $(MAKE) test-subset PYTHON=$(NEWEST) VENV=build/venv-$(NEWEST); \
+		else echo 'SKIPPED: the tests on $(NEWEST), which need it with its venv module, or micromamba or conda'; fi
+
+# What depends most on the version of Python: sockets, tasks, subprocesses and the freeing of memory.
+test-subset: $(INSTALLED_TEST) bytecode
+	$(BIN)/pytest -m "not long and not soak" --numprocesses 2 --dist loadgroup \
+		tests/gateway/transport tests/exchange/streams/local/test_sequencer.py tests/exchange/hosting/test_status_client.py \
+		tests/operations/ledger/api/test_connections.py tests/operations/console/test_operator_routes.py \
+		tests/operations/fix_tools/test_certify.py tests/backoffice/test_service.py
 
 # Faults on a venue of three nodes in network namespaces, which need root. Part of test-long. FAULTS=9 sets the number.
 test-jetstream: $(INSTALLED_TEST) network-tools bytecode
@@ -110,7 +136,7 @@ $(BIN)/pip:
 		|| { echo 'missing: Python 3.11 or later (make PYTHON=python3.12 chooses another)' >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null \
 		|| { echo 'missing: the venv module (Debian: apt-get install python3-venv)' >&2; exit 1; }
-	$(PYTHON) -m venv $(VENV)
+	$(PYTHON) -m venv --clear $(VENV)
 
 # Install the Debian package $(2) unless the command $(1) succeeds, and then run $(3), if given.
 # Without root, the tests that need the package report a skip.
