@@ -220,9 +220,10 @@ async def test_logon_burst_neither_times_out_nor_blocks_trading() -> None:
         for name in names:
             running.gateway._add_session(replace(entry, comp_id=name), "user-2")
         async with blocked_password_checks(running) as resume:
-            members = [await running.connect(name) for name in names]
-            for member in members:
-                await member.log_on()
+            members = []
+            for name in names:
+                members.append(await running.connect(name))
+                await members[-1].log_on()  # at once: on a busy machine, 250 connects outlast the timeout
             silent = await running.connect()
             assert await silent.until_closed() == []  # it connected last, so every logon timeout has passed
             await live.order("A1", "buy 10 ALFA 9.90")
