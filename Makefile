@@ -131,7 +131,7 @@ $(INSTALLED_BENCH): pyproject.toml | $(BIN)/pip
 	$(call install,.[bench])
 
 $(BIN)/pip:
-	@command -v $(PYTHON) >/dev/null || { echo 'missing: python3 (Debian: apt-get install python3 python3-venv)' >&2; exit 1; }
+	@command -v $(PYTHON) >/dev/null || { echo 'missing: $(PYTHON) (Debian: apt-get install python3 python3-venv)' >&2; exit 1; }
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
 		|| { echo 'missing: Python 3.11 or later (make PYTHON=python3.12 chooses another)' >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null \
