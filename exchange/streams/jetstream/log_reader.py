@@ -3,6 +3,7 @@
 import asyncio
 import copy
 from bisect import bisect_right
+from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import datetime
@@ -40,6 +41,10 @@ _CACHED_SUBJECTS = 4096
 
 class LogMissingError(ConnectionError):
     """The cluster has no JetStream stream for a partition. An indexer may be about to create it."""
+
+
+class NothingFoundError(ConnectionError):
+    """The servers that answered have no message at or after a sequence number."""
 
 
 class ApiError(msgspec.Struct):
@@ -119,6 +124,7 @@ class LogReader:
         self._floor = Floor(PartitionFold(partition))
         self._connection = connection
         self._index_subject = connection.subjects.index(partition)
+        self._floor_subject = connection.subjects.floor(partition)
         self._all_subjects = connection.subjects.log(partition)
         self._get_subject = f"$JS.API.DIRECT.GET.{self.name}"
 
@@ -151,14 +157,15 @@ class LogReader:
         """Convert a republished message, or the reply to a direct get, to an entry."""
         headers = message.headers
         assert headers is not None
-        subject = headers["Nats-Subject"]
+        subject = headers.get("Nats-Subject")
         is_index = subject == self._index_subject
         attempt = None if is_index else decode_attempt(message.data)
         # The server checks a writer's permission against the subject, so the content must agree with it.
         if attempt is not None and (attempt.partition != self.partition or self.subject_of(attempt.stream) != subject):
             attempt = None
+        is_malformed = attempt is None and not is_index and subject != self._floor_subject
         time = parse_time(headers["Nats-Time-Stamp"])
-        return LogEntry(int(headers["Nats-Sequence"]), time, len(message.data), attempt, is_index)
+        return LogEntry(int(headers["Nats-Sequence"]), time, len(message.data), attempt, is_index, is_malformed)
 
     async def _get(self, **request: int | str) -> list[Msg]:
         """Return the messages that a direct get selects, without the status message that ends a batch."""
@@ -198,7 +205,11 @@ class LogReader:
         return server, [self.parse(message) for message in replies[:-1]]
 
     async def _sample_all(self, first: int, subject: str | None, count: int) -> dict[str, list[LogEntry]]:
-        """Return the batch of each running server that answers, by server name."""
+        """Return the batch of each running server that answers, by server name.
+
+        A server's checksum does not cover where the subject ends, so damage there makes a message look malformed. Such
+        a message is left out unless another server agrees.
+        """
         running = 1 + (await self.fetch_info()).count_active_followers(_LEASE_S)
         batches: dict[str, list[LogEntry]] = {}
 
@@ -211,7 +222,12 @@ class LogReader:
             await asyncio.gather(*(add_sample() for _ in range(_SAMPLES_PER_ROUND)))
             if len(batches) >= running:
                 break
-        return batches
+        malformed = Counter(entry.sequence for batch in batches.values() for entry in batch if entry.is_malformed)
+        damaged = {sequence for sequence, count in malformed.items() if count < min(2, running)}
+        return {
+            server: [entry for entry in batch if not (entry.is_malformed and entry.sequence in damaged)]
+            for server, batch in batches.items()
+        }
 
     async def fetch_copies(self, sequence: int) -> dict[str, LogEntry | None]:
         """Return one message as each server that answers has it, or None for a server that lacks it."""
@@ -232,7 +248,7 @@ class LogReader:
     async def fetch(self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES) -> list[LogEntry]:
         """Return a batch of entries from sequence number `first`, optionally only those on `subject`.
 
-        The caller must know that such an entry exists. Raises ConnectionError if the answering server lacks it.
+        The caller must know that such an entry exists. Raises NothingFoundError if the servers lack it.
         """
         subject = subject or self._all_subjects
         for _ in range(_LAG_RETRIES):
@@ -240,7 +256,7 @@ class LogReader:
                 return [self.parse(message) for message in found]
             await asyncio.sleep(_LAG_RETRY_S)
         await self.check_complete(await self.fetch_info())
-        raise ConnectionError(f"{self.partition} cannot be read: the server lacks the messages from {first} on")
+        raise NothingFoundError(f"{self.partition} cannot be read: the server lacks the messages from {first} on")
 
     async def fetch_next(self, sequence: int, last: int) -> list[LogEntry]:
         """Return a batch of the consecutive entries that follow `sequence`, up to `last`, which must exist.
@@ -248,8 +264,10 @@ class LogReader:
         Raises HistoryRemovedError, or another LogError if no server has a message (architecture, rule 13).
         """
         entries = await self.fetch(sequence + 1, count=min(BATCH_MESSAGES, last - sequence))
-        consecutive = [entry for expected, entry in enumerate(entries, sequence + 1) if entry.sequence == expected]
-        return consecutive or [await self._fetch_skipped(sequence + 1, entries[0].sequence)]
+        for index, entry in enumerate(entries):
+            if entry.sequence != sequence + 1 + index or entry.is_malformed:
+                return entries[:index] or [await self._fetch_skipped(sequence + 1, max(sequence + 2, entry.sequence))]
+        return entries
 
     async def _fetch_skipped(self, first: int, end: int, *, is_permanent: bool = False) -> LogEntry:
         """Return the message `first` from an intact server, after one server has skipped from there to `end`."""
@@ -273,7 +291,7 @@ class LogReader:
 
     async def fetch_floor(self) -> Floor:
         """Return the current floor, which the caller must not change. It is the initial state if nothing is removed."""
-        subject = self._connection.subjects.floor(self.partition)
+        subject = self._floor_subject
         if self.floor_sequence and not await self._get(seq=self.floor_sequence + 1, next_by_subj=subject):
             return self._floor
         for message in await self._get(last_by_subj=subject):

@@ -77,7 +77,7 @@ def decode_attempt(data: bytes) -> Attempt | None:
 class LogEntry(msgspec.Struct, frozen=True, gc=False):
     """A stored message of `size` bytes, with the sequence number and the time that the leader assigned to it.
 
-    `attempt` is None for an index entry, and for a message that is malformed or was published on the wrong subject.
+    `attempt` is None for an index entry or a floor, and if the message `is_malformed`, which includes a wrong subject.
     """
 
     sequence: int
@@ -85,3 +85,4 @@ class LogEntry(msgspec.Struct, frozen=True, gc=False):
     size: int
     attempt: Attempt | None
     is_index: bool = False
+    is_malformed: bool = False

@@ -70,7 +70,7 @@ class _ScrubbedLog:
             return 0
         _, entries = await reader.sample(first, None, _BATCH_MESSAGES, _BATCH_BYTES)
         for entry in entries:
-            if entry.sequence == _find_next_kept(floor, self._checked):
+            if entry.sequence == _find_next_kept(floor, self._checked) and not entry.is_malformed:
                 self._checked = entry.sequence
         if self._checked < first:
             await self._examine(first, is_review=False)

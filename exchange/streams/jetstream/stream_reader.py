@@ -7,7 +7,7 @@ from exchange.records.positions import StreamPosition
 from exchange.streams.api import HistoryRemovedError
 from exchange.streams.jetstream.floor import StreamCursor, cursor_in
 from exchange.streams.jetstream.fold import StreamFold
-from exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogReader
+from exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogReader, NothingFoundError
 from exchange.streams.jetstream.messages import Append, LogEntry
 
 _CACHED_STREAMS, _CURSORS_PER_STREAM = 1024, 8
@@ -34,8 +34,8 @@ class StreamReader:
         while not payloads:
             count = min(BATCH_MESSAGES, max(_MIN_MESSAGES, first - state.end + (max_records or BATCH_MESSAGES)))
             entries = await self._fetch_after(stream, sequence, count, is_merging=is_merging)
-            if entries is not None and not is_merging and _has_gap(state, entries):
-                # Either a writer's message was lost in an election, or a damaged server has skipped one.
+            if entries is not None and not is_merging and (not entries or _has_gap(state, entries)):
+                # A damaged server may have skipped a message. A gap also remains where an election has lost one.
                 self._cursors.pop(stream, None)
                 entries, is_merging = None, True
             if entries is None:
@@ -58,15 +58,17 @@ class StreamReader:
     async def _fetch_after(self, stream: str, sequence: int, count: int, *, is_merging: bool) -> list[LogEntry] | None:
         """Return a stream's next entries, or None if retention may have removed some of them.
 
-        A filtered read cannot reveal missing messages, so the floor is checked after it.
+        A filtered read cannot reveal missing messages, so the floor is checked after it. Finding no entry is an error
+        only if `is_merging`.
         """
         fetch = self._log.fetch_merged if is_merging else self._log.fetch
         try:
             entries = await fetch(sequence + 1, self._log.subject_of(stream), count)
-        except ConnectionError:
-            self._cursors.pop(stream, None)  # a cursor may have passed a message that a damaged server skipped
+        except ConnectionError as error:
             if await self._is_below_floor(stream, sequence):
                 return None
+            if isinstance(error, NothingFoundError) and not is_merging:
+                return []
             raise
         return None if await self._is_below_floor(stream, sequence) else entries
 

@@ -13,6 +13,7 @@ from exchange.streams.api import LogError, retry_until_connected
 from exchange.streams.jetstream.history import JetStreamHistory
 from exchange.streams.jetstream.indexer import Indexer
 from exchange.streams.jetstream.log_admin import call_api
+from exchange.streams.jetstream.messages import Claim
 from exchange.streams.levels import SETTLED
 from exchange.streams.limits import StreamLimits
 from exchange.streams.retention import Retention
@@ -26,11 +27,20 @@ STREAMS = ("tape", "orders/A/1", "refdata")
 
 async def write_three_blocks(writer: LogWriter) -> None:
     """Fill two of the server's block files of 8 MiB and begin a third. Each starts with a marker."""
+    await writer.append("claimed", [b"only a claim follows this record"])
     for marker in (b"first block", b"second block", b"third block"):
         await writer.append("markers", [marker])
         await writer.write_randomly(STREAMS, 2)
         for _ in range(0 if marker == b"third block" else 17):
             await writer.append("padding", [bytes(500_000)])
+    await writer.send(Claim("sym-1", "claimed", 1, "writer", "1"))
+
+
+def shift_subject_end(block: Path, subject: str, shift: int) -> None:
+    """Change the subject length of a subject's first message. It precedes the subject, and is not in the checksum."""
+    data = bytearray(block.read_bytes())
+    data[data.index(subject.encode()) - 2] += shift
+    block.write_bytes(data)
 
 
 @asynccontextmanager
@@ -70,7 +80,7 @@ async def check_reads(cluster: NatsCluster, writer: LogWriter) -> None:
             permanent = Recorder(SETTLED, Position(0), ("refdata",)).subscribe(client)
             expected = [(record.stream_position, record.payload) for record in writer.of("refdata")]
             assert await permanent.wait_for("refdata", len(expected)) == expected
-            for stream in (*STREAMS, "markers"):
+            for stream in (*STREAMS, "markers", "claimed"):
                 payloads: list[bytes] = []
                 while len(payloads) < len(writer.of(stream)):
                     payloads += (await client.read_stream("sym-1", stream, StreamPosition(len(payloads)))).payloads
@@ -91,8 +101,12 @@ async def test_damage_is_avoided_named_and_repaired_while_an_intact_copy_exists(
             await write_three_blocks(writer)
             for name in cluster.names:
                 cluster.stop(name)
-            flip_bit(tmp_path / "n0", b"first block")
-            next(tmp_path.glob("n1/jetstream/*/streams/*sym-1/msgs/2.blk")).unlink()
+            for marker in (b"only a claim", b"first block"):
+                flip_bit(tmp_path / "n0", marker)
+            blocks = next(tmp_path.glob("n1/jetstream/*/streams/*sym-1/msgs"))
+            (blocks / "2.blk").unlink()
+            shift_subject_end(blocks / "3.blk", writer.log.subject_of("markers"), -4)
+            shift_subject_end(blocks / "3.blk", writer.log.subject_of("tape"), 8)
             for name in cluster.names:
                 cluster.start(name)
             while await cluster.find_leader("sym-1") != "n0":
@@ -116,5 +130,5 @@ async def test_damage_is_avoided_named_and_repaired_while_an_intact_copy_exists(
                 flip_bit(tmp_path / name, b"first block")
                 cluster.start(name)
             await wait_for(indexer, lambda: ("sym-1", None) in list_damaged(indexer), True)
-        with pytest.raises(LogError, match=r"is truncated: messages 1 to \d+ are missing; restore it from a backup"):
+        with pytest.raises(LogError, match=r"is truncated: messages 2 to \d+ are missing; restore it from a backup"):
             await asyncio.to_thread(read_history, cluster)
