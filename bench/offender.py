@@ -18,12 +18,13 @@ import uvloop
 from bench.fix_text import frame, logon, utc_timestamp
 from bench.venue_config import DROP_COPY_OFFSET, MARKET_DATA_OFFSET, ORDER_ENTRY_OFFSET
 from exchange.symbol_partition.limits import MatcherLimits
-from exchange.symbol_partition.matching.quotas import BURST_S
 
 PARTICIPANT, SESSIONS = "P001", 4
 SYMBOLS = {"YANK": "sym-1", "ZULU": "sym-2"}
 OPEN_ORDERS = MatcherLimits().max_open_orders
 _BATCH = 100
+_REST_S = 4
+"""The time after which every quota is whole again."""
 _REJECT_CODE = re.compile(rb"\x0158=(THROTTLED|[A-Z]+(?:_[A-Z]+)+): ")
 _ids = itertools.count()
 rejects: Counter[str] = Counter()
@@ -92,7 +93,7 @@ class Member:
         prices = range(101, 101 + count)
         await self.order_entry[0].send(order(symbol, 2, 1, price) for price in prices for symbol in SYMBOLS)
         await self.order_entry[0].wait_answered()
-        await asyncio.sleep(BURST_S)
+        await asyncio.sleep(_REST_S)
 
     async def flood(self, build: Callable[[str], Iterable[Message]], sessions: Iterable[Session] = ()) -> None:
         """Send the messages for each symbol in turn, without end, by default on every order-entry session."""
@@ -124,7 +125,7 @@ async def _list_orders(member: Member) -> None:
 async def _list_in_bursts(member: Member) -> None:
     while True:
         await member.order_entry[0].send([("AF", "584=M|585=7|")] * 5)
-        await asyncio.sleep(BURST_S + 2)
+        await asyncio.sleep(1)
 
 
 async def _trade_with_itself(member: Member) -> None:
@@ -161,7 +162,7 @@ async def _refill_icebergs(member: Member) -> None:
         for symbol in SYMBOLS:
             takers = [order(symbol, 1, 100, 100, "59=3|") for _ in range(100)]
             await member.order_entry[0].send([order(symbol, 2, 10_000, 100, "111=1|"), *takers])
-        await asyncio.sleep(BURST_S)
+        await asyncio.sleep(1)
 
 
 async def _search_the_book(member: Member) -> None:
@@ -196,6 +197,13 @@ async def _log_on_repeatedly(member: Member) -> None:
     await asyncio.gather(*map(repeat, member.order_entry))
 
 
+async def _combine(member: Member) -> None:
+    lists = member.flood(lambda _: [("AF", "584=M|585=7|")], [member.drop_copy])
+    cancels = member.flood(lambda _: [mass_cancel("54=1|")], member.order_entry[1:2])
+    snapshots = member.flood(lambda symbol: [_request_snapshot(symbol)], [member.market_data])
+    await asyncio.gather(_sweep_own_orders(member), lists, cancels, snapshots)
+
+
 BEHAVIOURS: dict[str, tuple[bool, Callable[[Member], Awaitable[None]]]] = {
     "nothing": (False, _wait),
     "mass status flood": (True, _list_orders),
@@ -210,6 +218,7 @@ BEHAVIOURS: dict[str, tuple[bool, Callable[[Member], Awaitable[None]]]] = {
     "fill-or-kill searches": (True, _search_the_book),
     "resends and snapshots": (True, _request_history),
     "repeated Logons": (False, _log_on_repeatedly),
+    "sweeps, lists and snapshots": (True, _combine),
 }
 """By name: whether the member first rests its maximum of open orders, and what it then does without end."""
 
@@ -221,6 +230,7 @@ async def _run(host: str, port_base: int, behaviour: str) -> None:
     needs_orders, misbehave = BEHAVIOURS[behaviour]
     if needs_orders:
         await member.fill_books()
+    rejects.clear()
     print(flush=True)
     misbehaving = asyncio.ensure_future(misbehave(member))
     await asyncio.to_thread(sys.stdin.read)

@@ -52,13 +52,13 @@ class GatewayLimits(Limits):
     election_timeout_s: int = 15
     """Time that an order-entry session waits for its journal on JetStream. The client is then disconnected."""
 
-    throttle_orders: int = 100_000
+    throttle_orders: int = 1_000
     """Maximum orders and replaces per session per throttle_window_ms. Further ones are rejected as THROTTLED."""
 
     throttle_window_ms: int = 1_000
     """Length of the window for `throttle_orders`."""
 
-    throttle_burst: int = 100_000
+    throttle_burst: int = 1_000
     """Maximum burst of orders and replaces. Further ones are rejected as THROTTLED."""
 
     throttle_breaches: int = 1_000

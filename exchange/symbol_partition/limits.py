@@ -14,7 +14,7 @@ class MatcherLimits:
     """Minimum number of used ClOrdIDs kept for duplicate detection, per participant and symbol partition."""
     remembered_trades: int = REMEMBERED_TRADES
     """Number of latest trades that can be busted or corrected, per symbol partition. The ledger gets it too."""
-    max_open_orders: int = 10_000
+    max_open_orders: int = 2_000
     """Maximum open orders per symbol partition, for a participant that has no `max_open_orders` of its own."""
     records_per_s: int = 5_000
     """Records that a participant may cause per second and symbol partition. Further requests are THROTTLED."""

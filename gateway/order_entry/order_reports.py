@@ -4,6 +4,7 @@ The backlog is a set of read positions in the participant's streams, so pending 
 sessions).
 """
 
+import asyncio
 from collections.abc import Sequence
 
 from exchange.records.codec import encode
@@ -15,7 +16,7 @@ from exchange.streams.api import HistoryRemovedError
 from gateway.clock import instant
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import POSS_RESEND
-from gateway.fix.instant import Instant
+from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from gateway.messages.execution_report import render
 from gateway.order_entry.order_streams import OrderStreams
 from gateway.reports.dispatcher import (
@@ -30,6 +31,9 @@ from gateway.reports.dispatcher import (
 from gateway.reports.feed_reader import FeedReader, wait_for_progress
 from gateway.reports.levels import Levels
 from gateway.sessions.context import SessionContext
+
+_ORDER_LIST_INTERVAL_NS = NANOSECONDS_PER_SECOND
+"""The least time between the lists of two Logons. The matcher never throttles these, so this bounds their records."""
 
 
 class OrderReports:
@@ -91,10 +95,12 @@ class OrderReports:
                 await self._send_batch(feed)
             except HistoryRemovedError:  # removed or lost reports must not lock the session out
                 await self._reader.skip_missing(feed.name, self._state.read.get(feed.name, 0))
-        elif self.is_order_list_due:
-            self._request_order_list()
-        else:
+        elif not self.is_order_list_due:
             return False
+        elif (wait_ns := self._session.next_order_list_at - instant().monotonic) > 0:
+            await asyncio.sleep(wait_ns / NANOSECONDS_PER_SECOND)
+        else:
+            self._request_order_list()
         self._session.check_in_flight()
         return True
 
@@ -134,6 +140,7 @@ class OrderReports:
     def _request_order_list(self) -> None:
         """Send a mass status request for the session's live orders to every symbol partition."""
         self.is_order_list_due = False
+        self._session.next_order_list_at = instant().monotonic + _ORDER_LIST_INTERVAL_NS
         index, number = self._orders.last_received
         request_id = f"LOGON-{index}-{self._owned.store.writer.fencing_token}"
         targets = tuple(self._orders.writers)

@@ -29,6 +29,7 @@ class SessionContext:
     the last time this gateway owned it.
     `in_flight`: published requests whose responses have not been read. Neither a new logon nor a reset clears it.
     `rejections`: matcher rejects by code. The FIX session counts its own rejects.
+    `next_order_list_at`: the earliest time for the next Logon's list of open orders, in monotonic nanoseconds.
     `announced_reset`: the last reset announced to the client in advance, in seconds UTC.
     `authentication_failed`: set by a Logon with invalid credentials and cleared by a successful Logon.
     `logon_lock`: serializes Logons, because a rejected one also owns the session while its Logout is journalled.
@@ -47,6 +48,7 @@ class SessionContext:
     last_numbers: tuple[int, int] | None = None
     in_flight: int = 0
     rejections: Counter[str] = field(default_factory=Counter)
+    next_order_list_at: int = 0
     announced_reset: int = 0
     authentication_failed: bool = False
     logon_lock: asyncio.Lock = field(default_factory=asyncio.Lock)

@@ -31,7 +31,7 @@ class CancelReason(IntEnum):
     AUCTION_NOT_STARTED = 12
     """The order would have caused a volatility auction, which it may not."""
     THROTTLED = 51
-    """A triggered stop needed a search of the book, and its participant had used up its quota of records."""
+    """The order needed a long search of the book, and its participant had used up its quota for searches."""
     INSTRUMENT_CHANGED = 60
     """The operator changed the instrument's tick size, lot size or assets."""
     DELISTED = 61

@@ -237,10 +237,10 @@ class BookSide:
         order.notional += price * lots
         return order, price, lots, order.leaves, order.notional
 
-    def search(self, limit: int | None, quantity: int) -> tuple[bool, int]:
-        """Return whether `match` would fill `quantity` lots within FILL_OR_KILL_LEVELS levels, and the levels read."""
+    def search(self, limit: int | None, quantity: int, max_levels: int = FILL_OR_KILL_LEVELS) -> tuple[bool, int]:
+        """Return whether `match` would fill `quantity` lots within `max_levels` levels, and the levels read."""
         visits = 0
-        for level in islice(self.levels(), FILL_OR_KILL_LEVELS):
+        for level in islice(self.levels(), max_levels):
             if not self.is_within(level.price, limit):
                 break
             visits += 1

@@ -18,7 +18,14 @@ from exchange.symbol_partition.book.order_book import BookSide, MakerFill, Order
 from exchange.symbol_partition.book.waiting_orders import OrderQueue
 from exchange.symbol_partition.matching.market import Market
 from exchange.symbol_partition.matching.price_protection import find_price_bound
-from exchange.symbol_partition.matching.self_trade import find_mode, has_same_owner, list_own_orders, search_minimum
+from exchange.symbol_partition.matching.quotas import REFILL_RECORDS, VISITS_PER_RECORD, Work
+from exchange.symbol_partition.matching.self_trade import (
+    FILL_OR_KILL_ORDERS,
+    find_mode,
+    has_same_owner,
+    list_own_orders,
+    search_minimum,
+)
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 from exchange.symbol_partition.matching.volatility import is_barred, outlasts_auction, restrict_to_band, start_auction
 from exchange.symbol_partition.order_rules import (
@@ -39,6 +46,9 @@ MAX_STOPS_PER_RECORD = 1_000
 
 SCANNING_STOP_WEIGHT = 20
 """The number of stops that one counts as if its self-trade prevention may visit every resting order."""
+
+SHORT_SEARCH = 100
+"""The orders or price levels that a search may visit while its participant's quota for searches is used up."""
 
 MAX_REFILLS = 100
 """The number of iceberg refills in one input record after which orders trade with hidden quantity directly."""
@@ -83,7 +93,7 @@ class Executor:
         band_limit = restrict_to_band(instrument, opposite, limit) if instrument.volatility_auction_s else limit
         options, traded = attributes.options, 0
         minimum = order.leaves if time_in_force == FILL_OR_KILL else 0 if options is None else options.min_qty
-        if minimum and not self._check_minimum(order, opposite, band_limit, min(minimum, order.leaves)):
+        if minimum and self._cancel_unless_fillable(order, opposite, band_limit, min(minimum, order.leaves)):
             return
         if options is None and not opposite.icebergs:
             if fills := opposite.match(band_limit, order.leaves):
@@ -251,31 +261,37 @@ class Executor:
         if self._cause != self._tape.cause:
             self._cause, self._stops, self._refills = self._tape.cause, 0, 0
 
-    def _check_minimum(self, taker: Order, opposite: BookSide, limit: int | None, lots: int) -> bool:
-        """Return whether an order can trade `lots` at once. Otherwise cancel it."""
-        if not self._check_quota(taker):
+    def _cancel_unless_fillable(self, taker: Order, opposite: BookSide, limit: int | None, lots: int) -> bool:
+        """Cancel an order that cannot trade `lots` at once. Return whether it was canceled."""
+        max_visits = self._find_search_limit(taker)
+        can_fill, visits = search_minimum(taker, opposite, limit, lots, max_visits)
+        if can_fill:  # it has visited only orders that now end, and those have paid for that
             return False
-        can_fill, visits = search_minimum(taker, opposite, limit, lots)
-        if not can_fill:  # otherwise it has visited only orders that now end, which have paid for that
-            self._market.quotas.charge_visits(taker.participant, visits, self._tape.now)
-            self._cancel_remainder(taker, _find_shortfall_reason(taker.attributes))
-        return can_fill
-
-    def _check_quota(self, taker: Order) -> bool:
-        """Return whether an order may search the book. Otherwise cancel it.
-
-        A request has just passed this check, but one trade can trigger any number of a participant's stops.
-        """
-        is_stop = taker.attributes.options is not None and taker.attributes.options.stop_price > 0
-        if is_stop and self._market.quotas.is_used_up(taker.participant, self._tape.now):
-            self._cancel_remainder(taker, CancelReason.THROTTLED)
-            return False
+        self._charge_search(taker, visits)
+        was_cut_short = visits == max_visits == SHORT_SEARCH
+        self._cancel_remainder(
+            taker, CancelReason.THROTTLED if was_cut_short else _find_shortfall_reason(taker.attributes)
+        )
         return True
+
+    def _find_search_limit(self, taker: Order) -> int:
+        is_used_up = self._market.quotas.is_used_up(taker.participant, Work.SEARCHES, self._tape.now)
+        return SHORT_SEARCH if is_used_up else FILL_OR_KILL_ORDERS
+
+    def _charge_search(self, taker: Order, visits: int) -> None:
+        if visits > SHORT_SEARCH:
+            self._market.quotas.charge(taker.participant, Work.SEARCHES, visits // VISITS_PER_RECORD, self._tape.now)
+
+    def _admit_refill(self, maker: Order) -> bool:
+        """Charge for a refill of an iceberg and return True, or return False if it must trade its hidden quantity."""
+        if self._refills >= MAX_REFILLS:
+            return False
+        return self._market.quotas.admit(maker.participant, Work.REFILLS, REFILL_RECORDS, self._tape.now) is None
 
     def _match_singly(self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None) -> bool:
         """Match one resting order at a time, with refills and self-trade prevention. Return False if it cancels."""
         self._reset_counts()
-        mode, quotas, now = find_mode(taker), self._market.quotas, self._tape.now
+        mode = find_mode(taker)
         lowest, highest = 1, MAX_INT
         if instrument.volatility_auction_s:  # the band as it is now, because each trade moves it
             lowest, highest = instrument.lowest_price, instrument.highest_price
@@ -288,7 +304,7 @@ class Executor:
                 break
             displayed = maker.displayed
             lots = min(taker.leaves, maker.leaves)
-            if displayed < lots and self._refills < MAX_REFILLS and quotas.admit_refill(maker.participant, now):
+            if displayed < lots and self._admit_refill(maker):
                 lots = displayed
             self._apply_fills(instrument, taker, (opposite.fill(maker, maker.price, lots),))
             if maker.leaves and maker.max_floor:
@@ -314,10 +330,12 @@ class Executor:
             self._cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
             return False
         if (mode := find_mode(taker)) is not None:  # now, because the uncross prevents no self-trade
-            if not self._check_quota(taker):
+            max_visits = self._find_search_limit(taker)
+            own_orders, visits = list_own_orders(taker, opposite, limit, max_visits)
+            self._charge_search(taker, visits)
+            if visits == max_visits == SHORT_SEARCH:
+                self._cancel_remainder(taker, CancelReason.THROTTLED)
                 return False
-            own_orders, visits = list_own_orders(taker, opposite, limit)
-            self._market.quotas.charge_visits(taker.participant, visits, self._tape.now)
             for own, ahead in own_orders:
                 if ahead < taker.leaves and not self._prevent_self_trade(taker, own, mode):
                     return False

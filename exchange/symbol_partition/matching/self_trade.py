@@ -26,13 +26,15 @@ def has_same_owner(taker: Order, maker: Order) -> bool:
     return ours.self_trade_id is None or (theirs is not None and theirs.self_trade_id == ours.self_trade_id)
 
 
-def list_own_orders(taker: Order, opposite: BookSide, limit: int | None) -> tuple[list[tuple[Order, int]], int]:
+def list_own_orders(
+    taker: Order, opposite: BookSide, limit: int | None, max_visits: int
+) -> tuple[list[tuple[Order, int]], int]:
     """Return the owner's orders that an incoming order could reach in an uncross, and the number of orders visited.
 
     Each comes with the lots that others have ahead of it.
     """
     own, ahead, visits = [], 0, 0
-    for maker in islice(opposite.orders(), FILL_OR_KILL_ORDERS):
+    for maker in islice(opposite.orders(), max_visits):
         if ahead >= taker.leaves or not opposite.is_within(maker.price, limit):
             break
         visits += 1
@@ -43,14 +45,16 @@ def list_own_orders(taker: Order, opposite: BookSide, limit: int | None) -> tupl
     return own, visits
 
 
-def search_minimum(taker: Order, opposite: BookSide, limit: int | None, quantity: int) -> tuple[bool, int]:
+def search_minimum(
+    taker: Order, opposite: BookSide, limit: int | None, quantity: int, max_visits: int
+) -> tuple[bool, int]:
     """Return whether an incoming order would trade `quantity` lots before self-trade prevention stops or reduces it.
 
-    Also return the number of price levels or orders that the search has visited.
+    Also return the number of price levels or orders that the search has visited, at most `max_visits`.
     """
     mode = find_mode(taker)
     if mode is None:
-        return opposite.search(limit, quantity)
+        return opposite.search(limit, quantity, min(max_visits, FILL_OR_KILL_LEVELS))
     visits = 0
     for level in islice(opposite.levels(), FILL_OR_KILL_LEVELS):
         if not opposite.is_within(level.price, limit):
@@ -58,7 +62,7 @@ def search_minimum(taker: Order, opposite: BookSide, limit: int | None, quantity
         # A refill goes behind the owner's order, so hidden quantity counts only if the taker gets past that order.
         hidden, maker = 0, level.next
         while maker is not level:
-            if visits == FILL_OR_KILL_ORDERS:
+            if visits == max_visits:
                 return False, visits
             visits += 1
             if not has_same_owner(taker, maker):

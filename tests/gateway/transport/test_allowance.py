@@ -69,9 +69,9 @@ async def test_quota_rejects_are_coded_on_both_ports() -> None:
 
         await client.send(client.frame("AF", "584=M|585=1|55=ALFA|"))  # the drop copy has used ACME's quota
         assert values((await client.frames(201))[-1:], 911) == ["200"]
-        await client.order("B1", "buy 1 ALFA 9.90")
-        (reject,) = await client.frames(1)
+        await client.send(b"".join(client.order_frame(f"B{n}", "buy 1 ALFA 9.90") for n in range(10)))
+        reject = (await client.frames(10))[-1]
         assert reject.startswith("35=j|")
-        assert "|379=B1|380=0|58=THROTTLED: the rate limit is exceeded (records_per_s is 1; retry in " in reject
+        assert "|379=B9|380=0|58=THROTTLED: the rate limit is exceeded (records_per_s is 1; retry in " in reject
         await client.cancel("C1", "A1")
         assert values(await client.frames(1), 150) == ["4"]

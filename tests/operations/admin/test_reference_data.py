@@ -90,7 +90,7 @@ def test_first_start_publishes_all_config_entries() -> None:
         DropCopyScopeSet("BOLT-DC", ("BOLT",), (), ()),
         LimitSet("stall_timeout_ms", 3_000),
         LimitSet("remembered_trades", 100_000),
-        LimitSet("max_open_orders", 10_000),
+        LimitSet("max_open_orders", 2_000),
         LimitSet("records_per_s", 5_000),
         SessionConfigured("BOLT-1", "BOLT", "order_entry"),
     ]

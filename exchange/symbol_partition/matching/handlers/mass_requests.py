@@ -1,13 +1,14 @@
 """Handles mass cancels and mass status requests."""
 
 from exchange.records.trading.cancel_reasons import CancelReason
-from exchange.records.trading.order_entry import BOOK_SIDES, MassCancel, MassRequest, MassStatusRequest
+from exchange.records.trading.order_entry import BOOK_SIDES, MassCancel, MassRequest, MassScope, MassStatusRequest
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import Requester
 from exchange.symbol_partition.book.order_book import Order
 from exchange.symbol_partition.matching.executor import Executor
 from exchange.symbol_partition.matching.handlers.status import OrdersInScope
 from exchange.symbol_partition.matching.market import Market, OrderSource
+from exchange.symbol_partition.matching.quotas import VISITS_PER_RECORD, Work
 from exchange.symbol_partition.matching.rejects import Reject
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 
@@ -35,13 +36,14 @@ class MassRequestHandler:
     def on_status(self, source: OrderSource, request: MassStatusRequest, scope: OrdersInScope | None = None) -> None:
         """List the selected orders within `scope`, or reject the request. Its ID may be reused."""
         quotas, payer, now = self._market.quotas, request.payer or source.participant, self._tape.now
-        reject = self._validate(source, request) or quotas.admit(payer, 1, now)
+        reject = self._validate(source, request)
+        if reject is None and request.scope != MassScope.AT_LOGON:  # a member cannot retry that; the gateway paces it
+            reject = quotas.admit(payer, Work.LISTS, 1, now)
         orders = []
         if reject is None:
             selected = self._select(source, request)
             orders = self._market.sort_for_reporting(each for each in selected if scope is None or scope.includes(each))
-            quotas.charge(payer, len(orders), now)
-            quotas.charge_visits(payer, len(selected) - len(orders), now)
+            quotas.charge(payer, Work.LISTS, len(orders) + (len(selected) - len(orders)) // VISITS_PER_RECORD, now)
         self._tape.write_listed(source, request, orders)
         self._tape.write_mass_response(source, request, len(orders), reject)
 

@@ -27,7 +27,7 @@ from exchange.symbol_partition.matching.handlers.credit import CreditHandler
 from exchange.symbol_partition.matching.market import MILLISECOND, Market, OrderSource
 from exchange.symbol_partition.matching.order_lookup import ResolvedOrder, resolve_order
 from exchange.symbol_partition.matching.participant_limits import check_min_notional, check_notional, check_open_orders
-from exchange.symbol_partition.matching.quotas import ORDER_RECORDS
+from exchange.symbol_partition.matching.quotas import ORDER_RECORDS, Work
 from exchange.symbol_partition.matching.rejects import Reject, build_reject
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 from exchange.symbol_partition.order_rules import (
@@ -54,6 +54,7 @@ from exchange.symbol_partition.order_terms import (
     validate_terms,
 )
 
+_ORDERS = Work.ORDERS
 _CONTINUOUS = TradingPhase.CONTINUOUS
 _PLAIN_TIMES_IN_FORCE = frozenset({DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL})
 """A limit order with one of these and no options skips the checks of exchange.symbol_partition.order_terms."""
@@ -161,7 +162,8 @@ class OrderHandler:
             return Reject(RejectReason.UNKNOWN_PARTICIPANT)
         if source.ids.is_used(cl_ord_id):
             return Reject(RejectReason.DUPLICATE_CL_ORD_ID)
-        if not is_cancel and (reject := self._market.quotas.admit(source.participant, ORDER_RECORDS, self._tape.now)):
+        quotas = self._market.quotas
+        if not is_cancel and (reject := quotas.admit(source.participant, _ORDERS, ORDER_RECORDS, self._tape.now)):
             return reject
         limit = self._market.stall_timeout_ns
         if delay > limit:

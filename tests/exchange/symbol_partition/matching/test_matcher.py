@@ -633,7 +633,7 @@ def test_snapshot_layout_is_stable() -> None:
         "stall_timeout_ns": 3_000_000_000,
         "trades": ((100_000, 0, 0, 0, ((), ())), (), {"ALFA": (2, 990)}),
         "max_open_orders": 10_000,
-        "quotas": (5_000, {"ACME": (400_000, 1_750_000_000_000_000_000)}),
+        "quotas": (5_000, {"ACME": [(400_000, 1_750_000_000_000_000_000)] * 4}),
     }
     matcher = Matcher("sym-1")
     matcher.restore({"state": encode(expected)})

@@ -2,7 +2,9 @@
 
 from typing import Any
 
-from exchange.records.trading.order_entry import MassCancel, MassStatusRequest, SelfTradeMode
+import pytest
+
+from exchange.records.trading.order_entry import MassCancel, MassScope, MassStatusRequest, SelfTradeMode
 from exchange.records.trading.reference_data import LimitSet, ParticipantLimitsSet
 from tests.exchange.symbol_partition.matching.test_auctions import Venue, stream_of
 from tests.exchange.symbol_partition.tape import BUY, DAY, FOK, LIMIT, SELL, outcomes
@@ -31,9 +33,9 @@ class LimitedVenue(Venue):
         for number in range(count):
             self.order(f"R{number}", SELL, 1, 101 + number)
 
-    def list_orders(self, payer: str | None = None) -> tuple[int, str]:
+    def list_orders(self, payer: str | None = None, scope: int = MassScope.ALL) -> tuple[int, str]:
         """Send ACME's mass status request. Return the number of listed orders and the detail of its reject."""
-        request = MassStatusRequest(1, 1, b"", "M", 7, None, None, True, ("sym-1",), payer=payer)
+        request = MassStatusRequest(1, 1, b"", "M", scope, None, None, True, ("sym-1",), payer=payer)
         *listed, response = self.put(stream_of("A"), request)
         self.restart()
         return len(listed), response.detail
@@ -67,19 +69,18 @@ def test_mass_status_is_charged_for_each_listed_order() -> None:
     venue.rest_offers(9)
     venue.set_quota()
     assert venue.list_orders() == (9, "")
-    assert venue.list_orders() == (0, "records_per_s is 1; retry in 6001 ms")
-    assert venue.order("A", SELL, 1, 200) == ["THROTTLED"]
-    venue.wait(6.001)
-    assert venue.list_orders() == (9, "")
+    assert venue.list_orders() == (0, "records_per_s is 1; retry in 9751 ms")
+    assert venue.order("A", SELL, 1, 200) == ["Accepted A"]
+    venue.wait(9.751)
+    assert venue.list_orders() == (10, "")
+    assert venue.list_orders(scope=MassScope.AT_LOGON) == (10, "")
 
 
 def test_drop_copy_of_another_participant_uses_its_own_quota() -> None:
     venue = LimitedVenue()
     venue.rest_offers(9)
     venue.set_quota()
-    assert [venue.list_orders(payer="BOLT")[0] for _ in range(2)] == [9, 0]
-    assert venue.order("A", SELL, 1, 200) == ["Accepted A"]
-    assert venue.order("b", SELL, 1, 200) == ["THROTTLED"]
+    assert [venue.list_orders(payer)[0] for payer in ("BOLT", "BOLT", None)] == [9, 0, 9]
 
 
 def test_many_small_orders_do_not_use_up_the_takers_quota() -> None:
@@ -99,24 +100,15 @@ def test_refills_are_bounded_and_reject_no_order() -> None:
     assert venue.order("C", SELL, 1, 200) == ["Accepted C"]
 
 
-def test_failed_search_is_charged() -> None:
+@pytest.mark.parametrize("terms", [{}, {"self_trade_mode": SelfTradeMode.CANCEL_OLDEST}])
+def test_long_searches_are_bounded_and_reject_no_order(terms: dict[str, int]) -> None:
     venue = LimitedVenue()
-    venue.rest_offers(40)
-    venue.set_quota()
-    assert venue.order("a", BUY, 41, 200, FOK) == ["Accepted a", "FILL_OR_KILL a"]
-    assert venue.order("b", BUY, 1, 50) == ["THROTTLED"]
-
-
-def test_triggered_stops_search_only_within_the_quota() -> None:
-    venue = LimitedVenue()
-    venue.rest_offers(81)
-    for name in "ab":
-        venue.order(name, BUY, 99, 200, FOK, stop_price=101, self_trade_mode=SelfTradeMode.CANCEL_OLDEST)
-    venue.order("c", BUY, 1, None, stop_price=101)
-    venue.set_quota()
-    assert venue.order("D", BUY, 1, 101)[2:] == [
-        "Triggered a", "FILL_OR_KILL a", "Triggered b", "THROTTLED b", "Triggered c", "Trade R1/c 1@102",
-    ]  # fmt: skip
+    venue.rest_offers(120)
+    venue.set_quota(10)
+    assert venue.order("a", BUY, 121, 300, FOK, **terms) == ["Accepted a", "FILL_OR_KILL a"]
+    assert venue.order("b", BUY, 121, 300, FOK, **terms) == ["Accepted b", "THROTTLED b"]
+    assert venue.order("c", BUY, 3, 102, FOK, **terms) == ["Accepted c", "FILL_OR_KILL c"]
+    assert venue.order("d", BUY, 1, 300, FOK, **terms) == ["Accepted d", "Trade R0/d 1@101"]
 
 
 def test_quota_is_earned_after_time_has_stepped_back() -> None:
