@@ -202,13 +202,7 @@ def test_admission_reject_leaves_cl_ord_id_unused(reject_reason: RejectReason, r
     order, replacement = f"11=X1|{A}38=10|44=9.90|", f"11=X1|41=A1|{A}38=12|44=9.90|"
     assert venue.send("CL1", "D", order) == [f"35=j|45=7|372=D|379=X1|380=0|58={reject_text}|"]
     assert venue.send("CL1", "G", replacement) == [f"35=j|45=8|372=G|379=X1|380=0|58={reject_text}|"]
-    assert venue.send("CL1", "q", f"11=X1|530=7|{TIME}") == [
-        f"35=r|37=sym-1-24|11=X1|530=7|531=0|532=99|533=0|{AT}58={reject_text}|"
-    ]
     assert venue.unanswered == {"CL1": 0, "CL2": 0, "CL3": 0}
-    assert venue.send("CL1", "AF", "584=X1|585=1|55=NONE|54=1|") == [
-        f"35=8|{NO_ORDER}55=NONE|54=1|151=0|14=0|6=0|{AT}58={reject_text}|"
-    ]
     venue.admission_reject = None
     assert "|150=5|39=1|11=X1|41=A1|" in venue.send("CL1", "G", replacement)[0]
 

@@ -72,8 +72,10 @@ class Playback:
         for code, (line, text) in self.player.summary.first_rejects.items():
             problem = f"{self._recording.path}:{line}: {text}"
             if code == "THROTTLED":  # later requests may have been accepted, so a retry would reorder the flow
-                raise CheckFailedError(f"{problem}; lower --speed, or use a session without a throttle")
+                raise CheckFailedError(f"{problem}; lower --speed, or raise the venue's rate limit")
+            if code == "TOO_MANY_OPEN_ORDERS":  # the book would lack every further resting order
+                raise CheckFailedError(f"{problem}; raise the participant's max_open_orders")
             if code == "UNKNOWN_SYMBOL" and self._recording.symbol is not None:
                 raise UsageError(f"{problem}; pass --symbol with a symbol of the venue, such as ALFA in the demo")
-            if code == SESSION_REJECT:  # it has no ClOrdID, so its request would stay unanswered
+            if code == SESSION_REJECT:  # every further request would get the same reject
                 raise CheckFailedError(f"{self._recording.path}: the venue rejected a message: {text}")

@@ -126,7 +126,8 @@ class Player:
 
     def on_message(self, fields: Fields) -> None:
         """Apply a message from the venue, which may queue a request. Reports of other runs are ignored."""
-        if fields[b"35"] == REJECT or (fields[b"35"] == BUSINESS_MESSAGE_REJECT and b"379" not in fields):
+        # Only BusinessRejectReason(380) Other is about one request. The rest say that the port takes no such message.
+        if fields[b"35"] == REJECT or (fields[b"35"] == BUSINESS_MESSAGE_REJECT and fields.get(b"380") != b"0"):
             self._count_reject(SESSION_REJECT, self.line, fields)
             return
         cl_ord_id = read_text(fields, b"790") or read_text(fields, b"379") or read_text(fields, b"11")

@@ -14,7 +14,7 @@ from exchange.records.trading.reject_reasons import RejectReason
 ATTRIBUTES = ("HOUSE", "ALFA", 1, 2, 0, 10, 990, None)
 ORDER = (10, 1, 2, b"", "A1", ATTRIBUTES)
 CANCEL = (11, 1, 2, b"", "C1", "A1", 5, "ALFA", 1)
-BAD_ORDER = (12, 1, 2, b"", "A1", "HOUSE", "ALFA", 1, 3, "why")
+BAD_ORDER = (12, 1, 2, b"", "A1", "HOUSE", "ALFA", 1, 3, "why", b"")
 BAD_CANCEL = (13, 1, 2, b"", "C1", "A1", 5, "ALFA", 1, 3, "why")
 REPLACE = (14, 1, 2, b"", "G1", "A1", 5, "ALFA", "HOUSE", 1, 2, 0, 10, 990, {})
 BAD_REPLACE = (15, 1, 2, b"", "G1", "A1", 5, "ALFA", 1, 3, "why")

@@ -246,7 +246,7 @@ def test_tail_shows_the_requested_records(venue: RunningVenue) -> None:
         *["instrument_added"] * 2,
         *["participant_added"] * 3,
         *["drop_copy_scope_set"] * 2,
-        *["limit_set"] * 2,
+        *["limit_set"] * 4,
         *["session_configured"] * 5,
     ]
     live = ordinal("tail", CONFIG, "sym-1", "--data", data, "--level", "sequenced", "--to", "7", "--json")
@@ -259,9 +259,9 @@ def test_tail_last_shows_the_latest_records(venue: RunningVenue) -> None:
         return [json.loads(line)["position"] for line in done.stdout.splitlines()]
 
     refdata = positions("--stream", "refdata")
-    assert len(refdata) == 16
+    assert len(refdata) == 18
     assert positions("--stream", "refdata", "--last", "3") == refdata[-3:]
-    assert positions("--stream", "refdata", "--last", "17") == refdata
+    assert positions("--stream", "refdata", "--last", "19") == refdata
     assert positions("--stream", "refdata", "--last", "16", "--from", str(refdata[5])) == refdata[5:]
     assert positions("--last", "3", "--to", "9") == [6, 7, 8]
     assert positions("--last", "3", "--to", "9", "--follow") == [6, 7, 8]

@@ -152,7 +152,7 @@ def test_the_file_is_validated_before_connecting(replayer: Replayer) -> None:
     ("options", "code", "begins", "ends"),
     [
         (["--symbol", "AAPL"], 2, "FILE:2: UNKNOWN_SYMBOL", "a symbol of the venue, such as ALFA in the demo"),
-        (["--session", "CRUX-1", "--symbol", "DLTA"], 1, "FILE:7: THROTTLED", "use a session without a throttle"),
+        (["--session", "CRUX-1", "--symbol", "DLTA"], 1, "FILE:7: THROTTLED", "raise the venue's rate limit"),
         (["--session", "BOLT-1", "--password", "x"], 1, "the venue ended the session: ", ""),
         (["--connect", "127.0.0.1:1"], 3, "127.0.0.1:1: ", "refused"),
         (["--speed", "0"], 2, "--speed 0 is not allowed", "such as 10, or max"),

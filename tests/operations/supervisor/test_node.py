@@ -57,7 +57,7 @@ def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
         venue.stop()
         published = [event for event in venue.events() if event["event"] == "reference data published"]
     assert [(event["partition"], event["records"], event["end"]) for event in published] == [
-        ("sym-1", 16, 16), ("sym-2", 13, 13), ("sym-1", 0, 16), ("sym-2", 0, 13),
+        ("sym-1", 18, 18), ("sym-2", 15, 15), ("sym-1", 0, 18), ("sym-2", 0, 15),
     ]  # fmt: skip
     continued = open_log(data).partitions
     assert {name: partition.epochs for name, partition in continued.items()} == {

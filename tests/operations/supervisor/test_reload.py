@@ -120,7 +120,7 @@ async def test_reload_adds_partitions_a_member_and_a_gateway_during_trading(tmp_
             "process.partitioner-b.runs added",
             "instrument[HOTL], participant[DUNE], session[DUNE-1] added",
             "published: " + ", ".join(
-                f"{partition} position N" for partition in ["sym-1", "sym-2"] + ["sym-3"] * 10
+                f"{partition} position N" for partition in ["sym-1", "sym-2"] + ["sym-3"] * 12
             ),
         ])  # fmt: skip
         assert trades > 1

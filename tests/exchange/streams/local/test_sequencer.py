@@ -41,7 +41,7 @@ async def test_disconnected_client_always_has_a_reason(tmp_path: Path) -> None:
             assert (reader.connected, reader.reason) == (False, "waiting for the sequencer to confirm subscriptions")
             await until(lambda: reader.connected)
         await until(lambda: not reader.connected)
-        assert reader.reason == "connection lost"
+        assert reader.reason.startswith("connection lost")  # with a reset, if the sequencer had unread input
         reader.connection_lost(ConnectionResetError())
         assert reader.reason == "connection lost: ConnectionResetError"
 
