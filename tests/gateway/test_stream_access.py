@@ -27,8 +27,8 @@ async def test_gateway_accesses_only_the_streams_that_a_session_needs() -> None:
             ("write", "sym-1", order_stream),
             ("write", "sym-2", order_stream),
             ("read", "sym-1", (order_stream,)),
-            ("read", "sym-1", ("operator", "refdata")),
-            ("read", "sym-2", ("operator", "refdata")),
+            ("read", "sym-1", ("operator", "refdata", "_time")),
+            ("read", "sym-2", ("operator", "refdata", "_time")),
             ("read", "user-1", None),
             ("read", "user-2", None),
             ("read", "user-1", ("sym-1/ACME",)),
@@ -38,8 +38,8 @@ async def test_gateway_accesses_only_the_streams_that_a_session_needs() -> None:
 def test_access_table_grants_a_gateway_only_what_it_needs() -> None:
     assert gateway_entries(access_table(demo_venue())) == [
         ("session", ("*",), ("*",)),
-        ("sym-1", ("operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
-        ("sym-2", ("operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
+        ("sym-1", ("_time", "operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
+        ("sym-2", ("_time", "operator", "orders/*", "refdata"), ("gateways/*", "orders/*")),
         ("user-1", ("*",), ()),
         ("user-2", ("*",), ()),
     ]
