@@ -101,10 +101,14 @@ class TradeWindow:
             if fragment in page:
                 yield from (entry for entry in reversed(_decode_page(page).entries) if fragment in entry)
 
+    def newest_first(self) -> Iterator[tuple[str, bytes]]:
+        """Iterate over each stored entry with its symbol. Some may have left the window."""
+        pages = chain([self._unpaged], map(_decode_page, reversed(self._pages)))
+        return chain.from_iterable(page.newest_first() for page in pages)
+
     def select(self, symbol: str) -> Iterator[bytes]:
-        """Yield the stored entries of an instrument, newest first. Some may have left the window."""
-        for page in chain([self._unpaged], map(_decode_page, reversed(self._pages))):
-            yield from (entry for own_symbol, entry in page.newest_first() if own_symbol == symbol)
+        """Iterate over the stored entries of an instrument, newest first. Some may have left the window."""
+        return (entry for own_symbol, entry in self.newest_first() if own_symbol == symbol)
 
     def state(self) -> WindowSnapshot:
         """Return the snapshot state that is not in a page."""

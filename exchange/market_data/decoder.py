@@ -30,7 +30,6 @@ from exchange.records.trading.market_data import (
     MarketHeartbeat,
     PhaseChanged,
     PublicTrade,
-    TimeSetBack,
     TradingDayStarted,
 )
 from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, Side, TimeInForce
@@ -85,7 +84,6 @@ _BULK_CANCELS = (
     CancelReason.KILL_SWITCH,
 )
 _PRIVATE_PART = "orders"
-_CLOCK_PART = "clock"
 _AWAITED_PART = "awaited"
 
 _RestingOrder = tuple[str, Side, int, int]
@@ -103,6 +101,7 @@ class _PrivateState(msgspec.Struct, array_like=True):
     """Whether the current event must have another tape record, such as a trade of the incoming order."""
     last_day_end: int = 0
     """The end of the last trading day that has ended, or 0 if venue time was set back since."""
+    tick_interval_ms: int = BASE_TICK_MS
 
 
 class _Awaited(msgspec.Struct, array_like=True):
@@ -135,7 +134,6 @@ class MarketDataDecoder:
         self._private = _PrivateState()
         self._awaited = _Awaited()
         self._trades = StandingTrades()
-        self._tick_interval_ms = BASE_TICK_MS
         self._outputs: list[tuple[Destination, bytes]] = []
         self._now = 0
         """The sequencing time of the current record."""
@@ -165,7 +163,9 @@ class MarketDataDecoder:
         elif stream == venue_time.STREAM and venue_time.measure_step_back(payload, sequencing_time):
             self._private.day.set_back(sequencing_time)
             self._private.last_day_end = 0
-            self._emit(TimeSetBack(sequencing_time))
+            summaries = {symbol: it.summary for symbol, it in self.state.instruments.items() if it.summary.trades}
+            for set_back in self._trades.set_back(sequencing_time, summaries):
+                self._emit(set_back)
         return self._outputs
 
     def reject_quarantined(
@@ -179,8 +179,6 @@ class MarketDataDecoder:
         yield Part(STATE_PART, False, lambda: encode_state(self.state))
         yield Part(_PRIVATE_PART, False, lambda: msgspec.msgpack.encode(self._private))
         yield from self._trades.snapshot()
-        if self._tick_interval_ms != BASE_TICK_MS:  # the snapshots of older logs keep their bytes
-            yield Part(_CLOCK_PART, False, lambda: msgspec.msgpack.encode(self._tick_interval_ms))
         if self._awaited:
             yield Part(_AWAITED_PART, False, lambda: msgspec.msgpack.encode(self._awaited, order="deterministic"))
 
@@ -189,8 +187,6 @@ class MarketDataDecoder:
         self.state = decode_state(parts[STATE_PART])
         self._private = _decode_private_state(parts[_PRIVATE_PART])
         self._trades.restore(parts)
-        if _CLOCK_PART in parts:
-            self._tick_interval_ms = msgspec.msgpack.decode(parts[_CLOCK_PART], type=int)
         if _AWAITED_PART in parts:
             self._awaited = msgspec.msgpack.decode(parts[_AWAITED_PART], type=_Awaited)
 
@@ -201,7 +197,7 @@ class MarketDataDecoder:
         elif isinstance(record, LimitSet) and record.name == REMEMBERED_TRADES:
             self._trades.set_limit(record.value, position)
         elif isinstance(record, LimitSet) and record.name == TICK_INTERVAL_MS and record.value in TICK_INTERVALS_MS:
-            self._tick_interval_ms = record.value
+            self._private.tick_interval_ms = record.value
         elif isinstance(record, InstrumentAdded) and record.symbol not in self.state.instruments:
             self._emit(
                 InstrumentDefined(
@@ -215,7 +211,7 @@ class MarketDataDecoder:
         # The tape and the heartbeats are separate streams, so a heartbeat can arrive between the trades of one order.
         if self._private.expects_more or self._awaited:
             return
-        if self.state.is_mid_event or tick.tick * self._tick_interval_ms % _HEARTBEAT_INTERVAL_MS == 0:
+        if self.state.is_mid_event or tick.tick * self._private.tick_interval_ms % _HEARTBEAT_INTERVAL_MS == 0:
             self._emit(MarketHeartbeat(tick.tick_time))
 
     def _roll_over(self, now: int) -> None:
@@ -229,7 +225,7 @@ class MarketDataDecoder:
             self._start_day(now)
 
     def _start_day(self, now: int) -> None:
-        self._trades.start_day()
+        self._trades.start_day(self._private.last_day_end)
         self._emit(TradingDayStarted(now))
 
     def _on_tape(self, record: TapePayload) -> None:

@@ -1,19 +1,23 @@
 """The trades from which the market data decoder recomputes a TradeSummary after a bust or correction (decision 96)."""
 
-from bisect import bisect_right
-from collections.abc import Iterator, Mapping, Sequence
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 
 import msgspec
 
 from exchange.decoding.snapshot import Part
 from exchange.decoding.trade_window import REMEMBERED_TRADES, Page, TradeKey, TradeWindow, WindowSnapshot
 from exchange.market_data.summary import CANDLES_KEPT, Candle, TradeSummary, find_period
-from exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended
+from exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended, TimeSetBack
+from exchange.records.trading.reference_data import Units
 
 _WINDOW_PART = "trades"
 _FINAL_PART = "final-trades"
+_DAYS_KEPT = 16
+"""The number of day ends that can be undone when venue time is set back."""
 
 _decode_trade = msgspec.msgpack.Decoder(PublicTrade).decode
 
@@ -22,15 +26,48 @@ class _State(msgspec.Struct, array_like=True):
     """What a StandingTrades keeps beside its window.
 
     - `limit`, `limit_position`: the latest value of `remembered_trades`, and the position of its record.
-    - `last_key`: the latest trade. `previous_day_end`: the latest trade before the current trading day.
+    - `last_key`: the latest trade.
+    - `day_ends`: for each of the latest trading days, the time of its end and the latest trade before that.
+    - `set_backs`: the times to which venue time was set back, each with the latest trade before that.
     - `amended`: the trades of the window that were corrected, or busted to quantity 0.
     """
 
     limit: int = REMEMBERED_TRADES
     limit_position: int = 0
     last_key: TradeKey = (0, 0)
-    previous_day_end: TradeKey = (0, 0)
+    day_ends: list[tuple[int, TradeKey]] = []
+    set_backs: list[tuple[int, TradeKey]] = []
     amended: dict[TradeKey, PublicTrade] = {}
+
+    def find_day(self, key: TradeKey) -> int:
+        """Return the number of `day_ends` that precede a trade."""
+        return bisect_left(self.day_ends, key, key=itemgetter(1))
+
+    def find_set_back(self, key: TradeKey) -> int | None:
+        """Return the earliest time to which venue time was set back after a trade, if any."""
+        return min((time for time, last_key in self.set_backs if key <= last_key), default=None)
+
+
+class _Day(msgspec.Struct, array_like=True):
+    """An instrument's final trades of one trading day: their candle, its units, and the last of them."""
+
+    statistics: PackedCandle
+    units: Units
+    last: PublicTrade
+
+
+class _Final(msgspec.Struct, array_like=True):
+    """An instrument's final trades. The statistics of `summary` cover their last day, and `days` the ones before."""
+
+    summary: TradeSummary = msgspec.field(default_factory=TradeSummary)
+    days: list[_Day] = []
+
+    def list_days(self) -> list[_Day]:
+        """Return the latest days, including the last one."""
+        summary = self.summary
+        if summary.statistics is None:
+            return self.days
+        return [*self.days[-_DAYS_KEPT:], _Day(summary.statistics.pack(), summary.units, summary.trades[-1])]
 
 
 class StandingTrades:
@@ -39,7 +76,7 @@ class StandingTrades:
     def __init__(self) -> None:
         self._window = TradeWindow(_WINDOW_PART, lambda entry: _decode_trade(entry).key, self._on_drop)
         self._state = _State()
-        self._final: dict[str, TradeSummary] = {}
+        self._final: dict[str, _Final] = {}
 
     def set_limit(self, limit: int, position: int) -> None:
         """Set `remembered_trades` at a position of the partition."""
@@ -47,11 +84,25 @@ class StandingTrades:
         # The tape lags behind reference data, and may still amend a trade under the old limit; `add` lowers it.
         self._window.set_limit(max(limit, self._window.limit))
 
-    def start_day(self) -> None:
-        """Start a trading day."""
-        self._state.previous_day_end = self._state.last_key
-        for summary in self._final.values():
-            summary.start_day()
+    def start_day(self, previous_end: int) -> None:
+        """Start a trading day after the latest trade. A repeated `previous_end` moves that day end."""
+        state = self._state
+        earlier = [day_end for day_end in state.day_ends if day_end[0] < previous_end]
+        state.day_ends = [*earlier, (previous_end, state.last_key)][-_DAYS_KEPT:]
+
+    def set_back(self, now: int, summaries: Mapping[str, TradeSummary]) -> Iterator[TimeSetBack]:
+        """Undo the day ends after `now`, and yield the records that update the summaries. This scans the window."""
+        state = self._state
+        state.day_ends = [day_end for day_end in state.day_ends if day_end[0] <= now]
+        state.set_backs.append((now, state.last_key))
+        for final in self._final.values():
+            final.summary.set_back(now)
+        entries = defaultdict(list)
+        for symbol, entry in self._window.newest_first():
+            entries[symbol].append(entry)
+        for symbol, summary in summaries.items():
+            final, trades = self._find_final(symbol, summary), self._list_standing(entries[symbol])
+            yield TimeSetBack(symbol, now, *self._summarize_day(final, trades))
 
     def add(self, symbol: str, trade: PublicTrade) -> None:
         """Remember the partition's next trade."""
@@ -70,22 +121,20 @@ class StandingTrades:
         """
         state = self._state
         state.amended[amended.key] = amended
-        final = self._final.get(symbol) or TradeSummary()
-        final.refine_units(summary.units)
-        stored = map(_decode_trade, self._window.select(symbol))
-        trades = [trade for it in stored if (trade := state.amended.get(it.key, it)).quantity]
-        trades.reverse()
+        final, trades = self._find_final(symbol, summary), self._list_standing(self._window.select(symbol))
         candles = {}
         for seconds in CANDLES_KEPT:
             period = find_period(amended.time, seconds)
-            in_period = [trade for trade in trades if period.start <= trade.time < period.stop]
-            candles[seconds] = _extend(final.find_candle(seconds, period.start), in_period, final, period.start)
-        first_today = bisect_right(trades, state.previous_day_end, key=attrgetter("key"))
-        statistics = _extend(final.statistics, trades[first_today:], final)
-        previous_close = trades[first_today - 1] if first_today else final.previous_close
+            last_void = max((key for set_back_to, key in state.set_backs if set_back_to < period.start), default=(0, 0))
+            in_period = [
+                it for it in trades[_count_until(trades, last_void) :] if period.start <= it.time < period.stop
+            ]
+            first = final.summary.find_candle(seconds, period.start)
+            candles[seconds] = _extend([first] if first else [], in_period, final.summary, period.start)
+        statistics, previous_close = self._summarize_day(final, trades)
         earlier_trade = None
         if not amended.quantity and summary.trades and (oldest := summary.trades[0].key) <= amended.key:
-            earlier_trade = next((it for it in reversed(final.trades + trades) if it.key < oldest), None)
+            earlier_trade = next((it for it in reversed(final.summary.trades + trades) if it.key < oldest), None)
         return PublicTradeAmended(symbol, cause, time, amended, candles, statistics, previous_close, earlier_trade)
 
     def snapshot(self) -> Iterator[Part]:
@@ -98,26 +147,62 @@ class StandingTrades:
         """Restore from a snapshot. Raises ValueError if it is malformed."""
         window, self._state = msgspec.msgpack.decode(parts[_WINDOW_PART], type=tuple[WindowSnapshot, _State])
         self._window.restore(window, parts)
-        self._final = msgspec.json.decode(parts[_FINAL_PART], type=dict[str, TradeSummary])
+        self._final = msgspec.json.decode(parts[_FINAL_PART], type=dict[str, _Final])
+
+    def _find_final(self, symbol: str, summary: TradeSummary) -> _Final:
+        """Return an instrument's final trades in the units of its public summary."""
+        final = self._final.get(symbol) or _Final()
+        final.summary.refine_units(summary.units)
+        return final
+
+    def _list_standing(self, newest_first: Iterable[bytes]) -> list[PublicTrade]:
+        """Return the trades that stand among entries of the window, oldest first."""
+        amended = self._state.amended
+        return [trade for it in map(_decode_trade, newest_first) if (trade := amended.get(it.key, it)).quantity][::-1]
+
+    def _summarize_day(
+        self, final: _Final, trades: Sequence[PublicTrade]
+    ) -> tuple[PackedCandle | None, PublicTrade | None]:
+        """Return the statistics of the current trading day and the previous close, given the window's trades."""
+        last_before = self._state.day_ends[-1][1] if self._state.day_ends else (0, 0)
+        parts, previous_close = [], None
+        for day in final.list_days():
+            if day.last.key <= last_before:
+                previous_close = day.last
+            else:
+                parts.append(Candle.unpack(day.statistics))
+                parts[-1].scale(*final.summary.find_factors(day.units))
+        first_today = _count_until(trades, last_before)
+        statistics = _extend(parts, trades[first_today:], final.summary)
+        return statistics, trades[first_today - 1] if first_today else previous_close
 
     def _on_drop(self, page: Page) -> None:
+        state = self._state
         for symbol, stored in zip(page.symbols, map(_decode_trade, page.entries), strict=True):
-            trade = self._state.amended.pop(stored.key, stored)
+            trade = state.amended.pop(stored.key, stored)
             if trade.quantity:
-                final = self._final.get(symbol) or self._final.setdefault(symbol, TradeSummary())
-                final.add(trade)
-                if trade.key <= self._state.previous_day_end:
-                    final.start_day()
+                final = self._final.get(symbol) or self._final.setdefault(symbol, _Final())
+                summary = final.summary
+                if summary.trades and state.find_day(summary.trades[-1].key) < state.find_day(trade.key):
+                    final.days = final.list_days()
+                    summary.start_day()
+                summary.add(trade, state.find_set_back(trade.key) if state.set_backs else None)
+        last_dropped = _decode_trade(page.entries[-1]).key
+        state.set_backs = [(time, key) for time, key in state.set_backs if key > last_dropped]
+
+
+def _count_until(trades: Sequence[PublicTrade], last: TradeKey) -> int:
+    return bisect_right(trades, last, key=attrgetter("key"))
 
 
 def _extend(
-    first: Candle | None, trades: Sequence[PublicTrade], final: TradeSummary, start: int | None = None
+    first: Sequence[Candle], trades: Sequence[PublicTrade], final: TradeSummary, start: int | None = None
 ) -> PackedCandle | None:
     """Return the candle of `first` and the trades after it, in the units of `final`, or None if it has no trade.
 
     Without `first` and `start`, the candle starts at its first trade.
     """
-    parts = [] if first is None else [first]
+    parts = list(first)
     for units, group in groupby(trades, attrgetter("units")):
         run = list(group)
         prices, volume = [trade.price for trade in run], sum(trade.quantity for trade in run)

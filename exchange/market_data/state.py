@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from exchange.market_data.summary import TradeSummary
+from exchange.market_data.summary import Candle, TradeSummary
 from exchange.records.trading.market_data import (
     BookChanged,
     IndicationChanged,
@@ -106,6 +106,16 @@ class InstrumentState(msgspec.Struct):
         if phase not in (TradingPhase.HALTED, TradingPhase.DELISTED):
             self.summary.is_closed = phase is TradingPhase.CLOSED
 
+    def set_back(self, record: TimeSetBack) -> None:
+        """Return to the trading day and the candles of the time to which venue time was set back."""
+        self.sequence += 1
+        self.time = record.time
+        summary = self.summary
+        summary.set_back(record.time)
+        summary.statistics = None if record.statistics is None else Candle.unpack(record.statistics)
+        summary.previous_close = record.previous_close
+        summary.is_closed |= self.phase is TradingPhase.CLOSED
+
     def ladder(self, side: int) -> PriceLadder:
         """Return the bids for BUY, and the asks for any kind of sell."""
         return self.bids if side == Side.BUY else self.asks
@@ -161,8 +171,7 @@ class MarketState(msgspec.Struct):
                     instrument.time = record.time
                 instrument.summary.start_day()
         elif isinstance(record, TimeSetBack):
-            for instrument in self.instruments.values():
-                instrument.summary.set_back(record.time)
+            self.instruments[record.symbol].set_back(record)
 
     def _advance(
         self, record: BookChanged | PhaseChanged | InstrumentRedefined | IndicationChanged | PublicTradeAmended

@@ -110,8 +110,8 @@ class TradeSummary(msgspec.Struct):
             candles[:] = [candle for candle in candles if candle.start <= now]
         self.last_dropped = {seconds: min(start, now) for seconds, start in self.last_dropped.items()}
 
-    def add(self, trade: PublicTrade) -> None:
-        """Include the instrument's next trade."""
+    def add(self, trade: PublicTrade, set_back_to: int | None = None) -> None:
+        """Include the instrument's next trade, except in candles that begin after `set_back_to`."""
         self.refine_units(trade.units)
         price_factor, quantity_factor = self.find_factors(trade.units)
         price, quantity = trade.price * price_factor, trade.quantity * quantity_factor
@@ -122,7 +122,8 @@ class TradeSummary(msgspec.Struct):
         del self.trades[:-RECENT_TRADES]
         for seconds in self.candles:
             start = find_period(trade.time, seconds).start
-            (self.find_candle(seconds, start) or self._open_candle(seconds, start, price)).add(price, quantity)
+            if set_back_to is None or start <= set_back_to:
+                (self.find_candle(seconds, start) or self._open_candle(seconds, start, price)).add(price, quantity)
 
     def amend(self, record: PublicTradeAmended) -> None:
         """Take the values that follow from a bust or correction."""

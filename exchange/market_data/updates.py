@@ -14,6 +14,7 @@ from exchange.records.trading.market_data import (
     PhaseChanged,
     PublicTrade,
     PublicTradeAmended,
+    TimeSetBack,
     TradingDayStarted,
 )
 from exchange.records.trading.order_entry import Side
@@ -166,6 +167,8 @@ def apply_records(state: MarketState, records: Iterable[MarketDataRecord]) -> di
             for symbol, instrument in state.instruments.items():
                 if instrument.summary.statistics is not None:
                     get_update(symbol).is_new_day = True
+        elif isinstance(record, TimeSetBack):
+            get_update(record.symbol).is_new_day = True
         state.apply(record)
         if isinstance(record, InstrumentDefined | InstrumentRedefined) and record.symbol not in updates:
             get_update(record.symbol).is_new_instrument = True

@@ -133,9 +133,15 @@ class TradingDayStarted(Payload, frozen=True, tag=Kind.TRADING_DAY_STARTED.value
 
 
 class TimeSetBack(Payload, frozen=True, tag=Kind.TIME_SET_BACK.value):
-    """The operator has set venue time back to `time`. Candles that begin later are void."""
+    """The operator has set venue time back to `time`. Written for each instrument that has traded.
 
+    Candles that begin later are void. `statistics` and `previous_close` are those of the trading day of `time`.
+    """
+
+    symbol: str
     time: int
+    statistics: PackedCandle | None
+    previous_close: PublicTrade | None
 
 
 class MarketHeartbeat(Payload, frozen=True, tag=Kind.MARKET_HEARTBEAT.value):

@@ -307,3 +307,67 @@ def test_trading_day_and_candles_return_from_a_false_future() -> None:
     venue.restart()
     summary = venue.state.instruments["ALFA"].summary
     assert (summary.statistics, summary.previous_close.price) == (None, 102)
+
+
+def set_back(venue: Venue, duration_ns: int) -> None:
+    previous_time = venue.now
+    venue.time_offset -= duration_ns
+    venue.put("_time", ClockAccepted(previous_time, "jane", ""))
+
+
+@pytest.mark.parametrize("window", [2, 100])
+@pytest.mark.parametrize("false_days", [1, 3])
+def test_a_day_that_a_wrong_clock_ended_continues(
+    false_days: int, window: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(trade_window, "PAGE", 1)
+    venue = Venue(window)
+    venue.trade(90)
+    venue.wait(DAY_NS)
+    for price in (100, 120, 80, 110):
+        venue.trade(price)
+    for _ in range(false_days):
+        venue.wait(DAY_NS)
+        venue.trade(111)
+    venue.restart()
+    set_back(venue, false_days * DAY_NS)
+    count = 4 + false_days
+    assert (venue.closes(), venue.day()) == ((90, None), (100, 120, 80, 111, count, count))
+    venue.bust(venue.trade(500))
+    assert (venue.closes(), venue.day()) == ((90, None), (100, 120, 80, 111, count, count))
+    venue.wait(DAY_NS)
+    assert (venue.closes(), venue.day()) == ((111, None), None)
+
+
+def test_a_day_that_has_truly_ended_stays_ended_after_time_is_set_back() -> None:
+    venue = Venue()
+    venue.trade(100)
+    venue.wait(5 * DAY_NS)
+    venue.trade(101)
+    set_back(venue, 4 * DAY_NS)
+    assert (venue.closes(), venue.day()) == ((100, None), (101, 101, 101, 101, 1, 1))
+
+
+def test_the_closing_price_returns_with_its_day() -> None:
+    venue = Venue()
+    venue.trade(100)
+    venue.enter(TradingPhase.CLOSED)
+    venue.wait(DAY_NS)
+    assert venue.closes() == (100, None)
+    set_back(venue, DAY_NS)
+    assert venue.closes() == (None, 100)
+
+
+@pytest.mark.parametrize("window", [2, 4, 100])
+def test_a_bust_brings_no_trade_of_a_false_future_into_a_candle(window: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(trade_window, "PAGE", 1)
+    venue = Venue(window)
+    venue.wait(DAY_NS)
+    for _ in range(4):
+        venue.trade(500)
+    set_back(venue, DAY_NS)
+    venue.restart()
+    venue.wait(DAY_NS)
+    venue.trade(100)
+    venue.bust(venue.trade(101))
+    assert [(candle.high, candle.trades) for candle in venue.summary().candles[3_600]] == [(100, 1)]
