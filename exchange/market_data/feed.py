@@ -13,6 +13,7 @@ from exchange.decoding.checkpoints.snapshot_reader import restore_latest_part
 from exchange.market_data.limits import MarketDataLimits
 from exchange.market_data.state import STATE_PART, InstrumentState, MarketState, decode_state
 from exchange.market_data.updates import InstrumentUpdate, apply_records
+from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from exchange.records.positions import End, Position, StreamEnd
 from exchange.records.trading.market_data import (
     DECODER,
@@ -76,10 +77,10 @@ class MarketDataFeed:
             self._notify([InstrumentUpdate(each) for each in reader.state.instruments.values()])
             self._schedule()
 
-    def stale_partitions(self, now_ns: int) -> list[str]:
-        """Return the loaded partitions whose state is older than `market_data_stale_ms` at a wall-clock time."""
-        oldest = now_ns - self._limits.market_data_stale_ms * 1_000_000
-        return [partition for partition, state in self.markets.items() if state.time < oldest]
+    def stale_partitions(self, wall_ns: int, monotonic_ns: int) -> list[str]:
+        """Return the loaded partitions whose state is older than `market_data_stale_ms`."""
+        limit_ns = self._limits.market_data_stale_ms * 1_000_000
+        return [name for name in self.markets if self._readers[name].measure_age(wall_ns, monotonic_ns) > limit_ns]
 
     def close(self) -> None:
         """Stop publishing. The subscriptions end with their stream clients."""
@@ -145,6 +146,16 @@ class _PartitionReader:
         self._complete_count = 0
         """The number of pending records that belong to complete events."""
         self._is_mid_event = state.is_mid_event
+        self._time_offset = state.time - time.monotonic_ns()
+        """Venue time minus monotonic time, as of the last record received."""
+
+    def measure_age(self, wall_ns: int, monotonic_ns: int) -> int:
+        """Return the nanoseconds by which the state is behind venue time, which may differ from the wall clock."""
+        now = monotonic_ns + self._time_offset
+        # The records may have waited for this process. Only the wall clock shows that, if venue time follows it.
+        if 0 < wall_ns - now <= MAX_CLOCK_STEP_NS:
+            now = wall_ns
+        return now - self.state.time
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         self._initial_end = ends.get(STREAM, 0)
@@ -159,6 +170,7 @@ class _PartitionReader:
             raise ReadGapError(
                 f"{self.state.partition} {STREAM}: expected position {self._next_position}, got {run.first}"
             )
+        self._time_offset = run.sequencing_time - time.monotonic_ns()
         # Output follows its input in the partition, so the first runs can hold records that the checkpoint includes.
         for record in map(decode_market_data, run.payloads[self._next_position - run.first :]):
             self._next_position += 1

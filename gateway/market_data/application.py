@@ -104,7 +104,8 @@ class MarketDataApplication:
         """Notify the clients of partitions that have become stale or current. Call this periodically."""
         self._clear_caches()  # in a quiet market, snapshots of many views would accumulate
         self.update_listed()
-        stale = sorted({*self._feed.stale_partitions(now.wall), *self._loading.keys() - self._feed.markets.keys()})
+        loading = self._loading.keys() - self._feed.markets.keys()
+        stale = sorted({*self._feed.stale_partitions(now.wall, now.monotonic), *loading})
         if stale == self.market.stale:
             return
         if stale:

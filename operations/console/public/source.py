@@ -45,7 +45,8 @@ class MarketDataSource:
             )
         if self._feed is None:
             raise ApiError("not_ready", self._reason)
-        return Market(self._feed.instruments, self._feed.markets, self._feed.stale_partitions(time.time_ns()))
+        stale = self._feed.stale_partitions(time.time_ns(), time.monotonic_ns())
+        return Market(self._feed.instruments, self._feed.markets, stale)
 
     def reload(self, config: ProcessConfig) -> None:
         """Load the partitions that a reloaded config adds, in the background."""

@@ -1,16 +1,26 @@
-"""The feed's handling of instruments that change or move, with records delivered by hand."""
+"""The feed's handling of staleness and of instruments that change or move, with records delivered by hand."""
+
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from exchange.market_data.feed import _PartitionReader, select_updates
+from exchange.market_data.feed import MarketDataFeed, _PartitionReader, select_updates
+from exchange.market_data.limits import MarketDataLimits
 from exchange.market_data.state import InstrumentState, MarketState
 from exchange.market_data.updates import apply_records
 from exchange.records.codec import encode
-from exchange.records.trading.market_data import BookChanged, InstrumentDefined, InstrumentRedefined, PhaseChanged
+from exchange.records.trading.market_data import (
+    BookChanged,
+    InstrumentDefined,
+    InstrumentRedefined,
+    MarketHeartbeat,
+    PhaseChanged,
+)
 from exchange.records.trading.order_entry import Side
 from exchange.records.trading.trade_tape import TradingPhase
 from exchange.streams.api import ReadRun
 
+SECOND = 10**9
 CENTS = InstrumentDefined("ALFA", (1, 2, 1, 0), 100, None, "ALFA", "USD")
 NICKELS = InstrumentDefined("ALFA", (5, 2, 1, 0), 100, None, "ALFA", "USD")
 
@@ -48,3 +58,35 @@ def test_moved_instrument_is_served_from_its_new_partition_in_either_order(order
     delisting = [("sym-1", "DELISTED", False)] if order[0] == "sym-1" else []
     assert seen == [("sym-1", "CONTINUOUS", True), *delisting, ("sym-2", "HALTED", True)]
     assert served["ALFA"].partition == "sym-2"
+
+
+@pytest.mark.parametrize(
+    ("wall_s", "written_s", "silent_s", "is_stale"),
+    [
+        (1_001, 1_000, 1, False),
+        (1_006, 1_000, 0, True),  # this process reads a backlog
+        (400, 1_000, 5, False),  # venue time is ahead
+        (400, 1_000, 6, True),
+        (400, 1_006, 0, True),  # the decoder works through a backlog
+        (365 * 86_400, 1_000, 5, False),  # venue time does not follow the clock
+        (365 * 86_400, 1_000, 6, True),
+    ],
+)
+async def test_staleness_survives_a_wrong_clock(
+    wall_s: int, written_s: int, silent_s: int, is_stale: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def subscribe(partition: str, reader: _PartitionReader, *_: object) -> None:
+        reader.on_subscribed({})
+        reader.on_records(
+            ReadRun("market-data", 0, 0, 0, written_s * SECOND, [encode(MarketHeartbeat(1_000 * SECOND))])
+        )
+        reader.on_level(1)
+
+    clock = Mock(monotonic=lambda: 0.0, monotonic_ns=lambda: 0)
+    monkeypatch.setattr("exchange.market_data.feed.time", clock)
+    no_checkpoint = AsyncMock(return_value=(None, Mock(emitted={}, end=0)))
+    monkeypatch.setattr("exchange.market_data.feed.restore_latest_part", no_checkpoint)
+    feed = MarketDataFeed({"sym-1": Mock(subscribe=subscribe)}, MarketDataLimits())
+    await feed.follow(["sym-1"])
+    feed.close()
+    assert feed.stale_partitions(wall_s * SECOND, silent_s * SECOND) == (["sym-1"] if is_stale else [])

@@ -155,12 +155,12 @@ async def test_malformed_requests_get_a_session_level_reject() -> None:
 @on_uvloop
 async def test_subscribers_are_told_when_market_data_is_stale_and_current_again() -> None:
     async with subscribed() as (running, _, subscriber):
-        running.gateway.market_data.check_staleness(Instant(wall=NEVER_STALE_MS * 2_000_000, monotonic=0))
+        running.gateway.market_data.check_staleness(Instant(wall=time.time_ns(), monotonic=NEVER_STALE_MS * 2_000_000))
         stale = ["35=B|148=MARKET_DATA_STALE|33=1|58=ALFA|", "35=B|148=MARKET_DATA_STALE|33=1|58=GAMA|"]
         assert await read_bodies(subscriber, 2) == stale
         assert await read_bodies(await running.logged_on("BOLT-MD"), 2) == stale
         assert running.gateway.status().stale_market_data == ["sym-1", "sym-2"]
-        running.gateway.market_data.check_staleness(Instant(wall=time.time_ns(), monotonic=0))
+        running.gateway.market_data.check_staleness(Instant(wall=time.time_ns(), monotonic=time.monotonic_ns()))
         assert await read_bodies(subscriber, 2) == [text.replace("STALE", "CURRENT") for text in stale]
 
 
