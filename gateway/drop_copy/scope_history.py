@@ -61,12 +61,12 @@ class ScopeHistory:
         This is a fast check for a whole batch. False may only mean that the records must be checked one by one.
         """
         scope = self._latest
-        if participant not in scope.participants or scope.projections:
+        if participant not in scope.participants or scope.projections or not records:
             return False
-        # Time never decreases within a stream, so the first record is the oldest. Only reports have a time.
-        if not records or getattr(records[0], "transact_time", -1) < self._since:
-            return False
-        for record in records:  # noqa: SIM110 (a generator costs more than the usual batch of one record)
+        for record in records:
+            # Any record can be the oldest, because venue time can be set back. Only reports have a time.
+            if getattr(record, "transact_time", -1) < self._since:
+                return False
             if type(record) not in _ALWAYS_COPIED and not scope.in_scope(record):
                 return False
         return True

@@ -5,8 +5,10 @@ from collections import defaultdict
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import OrderAccepted
 from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
 from exchange.symbol_partition.drop_copy_scope import OrderEvent, Scope
 from gateway.drop_copy.encoder import DropCopyEncoder
@@ -69,3 +71,12 @@ def test_scope_and_totals_do_not_depend_on_batching(seed: int, second: Scope) ->
             copied += len(sent)
         assert msgspec.msgpack.decode(feed_state.state())[0] == {name: list(totals.state())}
     assert copied > 300
+
+
+def test_an_event_before_its_scope_is_not_copied_with_one_of_a_false_future() -> None:
+    report = next(it for it in streams(0)["sym-1/ACME"] if isinstance(it, OrderAccepted))
+    records = [replace(report, transact_time=time) for time in (900, 100)]
+    scopes = ScopeHistory([(200, Scope(frozenset({"ACME"})))])
+    feed_state = DropCopyFeedState("DC", scopes, counts=False, state=b"", dialect=Dialect.STRICT)
+    (batch,) = feed_state.on_records("sym-1/ACME", 0, records, [None, None], 0)
+    assert len(batch.messages) == 1
