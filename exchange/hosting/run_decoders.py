@@ -25,7 +25,7 @@ from exchange.hosting.process import (
     stream_clients,
 )
 from exchange.hosting.process_config import CLOCK, ProcessConfig, Role
-from exchange.records.partitions import CLEARING, COMMAND
+from exchange.records.partitions import COMMAND
 from exchange.records.platform.decoder_commands import Decision
 from exchange.records.trading import clock, trade_tape, user_feed
 from exchange.streams.api import StreamClient
@@ -196,8 +196,8 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
     limits = config.limits.select(CheckpointLimits)
     stream_limits = config.limits.select(StreamLimits)
     interval_ms = stream_limits.delivery_interval_ms if spec.batched else 0
-    # A delivery of function calls can take longer than hang_timeout_s. The order path is spared the system call.
-    on_progress = partial(mark_progress, config.status_path) if partition == CLEARING else None
+    # A delivery of busts or function calls can take longer than hang_timeout_s.
+    on_progress = partial(mark_progress, config.status_path)
     make_decoder = partial(spec.factory, partition)
     return DecoderDriver(
         make_decoder, partition, tag, level, clients, limits, encode, interval_ms, on_progress,

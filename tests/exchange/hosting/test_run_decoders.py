@@ -1,0 +1,37 @@
+"""The drivers that a process of decoders builds from its config."""
+
+import os
+from collections import defaultdict
+from collections.abc import Callable
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from exchange.decoding.checkpoints.checkpointer import FROM_START, Checkpointer, ResumePoint
+from exchange.hosting.process_config import Role
+from exchange.hosting.run_decoders import _build_driver
+from exchange.records.codec import encode
+from exchange.records.trading.reference_data import LimitSet
+from exchange.streams.api import ReadRun
+from exchange.telemetry.status_socket import read_progress_mark
+from operations.config.process_plan import plan_processes
+from tests.operations.venues import demo_venue
+
+
+@pytest.mark.parametrize("kind", ["matcher", "marketdata"])
+async def test_a_decoder_shows_its_progress_within_a_delivery(
+    kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def open_empty(_: Checkpointer, version: str, since: int, resume: Callable[[ResumePoint], None]) -> None:
+        resume(FROM_START)
+
+    monkeypatch.setattr(Checkpointer, "open", open_empty)
+    config = next(iter(plan_processes(demo_venue(), tmp_path).values()))
+    config.status_path.parent.mkdir(parents=True, exist_ok=True)
+    config.status_path.touch()
+    os.utime(config.status_path, ns=(0, 0))
+    driver = _build_driver(config, Role.parse(f"{kind}:sym-1:a"), defaultdict(Mock))
+    await driver.start()
+    driver.on_records(ReadRun("refdata", 0, 0, 0, 0, [encode(LimitSet("remembered_trades", 10))]))
+    assert read_progress_mark(config.status_path) > 0
