@@ -18,7 +18,7 @@ from exchange.hosting.status_client import name_supervisor
 from exchange.records.clearing.streams import TRANSACTOR
 from exchange.records.partitions import CLEARING, PartitionKind, Ticks, select_by_ticks
 from exchange.records.positions import Nanoseconds
-from exchange.streams.venue_clock import VenueClock
+from exchange.streams.venue_clock import TOLERANCE_NS, VenueClock
 from exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
 from exchange.telemetry.status import (
     CommitterStatus,
@@ -361,16 +361,26 @@ def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Check | None:
 
 
 def _check_clock(polled: Mapping[str, PollResult]) -> Check | None:
-    """Return a failing check if venue time disagrees with the system clock in any partition."""
-    engines = (result.status for result in polled.values())
-    clocks = (
-        read_clock(partition)
-        for status in engines
-        if isinstance(status, SequencerStatus | IndexerStatus)
-        for partition in status.partitions
-    )
-    reason = next((clock.explain() for clock in clocks if not clock.agrees), None)
+    """Return a failing check if venue time disagrees with a system clock in any partition."""
+    sequencers = select_statuses(polled, SequencerStatus).values()
+    reasons = [read_clock(partition).explain() for status in sequencers for partition in status.partitions]
+    for name, status in select_statuses(polled, IndexerStatus).items():
+        reasons += (_explain_cluster_clock(name, status, partition) for partition in status.partitions)
+    reason = next(filter(None, reasons), None)
     return None if reason is None else Check("venue time", True, True, False, 0.0, reason)
+
+
+def _explain_cluster_clock(indexer: str, status: IndexerStatus, partition: PartitionStatus) -> str:
+    """Return how a partition's time disagrees with the clock of its leader or of an indexer's host, or ""."""
+    leader = status.replication[partition.name].leader
+    source = f"{partition.name}, whose leader is NATS server {leader}" if leader else partition.name
+    if reason := read_clock(partition).explain():
+        # Stall detection compares the times of two partitions (decision 94).
+        return f"{source}: {reason}; until then, gateways may reject new orders as in a stall"
+    if (behind_ns := partition.system_time - status.now) > TOLERANCE_NS:
+        problem = f"the system clock of the host of {indexer} is {behind_ns // 10**9} s behind the latest timestamp"
+        return f"{problem} of {source}; synchronize the clocks of the hosts"
+    return ""
 
 
 def read_clock(partition: PartitionStatus) -> VenueClock:

@@ -20,6 +20,7 @@ from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from exchange.streams.levels import COMMITTED_1, SEQUENCED, level_name
 from exchange.streams.limits import StreamLimits
 from exchange.streams.retention import Retention
+from exchange.streams.venue_clock import TOLERANCE_NS
 from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 from exchange.telemetry.status import (
@@ -91,7 +92,8 @@ class _IndexedPartition:
         """Log a change in the clock's state, and have the leader stamp an idle log. `now` is in monotonic seconds."""
         clock = self.tailer.fold.clock
         # Only a new timestamp can show that a wrong clock has been corrected.
-        if now - self._active_at > (_IDLE_S if clock.agrees else _CHECK_S / 2) and self._connection.connected:
+        is_plausible = clock.agrees and clock.reading <= time.time_ns() + TOLERANCE_NS
+        if now - self._active_at > (_IDLE_S if is_plausible else _CHECK_S / 2) and self._connection.connected:
             self._append_index_entry()
         if clock.agrees != self._clock_agreed:
             self._clock_agreed = clock.agrees
@@ -123,10 +125,8 @@ class _IndexedPartition:
     def status(self) -> PartitionStatus:
         fold = self.tailer.fold
         levels: dict[str, int] = {level_name(SEQUENCED): fold.end, level_name(COMMITTED_1): fold.end}
-        # The leader's timestamp cannot be ahead of this host's clock, unless one of the two clocks is wrong.
-        system_time = min(fold.clock.reading, time.time_ns()) if fold.clock.agrees else fold.clock.reading
         return PartitionStatus(
-            fold.partition, EPOCH, levels, len(fold.streams), fold.sequencing_time, fold.clock.time, system_time
+            fold.partition, EPOCH, levels, len(fold.streams), fold.sequencing_time, fold.clock.time, fold.clock.reading
         )
 
     def replication(self) -> ReplicationStatus:

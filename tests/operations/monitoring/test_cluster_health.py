@@ -218,3 +218,35 @@ def test_replica_difference_fails_health() -> None:
 
     watch = Watch().advance(differ)
     assert (watch.health.status, watch.pipeline.problems) == ("failed", {"sym-1": "replicas differ at tape 7"})
+
+
+def stamp(partition: str, venue_time_s: int, leader_time_s: int, host_times_s: tuple[int, int, int]) -> Fault:
+    """Set one partition's clock in every indexer, and the time of each indexer's host."""
+
+    def fault(polled: Polled) -> None:
+        for number, host_time_s in enumerate(host_times_s, 1):
+            status = polled[f"indexer-n{number}"].status
+            status.now = host_time_s * 10**9
+            entry = next(each for each in status.partitions if each.name == partition)
+            entry.venue_time, entry.system_time = venue_time_s * 10**9, leader_time_s * 10**9
+
+    return fault
+
+
+def read_clock_reason(fault: Fault) -> str:
+    health = Watch().advance(fault).health
+    assert health.status == "failed"
+    return next(check.reason for check in health.checks if check.name == "venue time")
+
+
+def test_a_host_whose_clock_is_behind_a_leader_is_named() -> None:
+    assert read_clock_reason(stamp("sym-1", 700, 700, (700, 100, 700))) == (
+        "the system clock of the host of indexer-n2 is 600 s behind the latest timestamp of sym-1, whose leader is "
+        "NATS server n1; synchronize the clocks of the hosts"
+    )
+
+
+def test_a_partition_whose_time_differs_from_the_others_is_named_with_the_effect() -> None:
+    reason = read_clock_reason(stamp("user-1", 700, 100, (100, 100, 100)))
+    assert reason.startswith("user-1, whose leader is NATS server n1: venue time 1970-01-01T00:11:40Z is 0:10:00 ahead")
+    assert reason.endswith("--why TEXT; until then, gateways may reject new orders as in a stall")
