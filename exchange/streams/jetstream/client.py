@@ -265,7 +265,7 @@ class JetStreamClient:
             await tailer.sync()
         if first >= tailer.fold.end_of(stream):
             return StreamBatch([], True)
-        payloads = await opened.stream_reader.read(stream, first, max_records)
+        payloads = await opened.stream_reader.read(tailer.fold, stream, first, max_records)
         # The server may be ahead of the fold, and a caller must not see records before its subscription does.
         end = tailer.fold.end_of(stream)
         return StreamBatch(payloads[: end - first], first + len(payloads) >= end)

@@ -73,6 +73,7 @@ class PartitionFold(msgspec.Struct, array_like=True):
 
     `clock` derives venue time from the leaders' timestamps, and `sequencing_time` is that of the last record.
     `placements` locates the records of PERMANENT_STREAMS, so that they can be read without the rest of the log.
+    `first_fenced` has the sequence number of each fenced writer's first rejected append, by stream and fencing token.
     """
 
     partition: str
@@ -82,6 +83,7 @@ class PartitionFold(msgspec.Struct, array_like=True):
     sequencing_time: Nanoseconds = Nanoseconds(0)
     streams: dict[str, StreamFold] = {}
     placements: list[Placement] = []
+    first_fenced: dict[str, dict[int, int]] = {}
 
     def apply(self, entry: LogEntry) -> Sequence[ReadRun]:
         """Apply the next entry of the log, and return the records that it appends."""
@@ -96,6 +98,8 @@ class PartitionFold(msgspec.Struct, array_like=True):
             stream = self.streams[attempt.stream] = StreamFold()
         count = stream.apply(attempt)
         if not count:
+            if isinstance(attempt, Append) and attempt.fencing_token < stream.fencing_token:
+                self.first_fenced.setdefault(attempt.stream, {}).setdefault(attempt.fencing_token, entry.sequence)
             return ()
         assert isinstance(attempt, Append)
         if attempt.stream == venue_time.STREAM:
@@ -105,6 +109,13 @@ class PartitionFold(msgspec.Struct, array_like=True):
         if attempt.stream in PERMANENT_STREAMS:
             self.placements.append(Placement(entry.sequence, count, position, self.sequencing_time))
         return place_records(attempt, count, position, self.sequencing_time)
+
+    def is_fenced(self, entry: LogEntry) -> bool:
+        """Return whether an entry is known to be an append that came after its writer was fenced."""
+        if not isinstance(attempt := entry.attempt, Append):
+            return False
+        first = self.first_fenced.get(attempt.stream, {}).get(attempt.fencing_token)
+        return first is not None and first <= entry.sequence
 
     def end_of(self, stream: str) -> StreamEnd:
         """Return a stream's end, which is 0 if it does not exist."""

@@ -19,6 +19,7 @@ from exchange.streams.jetstream.floor import Floor, decode_floor
 from exchange.streams.jetstream.fold import PartitionFold, Placement, decode_index_entry, place_records
 from exchange.streams.jetstream.messages import FORMAT, Append, LogEntry, decode_attempt
 from exchange.streams.jetstream.nats_library import Msg
+from exchange.telemetry.log import logger
 from exchange.telemetry.reasons import reason_of
 
 BATCH_MESSAGES, _BATCH_BYTES = 1024, 1024 * 1024
@@ -37,6 +38,7 @@ _LEASE_S = 3.0
 _FLOOR_RETRIES = 20
 _STREAM_NOT_FOUND = 10059
 _CACHED_SUBJECTS = 4096
+log = logger()
 
 
 class LogMissingError(ConnectionError):
@@ -127,6 +129,7 @@ class LogReader:
         self._floor_subject = connection.subjects.floor(partition)
         self._all_subjects = connection.subjects.log(partition)
         self._get_subject = f"$JS.API.DIRECT.GET.{self.name}"
+        self._reported_servers: set[str] = set()
 
     async def fetch_info(self, timeout_s: float = _INFO_TIMEOUT_S) -> LogInfo:
         """Ask the leader for the log's state. Raises LogError if the JetStream stream is not this partition's log."""
@@ -238,12 +241,22 @@ class LogReader:
 
     async def fetch_merged(self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES) -> list[LogEntry]:
         """Return a batch as `fetch` does, but with every entry that any running server has."""
-        batches = [batch for batch in (await self._sample_all(first, subject, count)).values() if batch]
+        batches = {server: batch for server, batch in (await self._sample_all(first, subject, count)).items() if batch}
         if not batches:
             return await self.fetch(first, subject, count)
-        merged = {entry.sequence: entry for batch in batches for entry in batch}
-        last = min(batch[-1].sequence for batch in batches)
-        return [merged[sequence] for sequence in sorted(merged) if sequence <= last]
+        merged = {entry.sequence: entry for batch in batches.values() for entry in batch}
+        last = min(batch[-1].sequence for batch in batches.values())
+        sequences = {sequence for sequence in merged if sequence <= last}
+        for server, batch in batches.items():
+            if skipped := sequences - {entry.sequence for entry in batch}:
+                self._report_lacking(server, min(skipped))
+        return [merged[sequence] for sequence in sorted(sequences)]
+
+    def _report_lacking(self, server: str, sequence: int) -> None:
+        """Log that a server lacks a message that another has. A lost file has many, so only the first is logged."""
+        if server not in self._reported_servers:
+            self._reported_servers.add(server)
+            log.warning("server lacks a message", partition=self.partition, server=server, sequence=sequence)
 
     async def fetch(self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES) -> list[LogEntry]:
         """Return a batch of entries from sequence number `first`, optionally only those on `subject`.
@@ -272,9 +285,11 @@ class LogReader:
     async def _fetch_skipped(self, first: int, end: int, *, is_permanent: bool = False) -> LogEntry:
         """Return the message `first` from an intact server, after one server has skipped from there to `end`."""
         copies = await self.fetch_copies(first)
-        for entry in copies.values():
-            if entry is not None:
-                return entry
+        if intact := next((entry for entry in copies.values() if entry is not None), None):
+            for server, entry in copies.items():
+                if entry is None:
+                    self._report_lacking(server, first)
+            return intact
         if not is_permanent and first < (floor := await self._fetch_floor_above(first)).fold.sequence:
             raise self._removed_error(floor)
         if len(copies) < self._connection.address.replicas:

@@ -100,7 +100,8 @@ class Retainer:
             if first >= 0:
                 payloads: list[bytes] = []
                 while len(payloads) < CHECKPOINTS_KEPT:
-                    payloads += await reader.read(name, StreamPosition(first + len(payloads)), CHECKPOINTS_KEPT)
+                    position = StreamPosition(first + len(payloads))
+                    payloads += await reader.read(command.fold, name, position, CHECKPOINTS_KEPT)
                 pin = find_pin(payloads)
             partition, snapshots = parse_checkpoint_stream(name)
             others = needed[partition].position

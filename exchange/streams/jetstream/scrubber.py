@@ -5,6 +5,7 @@ scrubber therefore reads the logs continuously. Each read goes to a random serve
 """
 
 import asyncio
+import random
 import time
 from bisect import bisect_right
 from collections.abc import Iterable, Mapping
@@ -58,12 +59,15 @@ class _ScrubbedLog:
 
     async def read_batch(self, now: float) -> int:
         """Check the next batch, if one is due. Return the number of bytes that it counts for."""
-        if self._checked >= self._last:
-            if now < self._next_pass_at:
-                return 0
-            self._checked, self._last, self._next_pass_at = 0, self._tailer.fold.sequence, now + _REST_S
+        if self._checked >= self._last and now < self._next_pass_at:
+            return 0
         reader = self._tailer.log
         floor = (await reader.fetch_floor()).fold
+        if self._checked >= self._last:
+            last = self._tailer.fold.sequence
+            # The first pass starts anywhere. Otherwise frequent restarts would leave the end of a long log unread.
+            self._checked = 0 if self._last else random.randint(min(floor.sequence, last), last)
+            self._last, self._next_pass_at = last, now + _REST_S
         first = _find_next_kept(floor, self._checked)
         if first > self._last:
             self._checked = self._last

@@ -3,10 +3,12 @@
 import copy
 from collections import OrderedDict, deque
 
+from msgspec.structs import replace
+
 from exchange.records.positions import StreamPosition
 from exchange.streams.api import HistoryRemovedError
 from exchange.streams.jetstream.floor import StreamCursor, cursor_in
-from exchange.streams.jetstream.fold import StreamFold
+from exchange.streams.jetstream.fold import PartitionFold, StreamFold
 from exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogReader, NothingFoundError
 from exchange.streams.jetstream.messages import Append, LogEntry
 
@@ -24,8 +26,10 @@ class StreamReader:
         self._log = log
         self._cursors: OrderedDict[str, deque[StreamCursor]] = OrderedDict()
 
-    async def read(self, stream: str, first: StreamPosition, max_records: int | None) -> list[bytes]:
-        """Return a batch of payloads from `first`, which must exist. Raises ConnectionError or LogError."""
+    async def read(
+        self, fold: PartitionFold, stream: str, first: StreamPosition, max_records: int | None
+    ) -> list[bytes]:
+        """Return a batch of payloads from `first`, which `fold` must have. Raises ConnectionError or LogError."""
         near = [cursor for cursor in self._cursors.get(stream, ()) if 0 <= first - cursor.state.end <= _NEAR_RECORDS]
         cursor = max(near, key=lambda cursor: cursor.sequence) if near else await self.find_cursor(stream, first)
         sequence, state = cursor.sequence, copy.copy(cursor.state)
@@ -34,6 +38,8 @@ class StreamReader:
         while not payloads:
             count = min(BATCH_MESSAGES, max(_MIN_MESSAGES, first - state.end + (max_records or BATCH_MESSAGES)))
             entries = await self._fetch_after(stream, sequence, count, is_merging=is_merging)
+            if entries is not None:  # a damaged server may have skipped the claim that fences a writer
+                entries = [replace(entry, attempt=None) if fold.is_fenced(entry) else entry for entry in entries]
             if entries is not None and not is_merging and (not entries or _has_gap(state, entries)):
                 # A damaged server may have skipped a message. A gap also remains where an election has lost one.
                 self._cursors.pop(stream, None)

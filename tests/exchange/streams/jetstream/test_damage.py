@@ -7,13 +7,14 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from structlog.testing import capture_logs
 
-from exchange.records.positions import Position, StreamPosition
+from exchange.records.positions import Nanoseconds, Position, StreamPosition
 from exchange.streams.api import LogError, retry_until_connected
 from exchange.streams.jetstream.history import JetStreamHistory
 from exchange.streams.jetstream.indexer import Indexer
 from exchange.streams.jetstream.log_admin import call_api
-from exchange.streams.jetstream.messages import Claim
+from exchange.streams.jetstream.messages import Append, Claim
 from exchange.streams.levels import SETTLED
 from exchange.streams.limits import StreamLimits
 from exchange.streams.retention import Retention
@@ -28,6 +29,10 @@ STREAMS = ("tape", "orders/A/1", "refdata")
 async def write_three_blocks(writer: LogWriter) -> None:
     """Fill two of the server's block files of 8 MiB and begin a third. Each starts with a marker."""
     await writer.append("claimed", [b"only a claim follows this record"])
+    await writer.append("fenced", [b"old owner"])
+    late = [Append("sym-1", "fenced", StreamPosition(1 + n), 0, None, [(Nanoseconds(7), [b"late"])]) for n in range(40)]
+    await writer.send(Claim("sym-1", "fenced", 1, "claimant", "1"), *late)
+    await writer.append("fenced", [b"new owner"])
     for marker in (b"first block", b"second block", b"third block"):
         await writer.append("markers", [marker])
         await writer.write_randomly(STREAMS, 2)
@@ -85,6 +90,8 @@ async def check_reads(cluster: NatsCluster, writer: LogWriter) -> None:
                 while len(payloads) < len(writer.of(stream)):
                     payloads += (await client.read_stream("sym-1", stream, StreamPosition(len(payloads)))).payloads
                 assert payloads == [record.payload for record in writer.of(stream)]
+            for _ in range(5):  # a batch for one record ends among the late appends
+                assert (await client.read_stream("sym-1", "fenced", StreamPosition(1), 1)).payloads == [b"new owner"]
 
 
 @pytest.mark.long
@@ -101,7 +108,7 @@ async def test_damage_is_avoided_named_and_repaired_while_an_intact_copy_exists(
             await write_three_blocks(writer)
             for name in cluster.names:
                 cluster.stop(name)
-            for marker in (b"only a claim", b"first block"):
+            for marker in (b"only a claim", b"claimant", b"first block"):
                 flip_bit(tmp_path / "n0", marker)
             blocks = next(tmp_path.glob("n1/jetstream/*/streams/*sym-1/msgs"))
             (blocks / "2.blk").unlink()
@@ -114,7 +121,9 @@ async def test_damage_is_avoided_named_and_repaired_while_an_intact_copy_exists(
                     admin, f"STREAM.LEADER.STEPDOWN.{writer.log.name}", {"placement": {"preferred": "n0"}}, 9
                 )
             await retry_until_connected(writer.log.fetch_info)
-            await check_reads(cluster, writer)
+            with capture_logs() as logs:
+                await check_reads(cluster, writer)
+            assert {line["server"] for line in logs if line["event"] == "server lacks a message"} == {"n0", "n1"}
 
         async with running_indexer(cluster) as indexer:
             await wait_for(indexer, lambda: list_damaged(indexer), {("sym-1", "n0"), ("sym-1", "n1")})
@@ -130,5 +139,5 @@ async def test_damage_is_avoided_named_and_repaired_while_an_intact_copy_exists(
                 flip_bit(tmp_path / name, b"first block")
                 cluster.start(name)
             await wait_for(indexer, lambda: ("sym-1", None) in list_damaged(indexer), True)
-        with pytest.raises(LogError, match=r"is truncated: messages 2 to \d+ are missing; restore it from a backup"):
+        with pytest.raises(LogError, match=r"is truncated: messages 45 to \d+ are missing; restore it from a backup"):
             await asyncio.to_thread(read_history, cluster)
