@@ -34,8 +34,8 @@ class DecoderDriver:
     while records are applied, even if one delivery blocks the event loop.
 
     Retention waits for the checkpoints of every replica, so an idle one must keep taking them. The streams for which
-    `has_ticks` is true therefore advance the checkpoint schedule even if the decoder does not read them, and no
-    checkpoint reuses a snapshot part that is older than `history_s`.
+    `has_ticks` is true therefore advance the checkpoint schedule even if the decoder does not read them, and a
+    snapshot part is reused only for as many checkpoints as an idle replica takes in `history_s`.
 
     A record that crashes the decoder would crash both replicas after every restart. The replica therefore stops before
     that record until the operator intervenes, and the process keeps running its other roles.
@@ -62,14 +62,13 @@ class DecoderDriver:
         self._on_progress = on_progress
         self._progress_due_ns = 0
         self._has_ticks = has_ticks
-        self._history_ns = history_s * 1_000_000_000
-        self._history_period: int | None = None
         self._clients = clients
         self._limits = limits
         self._make_decoder = make_decoder
         self._decisions = NO_DECISIONS
         self._runner = Runner(self._create_decoder)
-        self._checkpointer = Checkpointer(self.decoder.kind, partition, tag, clients, encode)
+        max_reuse = history_s // limits.checkpoint_s
+        self._checkpointer = Checkpointer(self.decoder.kind, partition, tag, clients, max_reuse, encode)
         self._writers: dict[tuple[str, str], Publication] = {}
         self._input_end = End(0)
         self._subscribed_ends: Mapping[str, StreamEnd] | None = None
@@ -149,10 +148,7 @@ class DecoderDriver:
             self._stop_before(crash)
 
     def _take_checkpoint(self, before: ReadRun) -> None:
-        started, period = time.monotonic_ns(), before.sequencing_time // self._history_ns
-        if self._history_period not in (None, period):
-            self._checkpointer.request_full_snapshot()
-        self._history_period = period
+        started = time.monotonic_ns()
         self._checkpointer.take(self._runner.cut_at(before.position), self._runner.decoder)
         self._longest_pause_ns = max(self._longest_pause_ns, time.monotonic_ns() - started)
 

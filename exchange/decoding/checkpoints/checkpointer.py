@@ -42,8 +42,8 @@ from exchange.telemetry.status import CheckpointStatus
 _MAX_UNSETTLED_BYTES = 512 * 1024
 """Publishing waits when more snapshot bytes than this are unsettled, because orders share the disk."""
 _POLL_INTERVAL_S = 0.02
-_FULL_SNAPSHOT_EVERY = 64
-"""Checkpoints between rewrites of the immutable parts, which would otherwise pin all later history."""
+_MAX_REUSE = 64
+"""The most checkpoints that share an immutable part. Until it is written again, it pins all later history."""
 _DIGESTS_KEPT = 16
 
 Encode = Callable[[Iterable[Part], Container[str]], Awaitable[Sequence[EncodedPart]]]
@@ -60,10 +60,19 @@ FROM_START = ResumePoint(Cut(End(0), {}), {})
 
 
 class Checkpointer:
-    """One replica's checkpoints. The replica rewinds to `latest` if it has read past the end of an epoch."""
+    """One replica's checkpoints. The replica rewinds to `latest` if it has read past the end of an epoch.
+
+    At most `max_reuse` consecutive checkpoints share an immutable part. The next one writes a full snapshot.
+    """
 
     def __init__(
-        self, kind: str, partition: str, tag: str, clients: Mapping[str, StreamClient], encode: Encode = encode_in_child
+        self,
+        kind: str,
+        partition: str,
+        tag: str,
+        clients: Mapping[str, StreamClient],
+        max_reuse: int,
+        encode: Encode = encode_in_child,
     ) -> None:
         self._replica = (kind, partition, tag)
         self._clients = clients
@@ -76,7 +85,7 @@ class Checkpointer:
         self._resumed_outputs: Sequence[OutputEnd] = ()
         self._task: asyncio.Task[None] | None = None
         self._abandoned = 0
-        self._is_full_snapshot_due = False
+        self._full_snapshot_every = max(1, min(max_reuse, _MAX_REUSE))
         self._digests: dict[int, str] = {}
         self._log = logger(decoder=kind, partition=partition, tag=tag)
         self.latest = FROM_START
@@ -146,16 +155,11 @@ class Checkpointer:
 
     # --- writing
 
-    def request_full_snapshot(self) -> None:
-        """Make the next checkpoint write its immutable parts again, so that it needs no earlier snapshot."""
-        self._is_full_snapshot_due = True
-
     def take(self, cut: Cut, decoder: Decoder) -> None:
         """Start a checkpoint of the decoder, which is now at `cut`. Do nothing if one is in progress."""
         if self._task is not None:
             return
-        is_full = self._is_full_snapshot_due or self._checkpoints.next % _FULL_SNAPSHOT_EVERY == 0
-        self._is_full_snapshot_due = False
+        is_full = self._checkpoints.next % self._full_snapshot_every == 0
         encoding = self._encode(decoder.snapshot(), {} if is_full else self._stored)
         self._task = asyncio.get_running_loop().create_task(self._publish(cut, decoder.version, encoding))
         self._task.add_done_callback(self._on_task_done)
