@@ -25,7 +25,7 @@ from operations.errors import CheckFailedError, UnreachableError, UsageError
 from operations.monitoring.partition_poller import PartitionPoller
 
 DATA_DIR_HINT = "use --data to select another data directory"
-"""Error hint. The default data directory depends on the working directory, so it is easy to use the wrong one."""
+"""The remedy in errors about a data directory that lacks what a command needs."""
 
 
 class VenueLayout(Protocol):

@@ -36,7 +36,9 @@ def is_backup(directory: Path) -> bool:
 def check_outside_backups(data_dir: Path) -> None:
     """Raise UsageError if a directory is a backup or lies in one, as the default of a backup's own config does."""
     if any(map(is_backup, (data_dir, *data_dir.resolve().parents))):
-        raise UsageError(f"--data {data_dir}: is in a backup; choose another directory")
+        raise UsageError(
+            f"--data {data_dir}: is in a backup, and would issue ids again; use ordinal restore with another directory"
+        )
 
 
 def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -> Path:
@@ -51,8 +53,6 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
     if venue.jetstream is None:
         if os.path.exists(data / _MARKER):  # noqa: PTH110 - Path.exists raises for an unreadable directory
             raise UsageError(f"--data {data}: belongs to the {JETSTREAM} engine, but {venue.file} uses local; {remedy}")
-        if is_backup(data):
-            raise UsageError(f"--data {data}: is a backup, and would issue ids again; use ordinal restore")
         check_outside_backups(data)
         if os.path.exists(data / RESTORE_MARKER):  # noqa: PTH110
             raise UsageError(f"--data {data}: its restore was interrupted; repeat ordinal restore")

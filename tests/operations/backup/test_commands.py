@@ -134,12 +134,9 @@ def test_backup_is_loaded_without_its_tls_files(tmp_path: Path) -> None:
 
 
 def test_venue_does_not_run_in_a_backup(ordinal: Command) -> None:
-    assert ordinal("run", "venue.toml", "--data", "backup") == (
-        2, "--data backup: is a backup, and would issue ids again; use ordinal restore\n",
-    )  # fmt: skip
-    assert ordinal("run", "backup/config/venue.toml") == (
-        2, f"--data {Path.cwd()}/backup/data/venue: is in a backup; choose another directory\n",
-    )  # fmt: skip
+    error = "is in a backup, and would issue ids again; use ordinal restore with another directory\n"
+    assert ordinal("run", "venue.toml", "--data", "backup") == (2, f"--data backup: {error}")
+    assert ordinal("run", "backup/config/venue.toml") == (2, f"--data {Path.cwd()}/backup/data/venue: {error}")
 
 
 def test_backup_and_restore_follow_a_link_to_the_config(ordinal: Command, tmp_path: Path) -> None:
