@@ -58,7 +58,8 @@ def test_wrong_field_type_fails(fields: tuple[Any, ...], optional: set[int]) -> 
 
 @each_request
 def test_no_required_field_may_be_missing_and_none_added(fields: tuple[Any, ...], optional: set[int]) -> None:
-    assert [at for at in range(len(fields)) if is_valid(fields[:at])] == ([14] if fields is REPLACE else [])
+    with_default = [len(fields) - 1] if fields in (REPLACE, BAD_ORDER) else []
+    assert [at for at in range(len(fields)) if is_valid(fields[:at])] == with_default
     assert not is_valid((*fields, 1))
     assert not is_valid((*fields, None))
 
@@ -98,7 +99,7 @@ def test_a_side_is_buy_or_sell() -> None:
 
 @pytest.mark.parametrize("fields", [BAD_ORDER, BAD_CANCEL])
 def test_reject_reason_must_be_a_known_code(fields: tuple[Any, ...]) -> None:
-    assert [code for code in range(-1, 200) if is_valid(altered(fields, -2, code))] == sorted(RejectReason)
+    assert [code for code in range(-1, 200) if is_valid(altered(fields, fields.index("why") - 1, code))] == sorted(RejectReason)
 
 
 @pytest.mark.parametrize("payload", [b"", b"\xc1", b"\x90", b"\x0a", b"\x81\x01\x02", b"\x92\x0a", b"\x92\x0a\x01\x01"])

@@ -43,6 +43,7 @@ LOBSTER = """\
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("replay")
     limits = "[limits]\nthrottle_orders = 5\nthrottle_burst = 5\nthrottle_window_ms = 60000\n"
+    limits += "max_open_orders = 100_000\nrecords_per_s = 1_000_000\nmessages_per_s = 1_000_000\n"
     with running_demo(directory / "data", write_demo(directory, THROTTLE, append=limits)) as running:
         yield running
 
