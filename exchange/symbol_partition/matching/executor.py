@@ -326,7 +326,7 @@ class Executor:
                 self._cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
                 return False
             return True
-        if barred or not outlasts_auction(instrument, taker, now):
+        if barred or not outlasts_auction(self._market, instrument, taker, now):
             self._cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
             return False
         if (mode := find_mode(taker)) is not None:  # now, because the uncross prevents no self-trade

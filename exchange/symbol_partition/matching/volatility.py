@@ -6,6 +6,7 @@ from exchange.symbol_partition.book.instrument import Instrument, Starter
 from exchange.symbol_partition.book.order_book import BookSide, Order
 from exchange.symbol_partition.matching.market import Market
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
+from exchange.symbol_partition.order_rules import OVERNIGHT
 
 SECOND = 1_000_000_000
 """One second, in nanoseconds."""
@@ -26,10 +27,16 @@ def is_barred(market: Market, instrument: Instrument, order: Order, now: int) ->
     return date is not None and date == market.day.find_date(now)
 
 
-def outlasts_auction(instrument: Instrument, order: Order, now: int) -> bool:
-    """Return whether an order's ExpireTime, if any, is after the end of a volatility auction that starts now."""
-    options = order.attributes.options
-    return options is None or not 0 < options.expire_time <= _find_end(instrument, now)
+def outlasts_auction(market: Market, instrument: Instrument, order: Order, now: int) -> bool:
+    """Return whether an order would expire only after the end of a volatility auction that starts now."""
+    options, end = order.attributes.options, _find_end(instrument, now)
+    if options is not None and options.expire_time:
+        return end < options.expire_time
+    if market.schedule is not None:  # the close can come first, and then the order stays for the last uncross
+        end = min(end, market.schedule[1].end)
+    if options is not None and options.expire_date:
+        return market.day.find_date(end) <= options.expire_date
+    return order.attributes.time_in_force in OVERNIGHT or market.day.next_end is None or end < market.day.next_end
 
 
 def start_auction(market: Market, instrument: Instrument, order: Order, maker: Order, tape: TapeWriter) -> None:

@@ -372,6 +372,15 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             return terms.expire_date < self.trade_date() and not self.is_day_over()
         return 0 < terms.expire_time <= self.now
 
+    def expires_in_auction(self, order: SlowOrder, end: int) -> bool:
+        if order.terms.expire_time:
+            return order.terms.expire_time <= end
+        end = min([end, *(time for time, _ in self.list_transitions() if time > self.now)])
+        if order.terms.expire_date:
+            day = next(date for date, day_end in self.list_day_ends(end) if day_end > end)
+            return order.terms.expire_date < int(f"{datetime(1970, 1, 1) + timedelta(day):%Y%m%d}")
+        return order.time_in_force != GOOD_TILL_CANCEL and self.day_end is not None and self.today()[1] <= end
+
     def expire(self, order: SlowOrder) -> OrderExpired:
         order.terminal_status = EXPIRED
         self.use(order.participant, order.cl_ord_id, order.position)

@@ -114,11 +114,15 @@ class SlowTrading(SlowLimits):
             return [*tape, self.mark_canceled(order, UNSOLICITED, CancelReason.IMMEDIATE_REMAINDER)]
         return tape + self.rest(order, order.cum_qty - filled_before)
 
+    def expires_in_auction(self, order: SlowOrder, end: int) -> bool:
+        """Return whether an order would expire in an auction with a time limit of `end`."""
+        raise NotImplementedError
+
     def interrupt(self, order: SlowOrder, bound: int | None) -> list[Any]:
         """Start a volatility auction for an order that the band has stopped, or cancel the order."""
         instrument, makers = self.instruments[order.symbol], self.reachable(order, bound, None)
         duration_s = instrument.options.volatility_auction_s
-        if self.is_barred(order) or 0 < order.terms.expire_time <= self.now + duration_s * SECOND:
+        if self.is_barred(order) or self.expires_in_auction(order, self.now + duration_s * SECOND):
             return [self.mark_canceled(order, UNSOLICITED, CancelReason.AUCTION_NOT_STARTED)]
         tape, ahead = [], 0
         for maker in makers[:FILL_OR_KILL_ORDERS] if prevention_of(order) else []:

@@ -14,11 +14,14 @@ from exchange.records.trading.order_entry import (
     SelfTradeMode,
     TimeInForce,
 )
-from exchange.records.trading.reference_data import ParticipantAdded, ParticipantOptions
+from exchange.records.trading.phases import Schedule
+from exchange.records.trading.reference_data import DayEndSet, ParticipantAdded, ParticipantOptions, ScheduleSet
+from exchange.records.trading.zone_offsets import UTC
 from tests.exchange.symbol_partition.matching.test_auctions import HOUR, Venue, at, stream_of
 from tests.exchange.symbol_partition.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, SELL
 
 STARTED = "VOLATILITY_AUCTION"
+GTD = TimeInForce.GOOD_TILL_DATE
 
 
 def banded_venue(**options: int) -> Venue:
@@ -127,7 +130,7 @@ def test_market_to_limit_iceberg_and_replaced_orders_join() -> None:
         (None, IOC, {}, "MARKET_REMAINDER b"),
         (110, FOK, {}, "FILL_OR_KILL b"),
         (None, DAY, {"min_qty": 1}, "MIN_QTY_NOT_MET b"),
-        (110, TimeInForce.GOOD_TILL_DATE, {"expire_time": at(2)}, "AUCTION_NOT_STARTED b"),
+        (110, GTD, {"expire_time": at(2)}, "AUCTION_NOT_STARTED b"),
         (110, DAY, {"post_only": True}, "POST_ONLY_WOULD_TRADE"),
     ],
 )
@@ -198,6 +201,43 @@ def test_participant_interrupts_trading_for_nothing_once_a_day(trick: str) -> No
     assert venue.order("C", BUY, 1, 130) == ["Accepted C", "AUCTION_NOT_STARTED C"]
     venue.tick_at(24)
     assert STARTED in venue.order("D", BUY, 1, 130)
+
+
+@pytest.mark.parametrize(
+    ("day_end", "hours", "time_in_force", "terms", "starts"),
+    [
+        (17, 15.9, DAY, {}, True),
+        (17, 16, DAY, {}, False),
+        (17, 16.5, GTC, {}, True),
+        (17, 15.9, GTD, {"expire_date": 20250616}, True),
+        (17, 16, GTD, {"expire_date": 20250616}, False),
+        (17, 16.5, GTD, {"expire_date": 20250617}, True),
+        (17, 16.5, GTD, {"expire_time": at(18)}, True),
+        (None, 23.5, DAY, {}, True),
+        (None, 23.5, GTD, {"expire_date": 20250616}, False),
+    ],
+)
+def test_order_that_the_day_end_would_expire_starts_no_auction(
+    day_end: int | None, hours: float, time_in_force: int, terms: dict[str, Any], starts: bool
+) -> None:
+    venue = banded_venue()
+    if day_end is not None:
+        venue.send("refdata", DayEndSet(day_end * HOUR))
+    venue.order("A", SELL, 1, 110, GTC)
+    venue.set_time(hours)
+    assert venue.order("b", BUY, 1, 110, time_in_force, **terms)[1] == (STARTED if starts else "AUCTION_NOT_STARTED b")
+
+
+def test_day_order_starts_an_auction_that_the_schedule_ends_before_the_day_end() -> None:
+    venue = banded_venue()
+    venue.set_time(14)
+    venue.send("refdata", ScheduleSet(Schedule(9 * HOUR, 10 * HOUR, 15 * HOUR, 15 * HOUR + 60, UTC)))
+    venue.send("refdata", DayEndSet(15 * HOUR + 120))
+    venue.order("A", SELL, 1, 110)
+    venue.set_time(14.9)
+    assert STARTED in venue.order("b", BUY, 1, 110)
+    venue.tick_at(15.01)
+    assert "AuctionTrade b/A 1@110" in venue.tick_at(15.02)
 
 
 def test_participant_is_not_barred_if_the_other_side_withdraws() -> None:
