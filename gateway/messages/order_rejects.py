@@ -158,7 +158,8 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.INVALID_STOP_PRICE: RejectMapping(
         OTHER,
         OTHER,
-        "a stop order needs a StopPx(99) that is a positive multiple of the tick, and other orders take none",
+        "a stop order needs a StopPx(99) that is a positive multiple of the tick and is fixed once triggered; "
+        "other orders take none",
         "With 40=3 or 40=4, send a positive multiple of the tick size. Otherwise omit it. "
         "The StopPx of a triggered stop cannot change.",
     ),

@@ -19,9 +19,6 @@ from exchange.records.trading.order_entry import OrderAttributes, Route
 MAX_RUN_LENGTH = 512
 """The maximum number of prices in a ladder run before it is split. Bounds the cost of an insertion."""
 
-FILL_OR_KILL_LEVELS = 1_000
-"""The maximum number of price levels checked for a fill-or-kill order. Bounds the cost of a killed order."""
-
 
 class Order:
     """An accepted order. `position` is the log position of the record that entered it, and forms the OrderID.
@@ -237,7 +234,7 @@ class BookSide:
         order.notional += price * lots
         return order, price, lots, order.leaves, order.notional
 
-    def search(self, limit: int | None, quantity: int, max_levels: int = FILL_OR_KILL_LEVELS) -> tuple[bool, int]:
+    def search(self, limit: int | None, quantity: int, max_levels: int) -> tuple[bool, int]:
         """Return whether `match` would fill `quantity` lots within `max_levels` levels, and the levels read."""
         visits = 0
         for level in islice(self.levels(), max_levels):

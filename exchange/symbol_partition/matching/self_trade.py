@@ -3,7 +3,10 @@
 from itertools import islice
 
 from exchange.records.trading.order_entry import SelfTradeMode
-from exchange.symbol_partition.book.order_book import FILL_OR_KILL_LEVELS, BookSide, Order
+from exchange.symbol_partition.book.order_book import BookSide, Order
+
+FILL_OR_KILL_LEVELS = 1_000
+"""The maximum number of price levels checked for a fill-or-kill order. Bounds the cost of a killed order."""
 
 FILL_OR_KILL_ORDERS = 10_000
 """The maximum number of resting orders that self-trade prevention checks ahead: for FOK, MinQty or an auction."""

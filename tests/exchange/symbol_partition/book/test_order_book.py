@@ -138,7 +138,7 @@ def test_book_side_matches_a_sorted_list_model(program: list[tuple[str, int, int
                 model[0][2] -= lots
                 if not model[0][2]:
                     del model[0]
-            assert side.search(number, quantity)[0] is (left == 0)
+            assert side.search(number, quantity, 1_000)[0] is (left == 0)
             assert [(order.position, lots) for order, _, lots, _, _ in side.match(number, quantity)] == expected
         assert [(order.position, order.leaves) for order in side.orders()] == [(row[1], row[2]) for row in model]
         assert side.best() == (-sign * model[0][0] if model else None)

@@ -17,7 +17,6 @@ from exchange.records.trading.cancel_reasons import CancelReason
 from exchange.records.trading.order_entry import SelfTradeMode
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.symbol_partition.book import order_book
 from exchange.symbol_partition.matching import connection_tracker, executor, self_trade
 from tests.exchange.symbol_partition.matching import oracle, oracle_trading
 from tests.exchange.symbol_partition.matching.invariants import ReportChecker, check_book
@@ -35,9 +34,8 @@ SPARE_PROGRAMS = 60
 BOUNDS = [
     (module, name, getattr(module, name), getattr(oracle_trading, name))
     for module, name in (
-        (order_book, "FILL_OR_KILL_LEVELS"),
         (self_trade, "FILL_OR_KILL_LEVELS"),
-        (self_trade, "FILL_OR_KILL_ORDERS"),
+        (executor, "FILL_OR_KILL_ORDERS"),
         (executor, "MAX_REFILLS"),
         (executor, "MAX_STOPS_PER_RECORD"),
     )
