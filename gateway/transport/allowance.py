@@ -26,6 +26,9 @@ _BURST_NS = NANOSECONDS_PER_SECOND // 10
 _MAX_WAIT_NS = NANOSECONDS_PER_SECOND
 """The longest pause, so that one runaway session does not keep the participant's other sessions from canceling."""
 
+_MAX_DEBT_NS = 30 * NANOSECONDS_PER_SECOND
+"""Further charges are forgiven, so that a participant recovers soon after it has stopped a flood."""
+
 _MIN_SLICE_BYTES = 1_024
 
 
@@ -33,15 +36,13 @@ class Allowance:
     """A leaky bucket of messages. Times are monotonic nanoseconds."""
 
     def __init__(self, messages_per_s: int) -> None:
-        self.slice_bytes = max(messages_per_s, _MIN_SLICE_BYTES)
-        """The most input to process between two checks: about a hundredth of a second's worth of short messages."""
         self._messages_per_s = messages_per_s
         self._empty_at = 0
 
     def charge(self, messages: int, now: int) -> None:
         """Use up the allowance for a number of messages."""
         empty_at = max(self._empty_at, now) + messages * NANOSECONDS_PER_SECOND // self._messages_per_s
-        self._empty_at = min(empty_at, now + _BURST_NS + _MAX_WAIT_NS)
+        self._empty_at = min(empty_at, now + _MAX_DEBT_NS)
 
     def charge_input(self, data: bytes, now: int) -> None:
         """Charge for the messages that end in `data`, or for its size if that is more, and at least for one."""
@@ -49,4 +50,15 @@ class Allowance:
 
     def wait_ns(self, now: int) -> int:
         """Return how long a connection that has just been charged must pause, or 0."""
-        return max(0, self._empty_at - now - _BURST_NS)
+        return min(max(0, self._empty_at - now - _BURST_NS), _MAX_WAIT_NS)
+
+    def is_overdrawn(self, now: int) -> bool:
+        """Return whether the longest pause would not make up for what has been charged."""
+        return self._empty_at - now > _BURST_NS + _MAX_WAIT_NS
+
+    def slice_bytes(self, now: int) -> int:
+        """Return the most input to process before the next check.
+
+        That is about a hundredth of a second's worth of short messages or, if the allowance is overdrawn, one cancel.
+        """
+        return _BYTES_PER_MESSAGE if self.is_overdrawn(now) else max(self._messages_per_s, _MIN_SLICE_BYTES)

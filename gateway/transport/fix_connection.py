@@ -117,6 +117,9 @@ class FixConnection(asyncio.Protocol):
     # --- closing
 
     def eof_received(self) -> bool:
+        # TLS reports the end of input even while reading is paused, and then closes. The last messages may be cancels.
+        while self._held_input and not self._allowance.is_overdrawn(instant().monotonic):
+            self._process_slice()
         # The transport closes itself once its output is sent. If the peer does not read it, the linger timer aborts.
         self._start_linger_timer()
         if self.handler is not None and self.handler.on_eof():
@@ -202,7 +205,8 @@ class FixConnection(asyncio.Protocol):
 
     def _process_slice(self) -> bool:
         """Process the start of the held input. Return whether the connection must then wait for the allowance."""
-        now, size = instant(), self._allowance.slice_bytes
+        now = instant()
+        size = self._allowance.slice_bytes(now.monotonic)
         data, self._held_input = self._held_input[:size], self._held_input[size:]
         self._allowance.charge_input(data, now.monotonic)
         try:

@@ -22,7 +22,12 @@ def test_wait_follows_the_input(data: bytes, wait_ms: int) -> None:
     allowance = Allowance(1_000)
     allowance.charge_input(data, NOW)
     assert allowance.wait_ns(NOW) == wait_ms * MILLISECOND
-    assert allowance.wait_ns(NOW + wait_ms * MILLISECOND) == 0
+
+
+def test_overdrawn_allowance_is_read_in_small_slices_until_it_recovers() -> None:
+    allowance = Allowance(5_000)
+    allowance.charge(1_000_000, NOW)
+    assert [allowance.slice_bytes(NOW + seconds * 1_000 * MILLISECOND) for seconds in (0, 28, 29)] == [256, 256, 5_000]
 
 
 @pytest.mark.parametrize("session", ["ACME-1", "ACME-DC", "ACME-MD"])
@@ -39,6 +44,18 @@ async def test_flood_waits_while_others_trade_and_cancel(session: str) -> None:
         await colleague.send(colleague.frame("q", f"11=M1|530=7|60={utc_now()}|"))
         assert values(await colleague.frames(1), 531) == ["7"]
         assert running.fix(session).next_in < 1_000
+
+
+@on_uvloop
+async def test_held_input_is_processed_when_tls_reports_its_end() -> None:
+    async with venue(messages_per_s=1_000) as running:
+        client = await running.logged_on()
+        connection = running.connection()
+        connection.data_received(b"".join(client.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(50)))
+        assert connection.has_held_input
+        fix = running.fix()
+        connection.eof_received()
+        assert fix.next_in == 52
 
 
 @on_uvloop
