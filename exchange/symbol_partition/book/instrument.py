@@ -20,14 +20,15 @@ BASIS_POINTS = 10_000
 """100%, in basis points."""
 
 
-class Starter(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """An order that caused a volatility auction on the trading day `date`, which is a number YYYYMMDD."""
+class Starter(msgspec.Struct, array_like=True, gc=False):
+    """The order that caused a volatility auction on the trading day `date`, which is a number YYYYMMDD."""
 
     participant: str
-    cl_ord_id: str
+    position: int
     date: int
     met_own_order: bool
     """Whether the order that it met was the same participant's."""
+    was_replaced: bool = False
 
 
 class Auction(msgspec.Struct, gc=False):
@@ -35,7 +36,7 @@ class Auction(msgspec.Struct, gc=False):
 
     end: int | None = None
     indicated: AuctionPrice | None = None
-    starters: tuple[Starter, ...] = ()
+    starter: Starter | None = None
 
 
 class Instrument:

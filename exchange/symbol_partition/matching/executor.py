@@ -27,7 +27,13 @@ from exchange.symbol_partition.matching.self_trade import (
     search_minimum,
 )
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
-from exchange.symbol_partition.matching.volatility import is_barred, outlasts_auction, restrict_to_band, start_auction
+from exchange.symbol_partition.matching.volatility import (
+    is_barred,
+    note_replace,
+    outlasts_auction,
+    restrict_to_band,
+    start_auction,
+)
 from exchange.symbol_partition.order_rules import (
     AT_THE_CLOSE,
     FILL_OR_KILL,
@@ -216,6 +222,7 @@ class Executor:
         orig_cl_ord_id, keeps_priority = order.cl_ord_id, order.keeps_priority(attributes)
         leaves = attributes.quantity - order.cum_qty
         displayed = order.displayed if attributes.options is not None and not isinstance(side, OrderQueue) else 0
+        note_replace(self._market.instruments[attributes.symbol], order)
         ids.retire(order, None, self._market.remembered_orders)
         if self._market.budgets:
             self._market.reserve(order, order.leaves, leaves if keeps_priority else 0)

@@ -70,7 +70,7 @@ class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fiel
     """The last indicative price. Its volume and surplus are decimal text, because they can exceed 64 bits."""
     prices_start: int = 0
     band_start: int = 0
-    starters: tuple[Starter, ...] = ()
+    starter: Starter | None = None
     barred: dict[str, int] = {}
     min_notional: tuple[int, int] | None = None
 
@@ -200,7 +200,7 @@ def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
         None if instrument.original_units == instrument.units else instrument.original_units,
         instrument.last_trade_price, settings if any(settings) else None, peaks, waiting, auction.end, indicated,
         instrument.prices_start, instrument.band_start,
-        auction.starters, instrument.barred,
+        auction.starter, instrument.barred,
         min_notional=instrument.min_notional,
     )  # fmt: skip
 
@@ -213,7 +213,7 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
     if instrument.auction is not None and state.indicated is not None:
         instrument.auction.indicated = AuctionPrice(state.indicated[0], *map(int, state.indicated[1:]))
     if instrument.auction is not None:
-        instrument.auction.starters = state.starters
+        instrument.auction.starter = state.starter
     instrument.barred = state.barred
     instrument.has_auction_orders = state.phase is not TradingPhase.CONTINUOUS
     if state.assets is not None:

@@ -45,24 +45,29 @@ def start_auction(market: Market, instrument: Instrument, order: Order, maker: O
     instrument.enter_phase(TradingPhase.VOLATILITY_AUCTION, end)
     assert instrument.auction is not None
     date, met_own_order = market.day.find_date(tape.now), maker.participant == order.participant
-    # A resting order through the band is a cause too, because it makes orders at ordinary prices start an auction.
-    causes = (order, maker) if instrument.is_through_band(maker) else (order,)
-    instrument.auction.starters = tuple(Starter(it.participant, it.cl_ord_id, date, met_own_order) for it in causes)
+    # A resting order through the band is the cause, because it makes orders at ordinary prices start an auction.
+    cause = maker if instrument.is_through_band(maker) else order
+    instrument.auction.starter = Starter(cause.participant, cause.position, date, met_own_order)
     market.add_deadline(end)
     tape.write_phase(instrument)
 
 
+def note_replace(instrument: Instrument, order: Order) -> None:
+    """Record a replace of the order that caused the current auction, which counts as withdrawing it."""
+    if (auction := instrument.auction) and auction.starter and auction.starter.position == order.position:
+        auction.starter.was_replaced = True
+
+
 def update_bars(market: Market, instrument: Instrument, has_two_parties: bool) -> None:
-    """After the trades of an uncross, lift all bars, or bar the participants that interrupted trading for nothing.
+    """After the trades of an uncross, lift all bars, or bar the participant that interrupted trading for nothing.
 
     `has_two_parties` is whether any of the trades was between different participants.
     """
     if has_two_parties:
         instrument.barred.clear()
-        return
-    for starter in () if instrument.auction is None else instrument.auction.starters:
-        has_stayed = starter.cl_ord_id in market.participants[starter.participant].live
-        if starter.met_own_order or not has_stayed:  # otherwise the other side withdrew
+    elif instrument.auction is not None and (starter := instrument.auction.starter) is not None:
+        is_live = starter.position in market.participants[starter.participant].live_positions
+        if starter.met_own_order or starter.was_replaced or not is_live:  # otherwise the other side withdrew
             instrument.barred[starter.participant] = starter.date
 
 

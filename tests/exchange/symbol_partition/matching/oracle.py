@@ -538,7 +538,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         old, new = replace(order), self.draft_replacement(order, request)
         loses_priority = self.loses_priority(order, new)
         self.use(participant, old.cl_ord_id, order.position)
-        vars(order).update(vars(new), cl_ord_id=request.cl_ord_id)
+        vars(order).update(vars(new), cl_ord_id=request.cl_ord_id, was_replaced=True)
         if session == order.session:
             order.route = request.route
         requester = Requester(session, request.sequence_index, request.msg_seq_num, request.cl_ord_id)

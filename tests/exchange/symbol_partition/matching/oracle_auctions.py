@@ -186,8 +186,9 @@ class SlowAuctions(SlowTrading):
         if any(buy.participant != sell.participant for buy, sell in zip(traded[::2], traded[1::2], strict=True)):
             self.bars = {bar: day for bar, day in self.bars.items() if bar[0] != instrument.symbol}
             return tape
-        for order, cl_ord_id, met, day in instrument.starters:
-            if met.participant == order.participant or not order.leaves or order.cl_ord_id != cl_ord_id:
+        if instrument.starter is not None:
+            order, met, day = instrument.starter
+            if met.participant == order.participant or not order.leaves or order.was_replaced:
                 self.bars[instrument.symbol, order.participant] = day
         return tape
 

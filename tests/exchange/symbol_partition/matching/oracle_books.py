@@ -64,8 +64,8 @@ class SlowInstrument:
     """The trades since the band was last lifted."""
     ends_at: int | None = None
     indication: tuple[int | None, int, int] = NO_INDICATION
-    starters: "tuple[tuple[SlowOrder, str, SlowOrder, int], ...]" = ()
-    """Each order that caused the volatility auction, its ClOrdID then, the order that it met, and the trading day."""
+    starter: "tuple[SlowOrder, SlowOrder, int] | None" = None
+    """The order that caused the volatility auction, the order that it met, and the trading day."""
 
     @property
     def halted(self) -> bool:
@@ -128,6 +128,8 @@ class SlowOrder:
     fills: list[tuple[int, int]] = field(default_factory=list)
     terminal_status: int | None = None
     cancel_id: str | None = None
+    was_replaced: bool = False
+    """Whether it was replaced since it last caused a volatility auction."""
     last_report: tuple[TradeHalf, int] | None = None
     """The order and its status in its last fill, bust or correction."""
 
@@ -313,7 +315,7 @@ class SlowBooks:
     def publish_phase(
         self, instrument: SlowInstrument, phase: TradingPhase, duration_s: int = 0
     ) -> InstrumentStateChanged:
-        instrument.phase, instrument.indication, instrument.starters = phase, NO_INDICATION, ()
+        instrument.phase, instrument.indication, instrument.starter = phase, NO_INDICATION, None
         instrument.ends_at = self.now + duration_s * SECOND if duration_s else None
         return InstrumentStateChanged(*self.head(), instrument.symbol, phase)
 

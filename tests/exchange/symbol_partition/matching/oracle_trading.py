@@ -132,8 +132,8 @@ class SlowTrading(SlowLimits):
                 tape += self.prevent(order, maker)
         if order.leaves:
             tape.append(self.publish_phase(instrument, TradingPhase.VOLATILITY_AUCTION, duration_s))
-            pairs = [(order, makers[0]), *([(makers[0], order)] if self.is_through_band(makers[0]) else [])]
-            instrument.starters = tuple((each, each.cl_ord_id, met, self.trade_date()) for each, met in pairs)
+            cause, met = (makers[0], order) if self.is_through_band(makers[0]) else (order, makers[0])
+            instrument.starter, cause.was_replaced = (cause, met, self.trade_date()), False
         return tape
 
     def is_barred(self, order: SlowOrder) -> bool:

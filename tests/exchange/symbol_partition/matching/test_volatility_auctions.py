@@ -15,7 +15,13 @@ from exchange.records.trading.order_entry import (
     TimeInForce,
 )
 from exchange.records.trading.phases import Schedule
-from exchange.records.trading.reference_data import DayEndSet, ParticipantAdded, ParticipantOptions, ScheduleSet
+from exchange.records.trading.reference_data import (
+    DayEndSet,
+    LimitSet,
+    ParticipantAdded,
+    ParticipantOptions,
+    ScheduleSet,
+)
 from exchange.records.trading.zone_offsets import UTC
 from tests.exchange.symbol_partition.matching.test_auctions import HOUR, Venue, at, stream_of
 from tests.exchange.symbol_partition.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, SELL
@@ -263,6 +269,31 @@ def test_participant_baits_others_into_an_empty_auction_only_once() -> None:
     assert venue.order("D", SELL, 1, 110) == ["Accepted D"]
     assert venue.order("E", SELL, 1, 95) == ["Accepted E"]
     assert venue.order("f", BUY, 2, 110) == ["Accepted f", "Trade E/f 1@95", STARTED, "displayed 1@110"]
+
+
+def test_order_that_meets_one_through_the_band_is_not_the_cause() -> None:
+    venue = banded_venue()
+    venue.order("A", SELL, 1, 94)
+    assert STARTED in venue.order("b", BUY, 5, 99)
+    venue.cancel("A", SELL)
+    venue.replace("b", BUY, LIMIT, DAY, 5, 98)
+    assert venue.tick_at(2.1) == ["CONTINUOUS"]
+    venue.order("C", SELL, 5, 110)
+    assert STARTED in venue.order("d", BUY, 5, 110)
+
+
+def test_reuse_of_a_forgotten_cl_ord_id_does_not_avoid_the_bar() -> None:
+    venue = banded_venue()
+    venue.send("refdata", LimitSet("remembered_orders", 1))
+    venue.order("a", SELL, 1, 110)
+    assert STARTED in venue.order("B", BUY, 1, 110)
+    venue.cancel("B", BUY)
+    for name in "CDE":
+        venue.order(name, BUY, 1, 1)
+        venue.cancel(name, BUY)
+    assert venue.order("B", BUY, 1, 1)[0] == "Accepted B"
+    assert venue.tick_at(2.1) == ["CONTINUOUS"]
+    assert venue.order("F", BUY, 1, 110) == ["Accepted F", "AUCTION_NOT_STARTED F"]
 
 
 def test_auction_trade_between_two_participants_lifts_the_bar() -> None:
