@@ -292,7 +292,8 @@ class MarketDataDecoder:
             self._remove(instrument, position)
             self._awaited.orders.discard(position)
             if isinstance(record, OrderCanceled):
-                self._private.expects_more = record.reason in _BULK_CANCELS  # a response follows the last one
+                # A response follows the last of a bulk cancel, and the incoming order's outcome follows THROUGH_BAND.
+                self._private.expects_more = record.reason in (*_BULK_CANCELS, CancelReason.THROUGH_BAND)
                 self._awaited.phase |= record.reason is CancelReason.AUCTION_REMAINDER
         elif _is_plain(attributes, instrument.phase) and not isinstance(record, OrderReduced):
             self._remove(instrument, position)

@@ -66,7 +66,10 @@ def validate_entry(attributes: OrderAttributes, instrument: Instrument) -> Rejec
         return RejectReason.NO_OPPOSITE_ORDERS if price is None else None
     reason = validate_market_state(price, instrument)
     if reason is None and options.post_only and price is not None:
-        best = instrument.sides[attributes.side][1].best()
+        _, opposite = instrument.sides[attributes.side]
+        best = opposite.best()
+        if instrument.volatility_auction_s:  # it cancels the orders through the band instead of trading with them
+            best = opposite.best_from(instrument.lowest_price if sign == 1 else instrument.highest_price)
         return RejectReason.POST_ONLY_WOULD_TRADE if best is not None and sign * best <= sign * price else None
     return reason
 

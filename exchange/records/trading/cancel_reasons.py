@@ -30,6 +30,8 @@ class CancelReason(IntEnum):
     """The limit price of a stop-limit order was outside the price band when the order was triggered."""
     AUCTION_NOT_STARTED = 12
     """The order would have caused a volatility auction, which it may not."""
+    THROUGH_BAND = 13
+    """A resting bid above the price band or offer below it met an order, and no volatility auction could start."""
     THROTTLED = 51
     """The order needed a long search of the book, and its participant had used up its quota for searches."""
     INSTRUMENT_CHANGED = 60

@@ -150,6 +150,13 @@ class PriceLadder:
         self._lowest.insert(index + 1, upper[0])
         self.last_run = self.runs[-1]
 
+    def find_at_most(self, value: int) -> int | None:
+        """Return the highest value that does not exceed `value`, or None."""
+        for index in range(self._run_of(value), -1, -1):  # at most two runs
+            if count := bisect_left(self.runs[index], value + 1):
+                return self.runs[index][count - 1]
+        return None
+
     def descending(self) -> Iterator[int]:
         """Yield all values, highest first."""
         for run in reversed(self.runs):
@@ -303,6 +310,11 @@ class BookSide:
         """Return the best price in ticks, or None if this side is empty."""
         run = self._ladder.last_run
         return self.sign * run[-1] if run else None
+
+    def best_from(self, price: int) -> int | None:
+        """Return the best price in ticks that is no better than `price`, or None."""
+        rank = self._ladder.find_at_most(self.sign * price)
+        return None if rank is None else self.sign * rank
 
     def first(self) -> Order | None:
         """Return the order that is next to trade, or None if this side is empty."""

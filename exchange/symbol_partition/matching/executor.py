@@ -29,8 +29,8 @@ from exchange.symbol_partition.matching.self_trade import (
 from exchange.symbol_partition.matching.tape_writer import TapeWriter
 from exchange.symbol_partition.matching.volatility import (
     is_barred,
+    may_start_auction,
     note_replace,
-    outlasts_auction,
     restrict_to_band,
     start_auction,
 )
@@ -96,7 +96,10 @@ class Executor:
                 self._cancel_remainder(order, _find_shortfall_reason(attributes))
             return
         _, opposite = instrument.sides[attributes.side]
-        band_limit = restrict_to_band(instrument, opposite, limit) if instrument.volatility_auction_s else limit
+        band_limit, has_canceled = limit, False
+        if instrument.volatility_auction_s:
+            has_canceled = self._cancel_through_band(instrument, order, opposite, limit)
+            band_limit = restrict_to_band(instrument, opposite, limit)
         options, traded = attributes.options, 0
         minimum = order.leaves if time_in_force == FILL_OR_KILL else 0 if options is None else options.min_qty
         if minimum and self._cancel_unless_fillable(order, opposite, band_limit, min(minimum, order.leaves)):
@@ -120,6 +123,8 @@ class Executor:
             self._cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
         else:
             self.rest(instrument, order, traded)
+            if has_canceled and instrument.phase is _CONTINUOUS and _is_plain(order.attributes):
+                self._tape.write_displayed(order)  # it crossed the book on arrival, so readers cannot infer this
 
     def execute_plain(self, instrument: Instrument, order: Order) -> None:
         """Execute a new Day or GTC limit order without options in continuous trading. This is `execute`, but faster."""
@@ -268,6 +273,27 @@ class Executor:
         if self._cause != self._tape.cause:
             self._cause, self._stops, self._refills = self._tape.cause, 0, 0
 
+    def _cancel_through_band(self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None) -> bool:
+        """Cancel the orders through the band that `taker` reaches without an auction. Return whether there were any.
+
+        They cannot trade, and would otherwise block the orders behind them.
+        """
+        market, now, attributes = self._market, self._tape.now, taker.attributes
+        is_post_only = attributes.options is not None and attributes.options.post_only
+        has_canceled = False
+        while (maker := opposite.first()) is not None and instrument.is_through_band(maker):
+            if not opposite.is_within(maker.price, limit):
+                break
+            if not is_post_only:
+                if find_mode(taker) is not None and has_same_owner(taker, maker):
+                    break  # self-trade prevention comes first
+                can_start = _can_join_auction(attributes) and may_start_auction(market, instrument, taker, now)
+                if can_start and not is_barred(market, instrument, maker, now):
+                    break
+            self.cancel(maker, CancelReason.THROUGH_BAND)
+            has_canceled = True
+        return has_canceled
+
     def _cancel_unless_fillable(self, taker: Order, opposite: BookSide, limit: int | None, lots: int) -> bool:
         """Cancel an order that cannot trade `lots` at once. Return whether it was canceled."""
         max_visits = self._find_search_limit(taker)
@@ -326,14 +352,10 @@ class Executor:
         self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None
     ) -> bool:
         """Start a volatility auction if only the band has stopped the order. Return False if it is canceled instead."""
-        maker, now = opposite.first(), self._tape.now
-        barred = is_barred(self._market, instrument, taker, now)
+        maker = opposite.first()
         if maker is None or not opposite.is_within(maker.price, limit):
-            if barred and instrument.is_through_band(taker):  # the next opposite order would start an auction
-                self._cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
-                return False
             return True
-        if barred or not outlasts_auction(self._market, instrument, taker, now):
+        if not may_start_auction(self._market, instrument, taker, self._tape.now):
             self._cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
             return False
         if (mode := find_mode(taker)) is not None:  # now, because the uncross prevents no self-trade

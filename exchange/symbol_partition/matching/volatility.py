@@ -27,16 +27,9 @@ def is_barred(market: Market, instrument: Instrument, order: Order, now: int) ->
     return date is not None and date == market.day.find_date(now)
 
 
-def outlasts_auction(market: Market, instrument: Instrument, order: Order, now: int) -> bool:
-    """Return whether an order would expire only after the end of a volatility auction that starts now."""
-    options, end = order.attributes.options, _find_end(instrument, now)
-    if options is not None and options.expire_time:
-        return end < options.expire_time
-    if market.schedule is not None:  # the close can come first, and then the order stays for the last uncross
-        end = min(end, market.schedule[1].end)
-    if options is not None and options.expire_date:
-        return market.day.find_date(end) <= options.expire_date
-    return order.attributes.time_in_force in OVERNIGHT or market.day.next_end is None or end < market.day.next_end
+def may_start_auction(market: Market, instrument: Instrument, order: Order, now: int) -> bool:
+    """Return whether an order's participant is not barred, and the order would not expire in an auction."""
+    return not is_barred(market, instrument, order, now) and _outlasts_auction(market, instrument, order, now)
 
 
 def start_auction(market: Market, instrument: Instrument, order: Order, maker: Order, tape: TapeWriter) -> None:
@@ -69,6 +62,18 @@ def update_bars(market: Market, instrument: Instrument, has_two_parties: bool) -
         is_live = starter.position in market.participants[starter.participant].live_positions
         if starter.met_own_order or starter.was_replaced or not is_live:  # otherwise the other side withdrew
             instrument.barred[starter.participant] = starter.date
+
+
+def _outlasts_auction(market: Market, instrument: Instrument, order: Order, now: int) -> bool:
+    """Return whether an order would expire only after the end of a volatility auction that starts now."""
+    options, end = order.attributes.options, _find_end(instrument, now)
+    if options is not None and options.expire_time:
+        return end < options.expire_time
+    if market.schedule is not None:  # the close can come first, and then the order stays for the last uncross
+        end = min(end, market.schedule[1].end)
+    if options is not None and options.expire_date:
+        return market.day.find_date(end) <= options.expire_date
+    return order.attributes.time_in_force in OVERNIGHT or market.day.next_end is None or end < market.day.next_end
 
 
 def _find_end(instrument: Instrument, now: int) -> int:

@@ -33,6 +33,7 @@ from exchange.records.trading.reference_data import (
     DayEndSet,
     InstrumentAdded,
     InstrumentChanged,
+    InstrumentOptions,
     LimitSet,
     ParticipantAdded,
 )
@@ -318,3 +319,23 @@ def test_history_stays_exact_across_changes_of_units(market: Market) -> None:
     assert [(it.price, it.quantity, it.units) for it in alfa.trades] == [(1001, 3, UNITS), (401, 2, (25, 3, 10, 0))]
     for candle in (alfa.statistics, *(candles[-1] for candles in alfa.candles.values())):
         assert (candle.open, candle.high, candle.low, candle.close, candle.volume) == (10010, 10025, 10010, 10025, 23)
+
+
+def test_barred_participants_bid_above_the_band_is_published_while_it_rests() -> None:
+    market = Market()
+    options = InstrumentOptions(500, volatility_auction_s=1)
+    market.put("refdata", InstrumentAdded("ALFA", UNITS, MAX_INT, options=options))
+    market.put("refdata", ParticipantAdded("ACME", "user-1"))
+    market.order(SELL, 1, 100)
+    market.order(BUY, 1, 100)
+    for position in (market.order(SELL, 1, 110), market.order(BUY, 1, 110)):
+        market.operator_cancel(position)
+    market.time_offset += 2 * SECOND
+    market.put("clock", None)
+    market.publish()
+    market.order(BUY, 900, 200)
+    assert market.changes() == [("NEW", "BUY", 200, 900, 1)]
+    market.order(SELL, 5, 101)
+    assert sorted(change[:3] for change in market.changes()) == [
+        ("DELETE", "BUY", 200), ("NEW", "SELL", 101),
+    ]  # fmt: skip

@@ -231,3 +231,14 @@ def test_best_prices_can_be_popped_through_many_runs() -> None:
     assert [order.price for order, *_ in side.match(None, 10**6)] == list(range(3 * MAX_RUN_LENGTH - 1, 0, -1))
     rest(side, "again", 7, 1)
     assert resting(side) == [("again", 7, 1)]
+
+
+def test_ladder_finds_the_highest_value_up_to_a_bound_across_runs() -> None:
+    ladder = PriceLadder()
+    assert ladder.find_at_most(5) is None
+    for value in range(0, 6_000, 2):
+        ladder.insert(value)
+    for value in range(1_000, 5_000, 2):
+        ladder.delete(value)
+    assert len(ladder.runs) > 1
+    assert [ladder.find_at_most(bound) for bound in (-1, 0, 4_999, 5_001, 9_999)] == [None, 0, 998, 5_000, 5_998]

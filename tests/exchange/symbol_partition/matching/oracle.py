@@ -836,7 +836,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             took_its_price = order.order_type == MARKET_TO_LIMIT and order.place == Place.INCOMING
             if instrument.rejects_price(order.price) and not took_its_price:
                 yield RejectReason.PRICE_OUTSIDE_BAND
-            if order.terms.post_only and any(order.accepts_price(maker.price) for maker in self.opposite(order)):
+            makers = self.opposite(order)
+            if instrument.options.volatility_auction_s:
+                makers = [maker for maker in makers if not self.is_through_band(maker)]
+            if order.terms.post_only and any(order.accepts_price(maker.price) for maker in makers):
                 yield RejectReason.POST_ONLY_WOULD_TRADE
         elif order.order_type == MARKET_TO_LIMIT:
             yield RejectReason.NO_OPPOSITE_ORDERS

@@ -1,6 +1,7 @@
 """The reference matcher's continuous trading: order types, self-trade prevention, icebergs and stops."""
 
 from collections import Counter
+from itertools import takewhile
 from typing import Any
 
 from exchange.records.trading.cancel_reasons import CancelReason
@@ -75,8 +76,31 @@ class SlowTrading(SlowLimits):
         return [] if order.is_plain and is_continuous else [self.display(order)]
 
     def execute(self, order: SlowOrder) -> list[Any]:
+        """Cancel the orders through the band that are in an incoming order's way, and then trade it."""
+        instrument, bound, canceled = self.instruments[order.symbol], self.price_bound(order), []
+        if instrument.options.volatility_auction_s and instrument.phase == TradingPhase.CONTINUOUS:
+            makers = takewhile(lambda maker: self.gives_way(maker, order), self.reachable(order, bound, None))
+            canceled = [self.mark_canceled(maker, UNSOLICITED, CancelReason.THROUGH_BAND) for maker in makers]
+        tape = canceled + self.trade(order, bound)
+        if canceled and order.leaves and order.is_plain and instrument.phase == TradingPhase.CONTINUOUS:
+            tape.append(self.display(order))
+        return tape
+
+    def gives_way(self, maker: SlowOrder, taker: SlowOrder) -> bool:
+        """Return whether a resting order is canceled when `taker` reaches it."""
+        if not self.is_through_band(maker):
+            return False
+        if taker.terms.post_only:
+            return True
+        if prevention_of(taker) and is_own(taker, maker):
+            return False
+        end = self.now + self.instruments[taker.symbol].options.volatility_auction_s * SECOND
+        is_immediate = taker.time_in_force in (IMMEDIATE_OR_CANCEL, FILL_OR_KILL) or taker.terms.min_qty > 0
+        return is_immediate or self.expires_in_auction(taker, end) or self.is_barred(taker) or self.is_barred(maker)
+
+    def trade(self, order: SlowOrder, bound: int | None) -> list[Any]:
         """Match an incoming order, and rest or cancel its remainder."""
-        instrument, bound = self.instruments[order.symbol], self.price_bound(order)
+        instrument = self.instruments[order.symbol]
         band = instrument.band if instrument.options.volatility_auction_s else None
         order.place, filled_before = Place.INCOMING, order.cum_qty
         is_fill_or_kill = order.time_in_force == FILL_OR_KILL
@@ -91,15 +115,6 @@ class SlowTrading(SlowLimits):
         tape = [] if in_auction else self.match(order, bound, band)
         if order.leaves and can_join and not in_auction and self.reachable(order, bound, None):
             tape += self.interrupt(order, bound)
-        elif (
-            order.leaves
-            and can_join
-            and not in_auction
-            and band
-            and self.is_through_band(order)
-            and self.is_barred(order)
-        ):
-            tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.AUCTION_NOT_STARTED))
         if order.leaves == 0:
             if order.terminal_status is None:
                 self.use(order.participant, order.cl_ord_id, order.position)

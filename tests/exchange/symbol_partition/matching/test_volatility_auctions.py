@@ -128,7 +128,6 @@ def test_market_to_limit_iceberg_and_replaced_orders_join() -> None:
     assert [venue.tick_at(2.1) for venue in venues] == [["AuctionTrade b+/A 3@110", "CONTINUOUS"]] * 3
 
 
-@pytest.mark.parametrize("offer", [80, 110])
 @pytest.mark.parametrize(
     ("price", "time_in_force", "terms", "outcome"),
     [
@@ -141,12 +140,44 @@ def test_market_to_limit_iceberg_and_replaced_orders_join() -> None:
     ],
 )
 def test_order_that_cannot_join_starts_no_auction(
-    offer: int, price: int | None, time_in_force: int, terms: dict[str, Any], outcome: str
+    price: int | None, time_in_force: int, terms: dict[str, Any], outcome: str
 ) -> None:
     venue = banded_venue()
-    venue.order("A", SELL, 1, offer)
+    venue.order("A", SELL, 1, 110)
     tape = venue.order("b", BUY, 1, price, time_in_force, **terms)
     assert [each for each in tape if each != "Accepted b"] == [outcome]
+
+
+@pytest.mark.parametrize(
+    ("price", "time_in_force", "terms", "outcome"),
+    [
+        (100, IOC, {}, "Trade C/d 10@100"),
+        (None, IOC, {}, "Trade C/d 10@100"),
+        (100, FOK, {}, "Trade C/d 10@100"),
+        (None, DAY, {"min_qty": 10}, "Trade C/d 10@100"),
+        (100, GTD, {"expire_time": at(2)}, "Trade C/d 10@100"),
+        (99, IOC, {}, "IMMEDIATE_REMAINDER d"),
+        (96, DAY, {"post_only": True}, "displayed 10@96"),
+    ],
+)
+def test_offers_below_the_band_block_no_order_that_cannot_join(
+    price: int | None, time_in_force: int, terms: dict[str, Any], outcome: str
+) -> None:
+    venue = banded_venue()
+    venue.order("A", SELL, 1, 80)
+    venue.order("B", SELL, 1, 94)
+    venue.order("C", SELL, 500, 100)
+    tape = venue.order("d", BUY, 10, price, time_in_force, **terms)
+    assert tape == ["Accepted d", "THROUGH_BAND A", "THROUGH_BAND B", outcome]
+
+
+def test_post_only_order_is_checked_against_the_bids_behind_one_above_the_band() -> None:
+    venue = banded_venue()
+    venue.order("A", BUY, 1, 106)
+    venue.order("B", BUY, 1, 105)
+    assert venue.order("c", SELL, 1, 105, post_only=True) == ["POST_ONLY_WOULD_TRADE"]
+    assert venue.order("d", SELL, 1, 107, post_only=True) == ["Accepted d", "displayed 1@107"]
+    assert venue.order("e", SELL, 1, 106, post_only=True) == ["Accepted e", "THROUGH_BAND A", "displayed 1@106"]
 
 
 @pytest.mark.parametrize(
@@ -265,7 +296,8 @@ def test_participant_baits_others_into_an_empty_auction_only_once() -> None:
     venue.cancel("A", SELL)
     assert venue.tick_at(2.1) == ["CONTINUOUS"]
     venue.cancel("b", BUY)
-    assert venue.order("C", SELL, 1, 80) == ["Accepted C", "AUCTION_NOT_STARTED C"]
+    assert venue.order("C", SELL, 1, 80) == ["Accepted C"]
+    assert venue.order("g", BUY, 1, 90) == ["Accepted g", "THROUGH_BAND C", "displayed 1@90"]
     assert venue.order("D", SELL, 1, 110) == ["Accepted D"]
     assert venue.order("E", SELL, 1, 95) == ["Accepted E"]
     assert venue.order("f", BUY, 2, 110) == ["Accepted f", "Trade E/f 1@95", STARTED, "displayed 1@110"]
