@@ -44,6 +44,14 @@ def read_health(venue: RunningVenue, *names: str) -> tuple[str, ...]:
     return health["status"], *(reasons.get(name, "") for name in names)
 
 
+def list_other_faults(venue: RunningVenue) -> list[str]:
+    """Return the reasons in health, except that a server lacks a message, which a failed write can cause."""
+    checks = json.loads(http(venue.port_base + 80, "/health/ready")[1])["checks"]
+    return [
+        check["reason"] for check in checks if check["reason"] and "which another server has" not in check["reason"]
+    ]
+
+
 async def enter_order(venue: RunningVenue, session: str, order: str, last_report: str) -> list[str]:
     member = await logged_on(venue, session)
     await member.order(f"order-of-{session}", order)
@@ -69,7 +77,7 @@ def run_out_of_space(venue: RunningVenue) -> None:
     assert 'ordinal_server_store_fault{fault="stopped",server="n2"} 1.0' in http(venue.port_base + 80, "/metrics")[1]
     for file in ballast:
         file.unlink()
-    wait_until_healthy(venue.port_base + 80)
+    wait_for(lambda: list_other_faults(venue), [])
 
 
 def check_audit(venue: RunningVenue) -> None:

@@ -124,6 +124,8 @@ def check_alerts(port: int) -> None:
     for rule in group["rules"]:
         call(port, "query", query=rule["query"])
         for selector in re.findall(r"\b(?:up|ordinal_\w+)\b(?:{[^}]*})?", rule["query"]):
+            if selector == "ordinal_server_store_fault":  # only a cluster has it; see tests/cluster/test_stores.py
+                continue
             wait_for(lambda selector=selector: (selector, has_data(port, selector)), (selector, True))
     halted = 'ALERTS{alertname="OrdinalInstrumentHalted"}'
     wait_for(lambda: query(port, halted), {"BETA": 1})

@@ -27,6 +27,8 @@ INSTRUMENTS = "".join(
 LIMITS = """
 [limits]
 conflation_ms = 5
+max_open_orders = 100_000
+records_per_s = 1_000_000
 market_data_stale_ms = 600_000
 stall_timeout_ms = 120_000
 http_client_timeout_ms = 120_000
