@@ -24,6 +24,7 @@ from gateway.sessions.acquirer import SessionProfile
 from gateway.sessions.context import SessionContext
 from gateway.sessions.handler import ConnectionEnd, SessionHandler
 from gateway.sessions.owned_session import OwnedSession
+from gateway.transport.allowance import BYTES_PER_MESSAGE
 
 _LOAD_WAIT_S = 2.0
 """How long a gateway waits for the feed before it continues. Until a partition is loaded, it is reported as stale."""
@@ -216,7 +217,9 @@ class _SnapshotBacklog:
         while room_bytes > 0 and self._subscriber.has_pending:
             messages = self._subscriber.pop_pending(now.wall)
             _send(self._owned, messages, now)
-            room_bytes -= sum(len(body) for _, body in messages)
+            size = sum(len(body) for _, body in messages)
+            self._owned.connection.charge(size // BYTES_PER_MESSAGE)  # a short request can ask for a deep book
+            room_bytes -= size
         return room_bytes
 
     def has_backlog(self) -> bool:

@@ -17,7 +17,7 @@ A fixed rate would overload a slow machine. With this, a member's flood gives wa
 BULK_COST = 100
 """The number of messages that a Logon, a mass request or a request for a resend or a replay counts as."""
 
-_BYTES_PER_MESSAGE = 256
+BYTES_PER_MESSAGE = 256
 """Longer messages count as several."""
 
 _BURST_NS = NANOSECONDS_PER_SECOND // 10
@@ -46,7 +46,7 @@ class Allowance:
 
     def charge_input(self, data: bytes, now: int) -> None:
         """Charge for the messages that end in `data`, or for its size if that is more, and at least for one."""
-        self.charge(max(1, data.count(b"\x0110="), len(data) // _BYTES_PER_MESSAGE), now)
+        self.charge(max(1, data.count(b"\x0110="), len(data) // BYTES_PER_MESSAGE), now)
 
     def wait_ns(self, now: int) -> int:
         """Return how long a connection that has just been charged must pause, or 0."""
@@ -61,4 +61,4 @@ class Allowance:
 
         That is about a hundredth of a second's worth of short messages or, if the allowance is overdrawn, one cancel.
         """
-        return _BYTES_PER_MESSAGE if self.is_overdrawn(now) else max(self._messages_per_s, _MIN_SLICE_BYTES)
+        return BYTES_PER_MESSAGE if self.is_overdrawn(now) else max(self._messages_per_s, _MIN_SLICE_BYTES)

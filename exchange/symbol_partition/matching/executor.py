@@ -53,7 +53,7 @@ MAX_STOPS_PER_RECORD = 1_000
 SCANNING_STOP_WEIGHT = 20
 """The number of stops that one counts as if its self-trade prevention may visit every resting order."""
 
-SHORT_SEARCH = 100
+SHORT_SEARCH = VISITS_PER_RECORD
 """The orders or price levels that a search may visit while its participant's quota for searches is used up."""
 
 MAX_REFILLS = 100
