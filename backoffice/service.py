@@ -92,7 +92,7 @@ async def _supervise(database: Database, identity: str, name: str, role: Role, s
     while not stop.is_set():
         started = None
         try:
-            await asyncio.to_thread(database.migrate, identity)
+            await asyncio.to_thread(database.create, identity)
             with ExitStack() as stack:
                 lock = await asyncio.to_thread(lambda: stack.enter_context(database.lock(name)))
                 if not has_run:

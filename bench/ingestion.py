@@ -146,7 +146,7 @@ def _measure_inserts(url: str, messages: int) -> int:
     """Return the rows per second of bulk inserts into the log, with one commit per page and no FIX or booking."""
     raw, seconds = _encode_fill(messages, messages, utc_timestamp()), 0.0
     with closing(Database(url)) as database:
-        database.migrate("bare")
+        database.create("bare")
         for start in range(0, messages, PAGE_ROWS):
             rows = [LogRow(n, 1, n, "8", _STARTED, raw) for n in range(start, min(messages, start + PAGE_ROWS))]
             began = time.monotonic()

@@ -40,7 +40,7 @@ def measure_queries(config: DropCopyConfig, raw: bytes, sizes: tuple[int, ...]) 
         "status": (lambda connection: read_facts(connection).consumers, 1),
     }
     with closing(Database(config.database)) as database:
-        database.migrate(config.source.identity)
+        database.create(config.source.identity)
         with database.write() as connection:
             connection.execute(insert(consumer_watermarks).values(name="trades", watermark=0, updated_at=0))
         for size in sizes:

@@ -128,6 +128,8 @@ class VenueProfile(Table):
     """The tag of a TradeCaptureReport that holds the fill's ExecID."""
     ignored_msg_types: tuple[Name, ...] = ()
     """Further MsgTypes that never carry a trade at this venue."""
+    wrapped_reports: bool = False
+    """Whether reports arrive in the XmlData(213) of an XMLnonFIX(n) message."""
     pairing: Literal["none", "trade_id", "exec_id"]
     """What the two halves of a trade share."""
     trade_id_tag: int = Field(gt=0)

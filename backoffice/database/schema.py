@@ -1,4 +1,4 @@
-"""The tables. Times are nanoseconds since 1970 UTC. Every change needs a migration in `migrations/versions/`.
+"""The tables. Times are nanoseconds since 1970 UTC.
 
 Triggers reject the statements in a table's `info["forbid"]`.
 """
@@ -8,22 +8,28 @@ from sqlalchemy import (
     Boolean,
     CheckConstraint,
     Column,
+    Connection,
     Index,
     Integer,
     LargeBinary,
     MetaData,
     Table,
     Text,
+    insert,
     text,
 )
 
 from backoffice.database.amount import Amount
 
+VERSION = "0002"
+"""Increase this with every change of the tables, so that a database with other tables is refused."""
 metadata = MetaData()
 
 # Only an INTEGER primary key is SQLite's row ID. It has 64 bits there.
 _ROW_ID = BigInteger().with_variant(Integer(), "sqlite")
 _APPEND_ONLY = {"forbid": ("UPDATE", "DELETE")}
+
+schema_version = Table("dropcopy_version", metadata, Column("version_num", Text, primary_key=True))
 
 # One row per role that has ever run. Taking a role's lock increments its token, which fences the previous holder.
 roles = Table(
@@ -195,3 +201,25 @@ def _position_table(name: str, keeps_history: bool) -> Table:
 # See booking.positions.NetPosition. A late fill is booked by recomputing from the checkpoint before it.
 net_positions = _position_table("net_positions", keeps_history=False)
 position_checkpoints = _position_table("position_checkpoints", keeps_history=True)
+
+BOOK_TABLES = (fill_journal, net_positions, position_checkpoints)
+"""The tables that booking writes."""
+
+
+def create_tables(connection: Connection) -> None:
+    """Create the tables, indexes and triggers in an empty database."""
+    metadata.create_all(connection)
+    connection.execute(insert(schema_version).values(version_num=VERSION))
+    is_sqlite = connection.dialect.name == "sqlite"
+    if not is_sqlite:
+        connection.exec_driver_sql(
+            "CREATE FUNCTION forbid() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE integrity_constraint_violation"
+            " USING MESSAGE = TG_OP || ' is forbidden on ' || TG_TABLE_NAME; END $$"
+        )
+    for name, table in metadata.tables.items():
+        for verb in table.info.get("forbid", ()):
+            if is_sqlite:
+                action = f"ON {name} BEGIN SELECT RAISE(ABORT, '{verb} is forbidden on {name}'); END"
+            else:
+                action = f"OR TRUNCATE ON {name} EXECUTE FUNCTION forbid()"
+            connection.exec_driver_sql(f"CREATE TRIGGER {name}_no_{verb.lower()} BEFORE {verb} {action}")

@@ -1,4 +1,4 @@
-"""Transactions, role locks and schema migration for the database of one source."""
+"""Transactions, role locks and the creation of tables for the database of one source."""
 
 import fcntl
 import sqlite3
@@ -11,12 +11,9 @@ from pathlib import Path
 from sqlalchemy import Connection, exc, func, insert, inspect, select, text
 
 from backoffice.database.engine import LOCK_TIMEOUT_S, build_engine
-from backoffice.database.schema import roles, source
+from backoffice.database.schema import VERSION, create_tables, roles, schema_version, source
 from backoffice.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError, reason_of
 
-REVISION = "0001"
-"""The Alembic revision that `schema.py` describes."""
-_ALEMBIC_LOCK = threading.Lock()  # Alembic keeps its context in module globals
 _INCREMENT_TOKEN = text(
     "INSERT INTO roles (name, token) VALUES (:name, :step)"
     " ON CONFLICT (name) DO UPDATE SET token = roles.token + :step RETURNING token"
@@ -37,20 +34,18 @@ class Database:
         """Close the pooled connections."""
         self.engine.dispose()
 
-    def migrate(self, identity: str) -> None:
-        """Create or upgrade the schema, then `verify` it. Several processes may do this at once."""
+    def create(self, identity: str) -> None:
+        """Create the tables unless they exist, then `verify` them. Several processes may do this at once."""
         with self._translate_errors(), ExitStack() as stack:
             if self.file:
-                fcntl.flock(self._open_lock_file(stack, "migration"), fcntl.LOCK_EX)
+                fcntl.flock(self._open_lock_file(stack, "creation"), fcntl.LOCK_EX)
                 with self.engine.connect() as connection:
                     connection.exec_driver_sql("PRAGMA journal_mode = WAL")
             with self.write() as connection:
                 if not self.file:
-                    connection.execute(select(func.pg_advisory_xact_lock(*_advisory_key("migration"))))
-                revision = _read_revision(connection)
-                if revision < REVISION:
-                    _upgrade(connection)
-                if not revision:
+                    connection.execute(select(func.pg_advisory_xact_lock(*_advisory_key("creation"))))
+                if not _read_version(connection):
+                    create_tables(connection)
                     connection.execute(insert(source).values(identity=identity))
         self.verify(identity)
 
@@ -60,11 +55,13 @@ class Database:
         if self.file and not self.file.exists():
             raise InvalidInputError(absent)
         with self.read() as connection:
-            if not (revision := _read_revision(connection)):
+            if not (version := _read_version(connection)):
                 raise InvalidInputError(absent)
-            if revision != REVISION:
-                remedy = "upgrade it with `ordinal dropcopy run`" if revision < REVISION else "upgrade Ordinal"
-                raise InvalidInputError(f"database: {self.name} has schema {revision}, not {REVISION}; {remedy}")
+            if version != VERSION:
+                raise InvalidInputError(
+                    f"database: {self.name} has schema {version}, not {VERSION};"
+                    " use a new database, or the version of Ordinal that created this one"
+                )
             if (owner := connection.scalar(select(source.c.identity))) != identity:
                 raise InvalidInputError(
                     f"database: {self.name} holds source {owner}, not {identity}; use one database per source"
@@ -183,17 +180,7 @@ def _advisory_key(role: str) -> tuple[object, object]:
     return func.hashtext(func.current_schema()), func.hashtext(f"dropcopy {role}")
 
 
-def _read_revision(connection: Connection) -> str:
-    if not inspect(connection).has_table("dropcopy_version"):
-        return ""
-    return connection.scalar(text("SELECT version_num FROM dropcopy_version")) or ""
-
-
-def _upgrade(connection: Connection) -> None:
-    # Alembic is slow to import, and most starts do not need it.
-    with _ALEMBIC_LOCK:
-        from alembic import command, config
-
-        settings = config.Config(attributes={"connection": connection})
-        settings.set_main_option("script_location", "backoffice.database:migrations")
-        command.upgrade(settings, "head")
+def _read_version(connection: Connection) -> str | None:
+    if not inspect(connection).has_table(schema_version.name):
+        return None
+    return connection.scalar(select(schema_version))

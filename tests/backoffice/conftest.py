@@ -31,7 +31,7 @@ def database_url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 @pytest.fixture
 def database(database_url: str) -> Iterator[Database]:
-    """A migrated database for the demo's source."""
+    """A database with empty tables for the demo's source."""
     with closing(Database(database_url)) as database:
-        database.migrate(IDENTITY)
+        database.create(IDENTITY)
         yield database

@@ -105,8 +105,6 @@ ENTRY_MODULES = {
     "operations.testing.pytest_plugin",
     "operations.supervisor.run_program",
     "exchange.hosting.run_committer",
-    "backoffice.database.migrations.env",  # Alembic loads these by path
-    "backoffice.database.migrations.versions.initial_schema",
 }
 
 

@@ -18,10 +18,8 @@ from tests.backoffice.rig import IDENTITY, append
 
 
 @pytest.mark.long
-def test_processes_can_migrate_at_once(database_url):
-    program = (
-        "import sys, backoffice.database.store as s; d = s.Database(sys.argv[1]); print(); input(); d.migrate('A')"
-    )
+def test_processes_can_create_the_tables_at_once(database_url):
+    program = "import sys, backoffice.database.store as s; d = s.Database(sys.argv[1]); print(); input(); d.create('A')"
     command = [sys.executable, "-uc", program, database_url]
     processes = [subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) for _ in range(4)]
     for process in processes:
@@ -35,11 +33,11 @@ def test_processes_can_migrate_at_once(database_url):
 
 def test_another_source_or_a_newer_schema_is_rejected(database):
     with pytest.raises(InvalidInputError, match="holds source ACME-DC->ORDINAL, not B->X"):
-        database.migrate("B->X")
+        database.create("B->X")
     with database.write() as connection:
         connection.execute(text("UPDATE dropcopy_version SET version_num = '9999'"))
     with pytest.raises(InvalidInputError, match="has schema 9999"):
-        database.migrate(IDENTITY)
+        database.create(IDENTITY)
 
 
 def test_amounts_are_exact(database):
@@ -81,7 +79,7 @@ def test_a_holder_that_lost_its_lock_cannot_write(database):
 
 def test_a_lock_does_not_survive_a_server_crash(postgres):
     with closing(Database(postgres.create_schema())) as database:
-        database.migrate(IDENTITY)
+        database.create(IDENTITY)
         with database.lock("recorder") as lock:
             postgres.kill()
             postgres.start()
@@ -104,7 +102,7 @@ def test_errors_hide_the_password():
 
 def test_postgresql_reads_a_page_by_index_without_statistics(postgres):
     with closing(Database(postgres.create_schema())) as database:
-        database.migrate(IDENTITY)
+        database.create(IDENTITY)
         with database.read() as connection:
             page = "SELECT * FROM dropcopy_log WHERE position BETWEEN 1 AND 2000 ORDER BY position"
             plan = connection.scalar(text(f"EXPLAIN (COSTS OFF) {page}"))

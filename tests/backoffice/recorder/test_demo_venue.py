@@ -98,7 +98,7 @@ async def test_recorder_heals_without_an_operator(
         assert query(database, "SELECT raw FROM dropcopy_log WHERE msg_type = 'AQ'") == []
         for name in ("restored.db", "fresh.db") if version != "FIX.4.2" else ():
             with closing(Database(f"sqlite:///{scratch / name}")) as other:
-                other.migrate(IDENTITY)
+                other.create(IDENTITY)
                 async with recording(other, address, "ordinal", fix_version=version):
                     await expect_healed(other, 10)
 
