@@ -28,8 +28,8 @@ _LIQUIDITY = {"": "", "add": "add", "remove": "remove", "1": "add", "2": "remove
 _ISO_TIME = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d)(\.\d+)?(Z|[+-][\d:]+)")
 
 
-def read_clearing_records(path: Path, config: DropCopyConfig) -> Iterator[tuple[int, Entry]]:
-    """Yield each record with its line number. Raise InvalidInputError at the first invalid line."""
+def read_clearing_records(path: Path, config: DropCopyConfig) -> Iterator[tuple[int, Entry, dict[str, str]]]:
+    """Yield each record with its line number and columns. Raise InvalidInputError at the first invalid line."""
     line = 1
     try:
         # Latin-1, as for FIX messages, so that equal bytes are equal identifiers.
@@ -46,14 +46,16 @@ def read_clearing_records(path: Path, config: DropCopyConfig) -> Iterator[tuple[
                 if len(values) != len(header):
                     raise BookingError(f"found {len(values)} values; expected {len(header)}")
                 stripped = (value.strip(" \t") for value in values)  # Latin-1's other spaces occur within UTF-8
-                yield line, _parse_record(dict(zip(header, stripped, strict=True)), config)
+                columns = dict(zip(header, stripped, strict=True))
+                yield line, parse_record(columns, config), columns
     except BookingError as error:
         raise InvalidInputError(f"{path}:{line}: {reason_of(error)}") from None
     except (OSError, csv.Error) as error:
         raise InvalidInputError(f"{path}: {reason_of(error)}; expected a regular CSV file") from error
 
 
-def _parse_record(record: dict[str, str], config: DropCopyConfig) -> Entry:
+def parse_record(record: dict[str, str], config: DropCopyConfig) -> Entry:
+    """Convert the columns of one line to a report. Raise BookingError for an invalid value."""
     action = parse_choice("action", record.get("action", "").lower(), _ACTIONS)
     entry = Entry(
         action,

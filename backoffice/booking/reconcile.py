@@ -1,13 +1,14 @@
 """Compares the fill journal with clearing records, and books those that it lacks."""
 
 import hashlib
+import json
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
 
 from msgspec.structs import replace
-from sqlalchemy import Connection, select
+from sqlalchemy import Connection, func, select
 
 from backoffice.booking.bookkeeper import Bookkeeper
 from backoffice.booking.clearing import read_clearing_records
@@ -15,15 +16,18 @@ from backoffice.booking.entry import BookingError, Entry, encode_time, infer_res
 from backoffice.booking.journal import Journal
 from backoffice.booking.positions import read_booked
 from backoffice.booking.rules import BookingRules
+from backoffice.booking.settings import CONFIG_CHANGED, BookingSettings
 from backoffice.config.calendar import SECOND
 from backoffice.config.model import DropCopyConfig
+from backoffice.database.bulk import insert_rows
 from backoffice.database.log import read_open_holes, resolve_hole
-from backoffice.database.schema import fill_journal, holes, net_positions
+from backoffice.database.schema import clearing_records, consumer_watermarks, fill_journal, holes, net_positions
 from backoffice.database.store import Database
 from backoffice.errors import BackofficeError, InvalidInputError, reason_of
 
 PAGE_RECORDS = 2000
 MAX_DIFFERENCES = 1000
+_Columns = dict[str, str]
 _LAST_FILL_TIME = (
     select(fill_journal.c.transact_time)
     .filter_by(action="fill", status="booked")
@@ -68,14 +72,16 @@ def reconcile(
     Each page is a transaction, so the service keeps running and an interrupted call can be repeated. Raise
     InvalidInputError, before any change, for an invalid file or hole, and BackofficeError for an unbookable record.
     """
+    settings = BookingSettings(config)
     with database.read() as connection:
+        _check_settings(connection, settings)
         if unknown := set(hole_ids).difference(connection.scalars(select(holes.c.id))):
             raise InvalidInputError(f"hole {min(unknown)} does not exist; `ordinal dropcopy status` lists open holes")
         # A file that covers a hole overlaps the books before it.
         is_open = any(hole.id in hole_ids for hole in read_open_holes(connection))
         last_fill_time = connection.scalar(_LAST_FILL_TIME) if is_open else None
     total, start, end = 0, last_fill_time or 2**63, last_fill_time or 0
-    for _, record in read_clearing_records(path, config):
+    for _, record, _ in read_clearing_records(path, config):
         total += 1
         if record.action == "fill":
             start, end = min(start, record.transact_time), max(end, record.transact_time)
@@ -85,10 +91,13 @@ def reconcile(
         comparison, records = _Comparison(rules), read_clearing_records(path, config)
         while page := list(islice(records, PAGE_RECORDS)):
             with database.write(exclude="trades") if is_booking else database.read() as connection:
+                _check_settings(connection, settings)
                 journal = Journal(connection, rules)
-                comparison.add_page(journal, path, page, now)
-                if is_booking:
+                new_records = comparison.add_page(journal, path, page, now)
+                if is_booking and new_records:
                     journal.flush()
+                    settings.store(connection)
+                    _keep_records(connection, new_records, now)
             done += len(page)
             progress(done, total * len(passes))
         with database.read() as connection:
@@ -104,6 +113,18 @@ def reconcile(
     return result
 
 
+def _check_settings(connection: Connection, settings: BookingSettings) -> None:
+    if conflict := settings.find_conflict(connection):
+        raise BackofficeError(f"{CONFIG_CHANGED}: {conflict}")
+
+
+def _keep_records(connection: Connection, records: list[_Columns], now: int) -> None:
+    watermark = connection.scalar(select(consumer_watermarks.c.watermark).filter_by(name="trades")) or 0
+    last_id = connection.scalar(select(func.max(clearing_records.c.id))) or 0
+    rows = [(number, watermark, now, json.dumps(record)) for number, record in enumerate(records, last_id + 1)]
+    insert_rows(connection, clearing_records, rows)
+
+
 class _Comparison:
     """A file may list a fill with its final values, or as reported and with its amendments, in any order."""
 
@@ -117,13 +138,20 @@ class _Comparison:
         self._new_lines: dict[int, int] = {}
         """The line of each new fill, by `_hash_values`."""
 
-    def add_page(self, journal: Journal, path: Path, page: list[tuple[int, Entry]], now: int) -> None:
-        journal.load_related([record for _, record in page])
-        for line, record in page:
+    def add_page(
+        self, journal: Journal, path: Path, page: list[tuple[int, Entry, _Columns]], now: int
+    ) -> list[_Columns]:
+        """Compare records with the journal. Add those that it lacks, and return them."""
+        journal.load_related([record for _, record, _ in page])
+        new_records = []
+        for line, record, columns in page:
+            if self._rules.identify(record) not in journal.by_identity:
+                new_records.append(columns)
             try:
                 self._add_record(journal, line, record, now)
             except BookingError as error:
                 raise BackofficeError(f"{path}:{line}: {reason_of(error)}") from None
+        return new_records
 
     def _add_record(self, journal: Journal, line: int, record: Entry, now: int) -> None:
         known = journal.by_identity.get(self._rules.identify(record))

@@ -58,6 +58,10 @@ class BookingRules:
         same_order = amendment.order_id == target.order_id or None in (amendment.order_id, target.order_id)
         return target_generation <= generation and amendment.symbol == target.symbol and same_order
 
+    def is_listed(self, symbol: str) -> bool:
+        """Return whether any [[instrument]] applies to a symbol."""
+        return symbol in self._terms
+
     def find_terms(self, fill: Entry) -> tuple[Decimal, Decimal]:
         """Return the multiplier and fee rate at a fill's time. Raise BookingError if its terms only start later."""
         if fill.symbol not in self._terms:

@@ -2,8 +2,10 @@
 
 from sqlalchemy import insert, select, update
 
+from backoffice.booking.settings import CONFIG_CHANGED, BookingSettings, is_log_pruned
+from backoffice.config.model import DropCopyConfig
 from backoffice.consumers.loop import HOLE, MISSING_LOG_ROW, WATERMARK_AHEAD
-from backoffice.database.log import read_open_holes, resolve_hole
+from backoffice.database.log import read_open_holes, record_decision, resolve_hole
 from backoffice.database.schema import consumer_watermarks, dropcopy_log, fill_journal, holes, resolutions
 from backoffice.database.store import Database
 from backoffice.errors import BackofficeError
@@ -28,19 +30,25 @@ def discard_amendment(database: Database, entry_id: int, who: str, why: str, now
                 f"--amendment: {entry_id} is not an unmatched bust or correction; see `ordinal dropcopy status`"
             )
         subject = f"{entry.action} {entry.exec_id} of ExecID {entry.ref_exec_id}"
-        position = entry.log_position or 0  # a clearing record has none
-        connection.execute(
-            insert(resolutions).values(
-                consumer="trades",
-                first_position=position,
-                last_position=position,
-                kind="accepted",
-                who=who,
-                why=f"{subject}: {why}",
-                resolved_at=now,
-            )
-        )
+        record_decision(connection, "accepted", who, f"{subject}: {why}", now)
     return f"the loss of {subject}"
+
+
+def accept_config_change(database: Database, config: DropCopyConfig, who: str, why: str, now: int) -> str:
+    """Keep the booked fills as they are, book further ones under `config`, and describe the change.
+
+    Raises BackofficeError unless the config contradicts the books and the log is pruned too far for a rebuild.
+    """
+    settings = BookingSettings(config)
+    with database.write(exclude="trades") as connection:
+        if not is_log_pruned(connection):
+            raise BackofficeError("--config-change: the log has every booked message; run `ordinal dropcopy rebuild`")
+        if (conflict := settings.find_conflict(connection)) is None:
+            raise BackofficeError("--config-change: the config agrees with the books; see `ordinal dropcopy status`")
+        subject = f"the config change: {conflict.partition('; ')[0]}"
+        settings.store(connection, is_forced=True)
+        record_decision(connection, "accepted", who, f"{subject}: {why}", now)
+    return subject
 
 
 def accept_stop(database: Database, position: int, who: str, why: str, now: int) -> str:
@@ -52,7 +60,7 @@ def accept_stop(database: Database, position: int, who: str, why: str, now: int)
     state, log = consumer_watermarks.c, dropcopy_log.c
     with database.write() as connection:
         stopped = select(consumer_watermarks).where(
-            state.watermark == position - 1, state.stop_code.not_in((HOLE, WATERMARK_AHEAD))
+            state.watermark == position - 1, state.stop_code.not_in((HOLE, WATERMARK_AHEAD, CONFIG_CHANGED))
         )
         if (stop := connection.execute(stopped.order_by(state.name)).first()) is None:
             raise BackofficeError(

@@ -5,6 +5,7 @@ from typing import NamedTuple, Protocol
 
 from sqlalchemy import Connection, func, insert, or_, select, update
 
+from backoffice.booking.settings import CONFIG_CHANGED
 from backoffice.config.calendar import SECOND
 from backoffice.database.log import LogRow, read_log, read_open_holes
 from backoffice.database.schema import consumer_watermarks, dropcopy_log, resolutions, source
@@ -28,6 +29,9 @@ class ConsumerStopError(Exception):
 
 class Consumer(Protocol):
     """The work of a consumer. Any transaction may be rolled back, so its state belongs in the database."""
+
+    def find_conflict(self, connection: Connection) -> str | None:
+        """Describe why the consumer's config forbids any further work on this database, if it does."""
 
     def process(self, connection: Connection, rows: Sequence[LogRow], now: int) -> None:
         """Process one or more consecutive, readable rows of any MsgType.
@@ -83,10 +87,13 @@ class ConsumerLoop:
             state = connection.execute(select(consumer_watermarks).where(self._own_row)).one()
             end, current_at, recovering = connection.execute(_SOURCE_STATE).one()
             page = self._read_page(connection, state.watermark, end, 1 if state.stop_code else self._page_rows)
+            conflict = self._consumer.find_conflict(connection)
         # This stop is permanent: a growing log would hide its cause, and the new rows would be skipped.
         if state.watermark > end or state.stop_code == WATERMARK_AHEAD:
             detail = "the watermark was beyond the end of the log; restore the whole database from one backup"
             page = _Page(state.watermark, stop=_Stop(WATERMARK_AHEAD, state.watermark + 1, detail))
+        elif conflict:
+            page = _Page(state.watermark, stop=_Stop(CONFIG_CHANGED, state.watermark + 1, conflict))
         if current_at is not None and not recovering and (self._milestone is None or page.watermark == end):
             self._milestone = _Milestone(end, current_at)
         before: int = state.watermark
@@ -94,7 +101,8 @@ class ConsumerLoop:
         # Commit any change, and at least once a second to show liveness. Only a stop repeats this, with fewer rows.
         while (page.watermark, page.stop) != (before, stored_stop) or abs(now - state.updated_at) >= SECOND:
             try:
-                self._commit(page, end, now)
+                if not self._commit(page, before, conflict, end, now):
+                    return 0
                 break
             except ConsumerStopError as error:
                 if not before < error.position <= page.watermark:
@@ -130,12 +138,16 @@ class ConsumerLoop:
                 return _Page(watermark + index, rows[:index])
         return _Page(rows[-1].position, rows)
 
-    def _commit(self, page: _Page, end: int, now: int) -> None:
+    def _commit(self, page: _Page, before: int, conflict: str | None, end: int, now: int) -> bool:
+        """Return False, without a change, if another process has replaced the work since `step` read its state."""
         code, last_position, detail = page.stop or (None, None, None)
         current_at = None
         if self._milestone and page.watermark >= self._milestone.position and not page.stop:
             current_at = self._milestone.current_at
         with self._lock.write() as connection:
+            watermark = connection.scalar(select(consumer_watermarks.c.watermark).where(self._own_row))
+            if (watermark, self._consumer.find_conflict(connection)) != (before, conflict):
+                return False
             if page.rows:
                 self._consumer.process(connection, page.rows, now)
             if (
@@ -160,3 +172,4 @@ class ConsumerLoop:
             )
         if current_at:
             self._milestone = None
+        return True

@@ -52,6 +52,9 @@ class ReportingConsumer:
         self._table: Any = None
         self._next_position = 0
 
+    def find_conflict(self, connection: Connection) -> None:
+        """Return None: no setting changes the files."""
+
     def process(self, connection: Connection, rows: Sequence[LogRow], now: int) -> None:
         """Sync the rows to their files, before the loop commits the watermark."""
         import pyarrow

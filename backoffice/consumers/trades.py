@@ -10,6 +10,7 @@ from backoffice.booking.entry import BookingError
 from backoffice.booking.journal import Journal
 from backoffice.booking.messages import MessageReader
 from backoffice.booking.rules import BookingRules
+from backoffice.booking.settings import BookingSettings
 from backoffice.config.calendar import SECOND
 from backoffice.config.model import DropCopyConfig
 from backoffice.consumers.loop import PAGE_ROWS, ConsumerStopError
@@ -25,9 +26,15 @@ class TradeConsumer:
 
     def __init__(self, config: DropCopyConfig) -> None:
         self._reader, self._rules = MessageReader(config), BookingRules(config)
+        self._settings = BookingSettings(config)
+
+    def find_conflict(self, connection: Connection) -> str | None:
+        """Describe a setting that contradicts the books, if there is one."""
+        return self._settings.find_conflict(connection)
 
     def process(self, connection: Connection, rows: Sequence[LogRow], now: int) -> None:
         """Book a page. Raise ConsumerStopError at a row that cannot be booked."""
+        self._settings.store(connection)
         row = rows[0]
         try:
             reports = []
@@ -59,6 +66,7 @@ class TradeConsumer:
             return
         # A counterpart cannot arrive during an outage, so only the session's progress shows that it is overdue.
         until = min(now, in_sync_at or now) - round(profile.lone_half_timeout_s * SECOND)
+        self._settings.store(connection)
         journal = Journal(connection, self._rules)
         bookkeeper = Bookkeeper(journal, self._rules)
         for fill in journal.load_lone_halves(until, PAGE_ROWS):

@@ -7,6 +7,8 @@ from sqlalchemy import ColumnElement, Connection, Table, any_, func
 
 from backoffice.database.amount import Amount, format_amount
 
+_COPIED_ROWS = 5000
+
 
 def insert_rows(connection: Connection, table: Table, rows: Sequence[tuple[Any, ...]]) -> None:
     """Insert tuples that hold every column of `table` in order, with COPY on PostgreSQL. A duplicate key raises."""
@@ -18,6 +20,17 @@ def insert_rows(connection: Connection, table: Table, rows: Sequence[tuple[Any, 
             for is_amount, values in zip(amounts, zip(*rows, strict=True), strict=True)
         ]
         rows = list(zip(*columns, strict=True))
+    _insert_encoded(connection, table, rows)
+
+
+def copy_table(scratch: Connection, target: Connection, table: Table) -> None:
+    """Insert all rows of a SQLite table into the same table of another database, in bounded memory."""
+    result = scratch.exec_driver_sql(f"SELECT * FROM {table.name}")  # as stored, without decoding amounts
+    while rows := result.fetchmany(_COPIED_ROWS):
+        _insert_encoded(target, table, list(map(tuple, rows)))
+
+
+def _insert_encoded(connection: Connection, table: Table, rows: Sequence[tuple[Any, ...]]) -> None:
     names = ", ".join(f'"{column.name}"' for column in table.columns)
     if connection.dialect.name == "sqlite":
         markers = ", ".join("?" * len(table.columns))

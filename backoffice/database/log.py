@@ -44,3 +44,9 @@ def read_open_holes(
 def resolve_hole(connection: Connection, hole_id: int, kind: ResolutionKind, who: str, why: str, now: int) -> None:
     """Record that consumers may pass a hole."""
     connection.execute(insert(resolutions).values(hole_id=hole_id, kind=kind, who=who, why=why, resolved_at=now))
+
+
+def record_decision(connection: Connection, kind: str, who: str, why: str, now: int) -> None:
+    """Add a decision about the books to the audit trail. It resolves no hole and skips no message."""
+    values = {"consumer": "trades", "first_position": 0, "last_position": 0, "kind": kind, "who": who, "why": why}
+    connection.execute(insert(resolutions).values(**values, resolved_at=now))

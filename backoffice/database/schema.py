@@ -110,6 +110,7 @@ holes = Table(
 )
 
 # Either resolves a hole, or lets a consumer (all of them if NULL) skip a range of log positions.
+# Any other decision has the range 0 to 0.
 resolutions = Table(
     "resolutions",
     metadata,
@@ -202,7 +203,26 @@ def _position_table(name: str, keeps_history: bool) -> Table:
 net_positions = _position_table("net_positions", keeps_history=False)
 position_checkpoints = _position_table("position_checkpoints", keeps_history=True)
 
-BOOK_TABLES = (fill_journal, net_positions, position_checkpoints)
+# The records that `reconcile` has booked, so that a rebuild can book them again.
+clearing_records = Table(
+    "clearing_records",
+    metadata,
+    Column("id", _ROW_ID, primary_key=True, autoincrement=False),
+    Column("watermark", BigInteger, nullable=False),  # of the trade consumer at that time
+    Column("booked_at", BigInteger, nullable=False),
+    Column("record", Text, nullable=False),  # JSON: the columns of the CSV file
+)
+
+# At most one row; see booking.settings.BookingSettings.
+booking_settings = Table(
+    "booking_settings",
+    metadata,
+    Column("settings", Text, nullable=False),  # JSON
+    Column("digest", Text, nullable=False),  # of the whole [profile], [booking] and [[instrument]] tables
+    Column("revision", BigInteger, nullable=False),  # how often an operator has replaced the settings
+)
+
+BOOK_TABLES = (clearing_records, fill_journal, net_positions, position_checkpoints)
 """The tables that booking writes."""
 
 
@@ -218,8 +238,27 @@ def create_tables(connection: Connection) -> None:
         )
     for name, table in metadata.tables.items():
         for verb in table.info.get("forbid", ()):
-            if is_sqlite:
-                action = f"ON {name} BEGIN SELECT RAISE(ABORT, '{verb} is forbidden on {name}'); END"
-            else:
-                action = f"OR TRUNCATE ON {name} EXECUTE FUNCTION forbid()"
-            connection.exec_driver_sql(f"CREATE TRIGGER {name}_no_{verb.lower()} BEFORE {verb} {action}")
+            _create_trigger(connection, name, verb)
+
+
+def empty_table(connection: Connection, table: Table) -> None:
+    """Delete all rows, even where a trigger forbids it. Readers see them until the transaction commits."""
+    name, trigger = table.name, f"{table.name}_no_delete"
+    if "DELETE" not in table.info.get("forbid", ()):
+        connection.execute(table.delete())
+    elif connection.dialect.name == "sqlite":
+        connection.exec_driver_sql(f"DROP TRIGGER {trigger}")
+        connection.execute(table.delete())
+        _create_trigger(connection, name, "DELETE")
+    else:  # dropping the trigger would block readers
+        connection.exec_driver_sql(f"ALTER TABLE {name} DISABLE TRIGGER {trigger}")
+        connection.execute(table.delete())
+        connection.exec_driver_sql(f"ALTER TABLE {name} ENABLE TRIGGER {trigger}")
+
+
+def _create_trigger(connection: Connection, name: str, verb: str) -> None:
+    if connection.dialect.name == "sqlite":
+        action = f"ON {name} BEGIN SELECT RAISE(ABORT, '{verb} is forbidden on {name}'); END"
+    else:
+        action = f"OR TRUNCATE ON {name} EXECUTE FUNCTION forbid()"
+    connection.exec_driver_sql(f"CREATE TRIGGER {name}_no_{verb.lower()} BEFORE {verb} {action}")

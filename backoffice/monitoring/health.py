@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Literal
 
+from backoffice.booking.settings import CONFIG_CHANGED
 from backoffice.config.calendar import SECOND
 from backoffice.config.model import DropCopyConfig, VenueProfile
 from backoffice.consumers.loop import HOLE, WATERMARK_AHEAD
@@ -115,7 +116,7 @@ def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfi
         reason = _describe_hole(facts, config.profile, now)
     elif code and code != HOLE:
         reason = f"stopped at log position {position}: {consumer.stop_detail}"
-        if code not in (WATERMARK_AHEAD, REPORTING_WRITE_FAILED):
+        if code not in (WATERMARK_AHEAD, CONFIG_CHANGED, REPORTING_WRITE_FAILED):
             reason += f"; to skip, run `accept-loss --position {position}`"
     elif consumer.name == "trades" and facts.pending_amendment:
         caught_up, code, reason = False, "UNMATCHED_AMENDMENT", facts.pending_amendment

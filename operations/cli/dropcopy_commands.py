@@ -1,11 +1,12 @@
 """The `ordinal dropcopy` commands. They import `backoffice` lazily, because SQLAlchemy would slow every command."""
 
+import getpass
 import json
 import logging
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, redirect_stdout
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
@@ -15,7 +16,7 @@ import typer
 import uvloop
 
 from backoffice.errors import BackofficeError, DatabaseUnavailableError, InvalidInputError
-from operations.cli.dropcopy_output import LogFormatter, format_time, print_health, print_table
+from operations.cli.dropcopy_output import LogFormatter, format_time, print_health, print_rebuild, print_table
 from operations.cli.parameters import Json, progress_bars
 from operations.errors import CheckFailedError, UnreachableError, UsageError
 from operations.history.record_text import printable
@@ -190,6 +191,9 @@ def accept_loss(
     hole: Annotated[int | None, typer.Option(metavar="ID", help="An open hole.")] = None,
     position: Annotated[int | None, typer.Option(help="The log position at which a consumer has stopped.")] = None,
     amendment: Annotated[int | None, typer.Option(metavar="ID", help="An unmatched bust or correction.")] = None,
+    config_change: Annotated[
+        bool, typer.Option("--config-change", help="Keep booked fills that the config contradicts. For a pruned log.")
+    ] = False,
     db: Db = None,
     as_json: Json = False,
 ) -> None:
@@ -197,13 +201,18 @@ def accept_loss(
 
     Example: ordinal dropcopy accept-loss config/dropcopy.toml --hole 1 --who ann --why "venue confirms no fills"
     """
-    from backoffice.consumers.accept_loss import accept_hole, accept_stop, discard_amendment
+    from backoffice.consumers.accept_loss import accept_config_change, accept_hole, accept_stop, discard_amendment
 
-    number = hole or position or amendment or 0
-    if (hole, position, amendment).count(None) != 2 or not 1 <= number <= _MAX_ID:
-        raise UsageError("accept-loss: give either --hole, --position or --amendment; see `ordinal dropcopy status`")
     if not who.strip() or not why.strip():
         raise UsageError("accept-loss: --who and --why must not be empty")
+    if config_change and (hole, position, amendment) == (None, None, None):
+        with _open(file, db) as (config, database):
+            accepted = accept_config_change(database, config, who, why, time.time_ns())
+        print(json.dumps({"accepted": accepted}) if as_json else f"accepted {printable(accepted)}")
+        return
+    number = hole or position or amendment or 0
+    if config_change or (hole, position, amendment).count(None) != 2 or not 1 <= number <= _MAX_ID:
+        raise UsageError("accept-loss: give either --hole, --position or --amendment; see `ordinal dropcopy status`")
     with _open(file, db) as (_, database):
         accept = accept_hole if hole else accept_stop if position else discard_amendment
         accepted = accept(database, number, who, why, time.time_ns())
@@ -219,6 +228,8 @@ def prune(
 ) -> None:
     """Delete old log rows that every consumer has processed. Fills are never deleted.
 
+    Once the message of a booked fill is deleted, `rebuild` is no longer possible.
+
     Example: ordinal dropcopy prune config/dropcopy.toml --keep-days 30
     """
     from backoffice.consumers.retention import prune
@@ -227,6 +238,44 @@ def prune(
         result = prune(database, config, time.time_ns() - keep_days * 86_400 * 10**9, partial(progress, "pruning"))
     summary = f"deleted {result.rows} rows; the log starts at {result.first_position}, limited by {result.limited_by}"
     print(json.dumps(result._asdict()) if as_json else summary)
+
+
+@dropcopy_app.command()
+def rebuild(
+    file: ConfigFile,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the differences, but change nothing.")] = False,
+    clearing: Annotated[
+        Path | None, typer.Option(metavar="CSV", help="Reconciled records with their new ExecIDs, symbols or accounts.")
+    ] = None,
+    who: Annotated[str, typer.Option(help="The person responsible. Default: the login name.")] = "",
+    db: Db = None,
+    as_json: Json = False,
+) -> None:
+    """Book the log again under this config, show the differences, and replace the books. Asks first on a terminal.
+
+    Example: ordinal dropcopy rebuild config/dropcopy.toml --dry-run
+    """
+    from backoffice.consumers.rebuild import Rebuild, rebuild
+
+    asks = sys.stdin.isatty() and not dry_run
+
+    def approve(differences: Rebuild) -> bool:
+        bars.close()
+        if asks or not as_json:
+            with redirect_stdout(sys.stderr if as_json else sys.stdout):
+                print_rebuild(differences)
+        return typer.confirm("Replace the books?", err=True) if asks else not dry_run
+
+    with _open(file, db) as (config, database), ExitStack() as bars:
+        progress = partial(bars.enter_context(progress_bars()), "rebuilding")
+        result = rebuild(database, config, who.strip() or _find_login_name(), approve, clearing, progress)
+    if as_json:
+        print(json.dumps(asdict(result)))
+    elif result.swapped:
+        print("replaced the books; restart any consumer that runs with another config")
+    else:
+        print("changed nothing")
+    raise typer.Exit(0 if result.swapped or dry_run else 1)
 
 
 @dropcopy_app.command("rebuild-reporting")
@@ -240,6 +289,13 @@ def rebuild_reporting(file: ConfigFile, db: Db = None) -> None:
     with _open(file, db) as (config, database), progress_bars() as progress:
         files = rebuild_reporting(database, config, partial(progress, "rebuilding"))
     print(f"wrote {files} {'file' if files == 1 else 'files'}")
+
+
+def _find_login_name() -> str:
+    try:
+        return getpass.getuser()
+    except (KeyError, OSError):  # a container's user may have no name
+        return "unknown"
 
 
 def _load(file: Path, db: str | None, connect: str | None = None, http: str | None = None) -> "DropCopyConfig":

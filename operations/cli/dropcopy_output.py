@@ -12,6 +12,7 @@ from rich.table import Table
 from operations.history.record_text import printable
 
 if TYPE_CHECKING:
+    from backoffice.consumers.rebuild import Rebuild
     from backoffice.monitoring.health import Health
 
 _NUMBERS = {"quantity", "price", "average_price", "realized_pnl", "fee", "fees", "age_s", "watermark", "lag"}
@@ -66,6 +67,25 @@ def print_health(health: "Health") -> None:
             ("hole", "position", "kind", "detected", "detail"),
             (asdict(hole) | {"hole": hole.id, "detected": format_time(hole.detected_at)} for hole in health.holes),
         )
+
+
+def print_rebuild(result: "Rebuild") -> None:
+    """Print the differences that `rebuild` has found."""
+    rows: list[Mapping[str, object]] = [
+        {**(position or {}), "account": change["account"], "symbol": change["symbol"], "books": books}
+        for change in result.positions
+        for books, position in (("before", change["before"]), ("after", change["after"]))
+    ]
+    if rows:
+        columns = ("books", "account", "symbol", "quantity", "average_price", "realized_pnl", "fees")
+        print_table(columns, (dict.fromkeys(columns) | dict(row) for row in rows))
+    else:
+        print("no net position changes")
+    print(f"fills: {result.added} added, {result.removed} removed, {result.changed} changed")
+    positions = f"{result.first_position} to {result.watermark_after}"
+    print(f"booked log positions {positions}; the present books reach {result.watermark_before}", flush=True)
+    if result.stop:
+        print(f"the consumer will stop: {printable(result.stop)}", flush=True)
 
 
 def _format_cell(value: object) -> str:

@@ -33,6 +33,9 @@ class Copier:
             if row.raw == b"crash":
                 raise RuntimeError
 
+    def find_conflict(self, connection):
+        return None
+
     def sweep(self, connection, now):
         self.sweeps += 1
 
