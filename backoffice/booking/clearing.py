@@ -7,17 +7,19 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from backoffice.booking.entry import ZERO, Action, BookingError, Entry
+from backoffice.booking.entry import Action, BookingError, Entry, sum_fees
 from backoffice.booking.values import (
     SIDES,
     parse_amount,
     parse_choice,
+    parse_currency,
     parse_optional_text,
     parse_quantity,
     parse_text,
     parse_time,
 )
 from backoffice.config.model import DropCopyConfig
+from backoffice.database.amount import Fees
 from backoffice.errors import InvalidInputError, reason_of
 
 _REQUIRED = ("exec_id", "transact_time", "account", "symbol", "side", "quantity", "price")
@@ -64,16 +66,14 @@ def parse_record(record: dict[str, str], config: DropCopyConfig) -> Entry:
         parse_choice("liquidity", record.get("liquidity", "").lower(), _LIQUIDITY),
         parse_optional_text("account", record["account"]) or "",
         parse_text("symbol", record["symbol"]),
-        ZERO,
-        ZERO,
-        _parse_any_time("transact_time", record["transact_time"]),
+        transact_time=_parse_any_time("transact_time", record["transact_time"]),
         order_id=parse_optional_text("order_id", record.get("order_id")),
     )
     if action != "bust":
         entry.quantity = parse_quantity("quantity", record["quantity"], action)
         entry.price = parse_amount("price", record["price"])
         if record.get("fee") and config.booking.fees == "reported":
-            entry.reported_fee = parse_amount("fee", record["fee"])
+            entry.reported_fee = _parse_fees(record["fee"])
     if action != "fill":
         entry.ref_exec_id = parse_text("ref_exec_id", record.get("ref_exec_id"))
         entry.ref_time = _parse_any_time("ref_time", record["ref_time"]) if record.get("ref_time") else None
@@ -84,6 +84,12 @@ def parse_record(record: dict[str, str], config: DropCopyConfig) -> Entry:
     elif config.profile.pairing == "trade_id":
         entry.trade_id = parse_optional_text("trade_id", record.get("trade_id"))
     return entry
+
+
+def _parse_fees(text: str) -> Fees:
+    """Parse `2.5`, `2.5 USD` or `0.001 BTC + 90 USDT`."""
+    parts = (part.strip().partition(" ") for part in text.split("+"))
+    return sum_fees((parse_currency("fee", currency), parse_amount("fee", amount)) for amount, _, currency in parts)
 
 
 def _parse_any_time(name: str, value: str) -> int:

@@ -5,18 +5,20 @@ from collections.abc import Sequence
 from copy import copy
 from operator import attrgetter
 
-from msgspec.structs import astuple
-from sqlalchemy import ColumnElement, Connection, bindparam, func, select, update
+from sqlalchemy import ColumnElement, Connection, TextClause, bindparam, func, select, text, update
 
+from backoffice.booking.contracts import Contracts
 from backoffice.booking.entry import Entry
+from backoffice.booking.orders import Orders
 from backoffice.booking.positions import update_positions
 from backoffice.booking.rules import BookingRules, Identity
-from backoffice.config.calendar import SECOND
+from backoffice.config.calendar import DAY
 from backoffice.database.bulk import insert_rows, is_among
 from backoffice.database.schema import fill_journal
 
 _COLUMNS = fill_journal.c
-_LONGEST_GENERATION = 8 * 86_400 * SECOND
+_LONGEST_GENERATION = 8 * DAY
+_get_row = attrgetter(*_COLUMNS.keys())
 _get_effect = attrgetter("status", "account", "sort_key", "quantity", "price", "multiplier", "fee")
 
 
@@ -37,9 +39,20 @@ class Journal:
         self.by_exec_id: defaultdict[str, list[Entry]] = defaultdict(list)
         self.by_trade_id: defaultdict[str, list[Entry]] = defaultdict(list)
         self.by_ref_exec_id: defaultdict[str, list[Entry]] = defaultdict(list)
+        self.orders, self.contracts = Orders(connection, rules), Contracts(connection)
 
     def load_related(self, reports: Sequence[Entry]) -> None:
-        """Load every entry that the reports may duplicate, amend, pair with or be amended by."""
+        """Load every entry that the reports may duplicate, amend, pair with or be amended by, and their orders."""
+        if with_exec_id := [report for report in reports if report.exec_id]:
+            self._load_entries(with_exec_id)
+        self.orders.load(
+            report
+            for report in reports
+            if not (known := self.by_identity.get(self._rules.identify(report))) or known.cum_qty != report.cum_qty
+        )
+
+    def _load_entries(self, reports: Sequence[Entry]) -> None:
+        self.contracts.load({report.symbol for report in reports})
         oldest = self._rules.find_generation(min(report.transact_time for report in reports))
         stored = self._load_among(_COLUMNS.exec_id, {report.exec_id for report in reports}, oldest)
         self._release_keys(stored, reports)
@@ -62,6 +75,13 @@ class Journal:
     def load_lone_halves(self, until: int, limit: int) -> list[Entry]:
         """Return fills that have waited for their counterpart since the time `until` or longer."""
         return self._load(_COLUMNS.waiting_since <= until, limit=limit)
+
+    def load_fills_without_order(self, symbol: str, side: str, since: int, until: int, limit: int) -> list[Entry]:
+        """Return the clearing records of fills that name no order, between two times and in time order."""
+        lacks_order = text("order_id IS NULL AND log_position IS NULL")  # as in the partial index
+        conditions = _COLUMNS.symbol == symbol, _COLUMNS.side == side, _COLUMNS.action == "fill"
+        entries = self._load(lacks_order, *conditions, _COLUMNS.transact_time.between(since, until), limit=limit)
+        return sorted((entry for entry in entries if entry.order_id is None), key=attrgetter("sort_key"))
 
     def load_fill(self, entry: Entry) -> Entry:
         """Return the fill on which an entry depends, or the entry itself if there is none."""
@@ -89,20 +109,25 @@ class Journal:
             self._before_edit[entry.id] = copy(entry)
 
     def flush(self) -> None:
-        """Write the new and changed entries and their net positions. Do not use this object afterwards."""
+        """Write the new and changed entries and what follows from them. Do not use this object afterwards.
+
+        Raises BookingError if a net position cannot be carried over a change of its multiplier.
+        """
         changes = list(self._added)
         updates = defaultdict(list)
         for before in self._before_edit.values():
             entry = self._by_id[before.id]
-            columns = zip(Entry.__struct_fields__, astuple(before), astuple(entry), strict=True)
+            columns = zip(_COLUMNS.keys(), _get_row(before), _get_row(entry), strict=True)
             if values := {name: new for name, old, new in columns if old != new}:
                 updates[tuple(values)].append({"entry": entry.id, **values})
             if _get_effect(before) != _get_effect(entry):
                 changes += (before, entry)
         for rows in updates.values():
             self._connection.execute(update(fill_journal).where(_COLUMNS.id == bindparam("entry")), rows)
-        insert_rows(self._connection, fill_journal, list(map(astuple, self._added)))  # may take a released key
-        update_positions(self._connection, (entry for entry in changes if entry.status == "booked"))
+        insert_rows(self._connection, fill_journal, list(map(_get_row, self._added)))  # may take a released key
+        update_positions(self._connection, (entry for entry in changes if entry.status == "booked"), self._rules)
+        self.orders.flush()
+        self.contracts.flush()
 
     def _release_keys(self, stored: list[Entry], reports: Sequence[Entry]) -> None:
         """Update stored generations that a change of the calendar has outdated, where a report needs their key."""
@@ -124,7 +149,7 @@ class Journal:
         recent = self._load(among, _COLUMNS.generation >= oldest_generation - _LONGEST_GENERATION)
         return recent + self._load(among, _COLUMNS.generation == 0)
 
-    def _load(self, *conditions: ColumnElement[bool], limit: int | None = None) -> list[Entry]:
+    def _load(self, *conditions: ColumnElement[bool] | TextClause, limit: int | None = None) -> list[Entry]:
         rows = self._connection.execute(select(fill_journal).where(*conditions).limit(limit)).all()
         return [self._by_id.get(entry.id) or self._index(entry) for entry in (Entry(*row) for row in rows)]
 

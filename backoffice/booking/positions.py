@@ -9,7 +9,9 @@ from msgspec import Struct
 from msgspec.structs import astuple
 from sqlalchemy import Connection, bindparam, delete, select
 
-from backoffice.booking.entry import EXACT, ONE, ZERO, Entry
+from backoffice.booking.entry import EXACT, MULTIPLIER_CHANGED, ONE, ZERO, BookingError, Entry, decode_time, sum_fees
+from backoffice.booking.rules import BookingRules
+from backoffice.database.amount import Fees, format_amount
 from backoffice.database.bulk import insert_rows, is_among
 from backoffice.database.schema import fill_journal, net_positions, position_checkpoints
 
@@ -27,9 +29,12 @@ class NetPosition(Struct):
     fills: int = 0
     quantity: Decimal = ZERO
     cost: Decimal = ZERO
-    """The cash paid for the open quantity. `realized_pnl - cost` is always exactly the net cash of the fills."""
+    """The cash paid for the open quantity. `realized_pnl - cost` is exactly the net cash of the fills.
+
+    Only `keep_price` at a change of the multiplier breaks that equation.
+    """
     realized_pnl: Decimal = ZERO
-    fees: Decimal = ZERO
+    fees: Fees = ()
     multiplier: Decimal = ONE
 
     @property
@@ -51,15 +56,33 @@ class NetPosition(Struct):
             self.realized_pnl += cost - self.cost - traded * unit_value
             self.cost = cost
         self.quantity, self.sort_key, self.multiplier = quantity, fill.sort_key, fill.multiplier
-        self.fees += fill.fee
+        if fill.fee:
+            self.fees = sum_fees(self.fees + fill.fee)
         self.fills += 1
 
+    def change_multiplier(self, fill: Entry, rules: BookingRules) -> None:
+        """Carry an open position over to the multiplier of the next fill. The decimal context must be EXACT.
 
-def update_positions(connection: Connection, changes: Iterable[Entry]) -> None:
+        Raises BookingError unless the config says how, because the wrong choice would show as realized PnL.
+        """
+        rule = rules.find_open_position_rule(self.symbol, decode_time(self.sort_key), decode_time(fill.sort_key))
+        if rule == "keep_price":
+            self.cost = (self.cost * fill.multiplier / self.multiplier).quantize(_QUANTUM)
+        elif rule is None and fill.action != "placeholder":
+            old, new, quantity = map(format_amount, (self.multiplier, fill.multiplier, self.quantity))
+            raise BookingError(
+                f"the multiplier of {self.symbol} changes from {old} to {new} while {self.account} holds {quantity};"
+                ' in the new [[instrument]], set open_positions to "keep_price" or, after a split, "keep_cost"',
+                MULTIPLIER_CHANGED,
+            )
+
+
+def update_positions(connection: Connection, changes: Iterable[Entry], rules: BookingRules) -> None:
     """Update net positions after the journal was written.
 
     `changes` holds new entries, and both versions of changed ones, if their status is `booked`. If they all follow a
     position's last fill, they are added to it. Otherwise the position is recomputed from an earlier checkpoint.
+    Raises BookingError as `change_multiplier` does.
     """
     groups: defaultdict[tuple[str, str], list[Entry]] = defaultdict(list)
     for entry in sorted(changes, key=attrgetter("sort_key")):
@@ -80,6 +103,8 @@ def update_positions(connection: Connection, changes: Iterable[Entry]) -> None:
                 position = _rewind(connection, *key, entries[0].sort_key)
                 fills = read_booked(connection, *key, position.sort_key)
             for fill in fills:
+                if fill.multiplier != position.multiplier and position.quantity:
+                    position.change_multiplier(fill, rules)
                 position.apply(fill)
                 if position.fills % CHECKPOINT_FILLS == 0:
                     checkpoints.append(astuple(position))

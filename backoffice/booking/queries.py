@@ -5,14 +5,17 @@ from typing import TypedDict
 
 from sqlalchemy import Connection, select, text
 
-from backoffice.booking.entry import Action, Entry
+from backoffice.booking.contracts import Contracts
+from backoffice.booking.entry import Action, Entry, sum_fees
 from backoffice.booking.positions import NetPosition
 from backoffice.config.calendar import SECOND
 from backoffice.config.model import DropCopyConfig
-from backoffice.database.amount import format_amount
-from backoffice.database.schema import fill_journal, holes, net_positions
+from backoffice.database.amount import Fees, format_amount
+from backoffice.database.schema import fill_journal, holes, net_positions, orders
 from backoffice.database.venue_loss import DATA_LOST, parse_losses
 from backoffice.errors import InvalidInputError
+
+MAX_MISMATCHES = 100
 
 
 class PositionRow(TypedDict):
@@ -23,7 +26,10 @@ class PositionRow(TypedDict):
     quantity: str
     average_price: str
     realized_pnl: str
-    fees: str
+    fees: str | None
+    """None if they are in several currencies."""
+    fees_by_currency: dict[str, str]
+    """The key is empty for fees whose currency no fill has reported."""
 
 
 class FillRow(TypedDict):
@@ -37,7 +43,9 @@ class FillRow(TypedDict):
     side: str
     quantity: str
     price: str
-    fee: str
+    fee: str | None
+    fees_by_currency: dict[str, str]
+    order_id: str | None
     liquidity: str | None
     trade_id: str | None
     pairing: str | None
@@ -48,18 +56,31 @@ class FillRow(TypedDict):
 def read_positions(connection: Connection, config: DropCopyConfig) -> list[PositionRow]:
     """Return the member's net positions by account and symbol, including flat ones. `realized_pnl` is before fees."""
     query = select(net_positions).where(net_positions.c.account != config.booking.placeholder_account)
-    return [
-        {
-            "account": position.account,
-            "symbol": position.symbol,
-            "quantity": format_amount(position.quantity),
-            "average_price": format_amount(position.average_price),
-            "realized_pnl": format_amount(position.realized_pnl),
-            "fees": format_amount(position.fees),
-        }
-        for position in (NetPosition(*row) for row in sorted(connection.execute(query)))
-        if position.fills
-    ]
+    positions = [NetPosition(*row) for row in sorted(connection.execute(query)) if row.fills]
+    contracts = Contracts(connection)
+    contracts.load()
+    rows: list[PositionRow] = []
+    for position in positions:
+        total, by_currency = _format_fees(position.fees, contracts.find_currency(position.symbol))
+        rows.append(
+            {
+                "account": position.account,
+                "symbol": position.symbol,
+                "quantity": format_amount(position.quantity),
+                "average_price": format_amount(position.average_price),
+                "realized_pnl": format_amount(position.realized_pnl),
+                "fees": total,
+                "fees_by_currency": by_currency,
+            }
+        )
+    return rows
+
+
+def _format_fees(fees: Fees, trade_currency: str) -> tuple[str | None, dict[str, str]]:
+    """Return the total, unless there are several currencies, and the amount in each."""
+    named = sum_fees((currency or trade_currency, amount) for currency, amount in fees)
+    by_currency = {currency: format_amount(amount) for currency, amount in named}
+    return None if len(named) > 1 else next(iter(by_currency.values()), "0"), by_currency
 
 
 def read_fills(
@@ -77,7 +98,7 @@ def read_fills(
         rows = connection.execute(query.order_by(fill_journal.c.sort_key.desc()).limit(limit))
         entries += (Entry(*row) for row in rows)
         entries = sorted(entries, key=lambda entry: (entry.sort_key, entry.id), reverse=True)[:limit]
-    return _format_entries(reversed(entries))
+    return _format_entries(connection, reversed(entries))
 
 
 def read_lost_fills(connection: Connection, hole_id: int) -> list[FillRow]:
@@ -92,29 +113,42 @@ def read_lost_fills(connection: Connection, hole_id: int) -> list[FillRow]:
     since = min(loss.after for loss in losses) - SECOND
     query = select(fill_journal).filter_by(status="booked").where(fill_journal.c.transact_time >= since)
     entries = (Entry(*row) for row in connection.execute(query.order_by(fill_journal.c.sort_key)))
-    return _format_entries(entry for entry in entries if any(loss.includes(entry.exec_id) for loss in losses))
+    lost = (entry for entry in entries if any(loss.includes(entry.exec_id) for loss in losses))
+    return _format_entries(connection, lost)
 
 
-def _format_entries(entries: Iterable[Entry]) -> list[FillRow]:
-    return [
-        {
-            "transact_time": entry.transact_time,
-            "exec_id": entry.exec_id,
-            "action": entry.action,
-            "account": entry.account,
-            "symbol": entry.symbol,
-            "side": entry.side,
-            "quantity": format_amount(entry.quantity),
-            "price": format_amount(entry.price),
-            "fee": format_amount(entry.fee),
-            "liquidity": entry.liquidity or None,
-            "trade_id": entry.trade_id,
-            "pairing": entry.pairing,
-            "generation": entry.generation,
-            "log_position": entry.log_position,
-        }
-        for entry in entries
-    ]
+def _format_entries(connection: Connection, entries: Iterable[Entry]) -> list[FillRow]:
+    contracts = Contracts(connection)
+    contracts.load()
+    return [_format_entry(entry, contracts.find_currency(entry.symbol)) for entry in entries]
+
+
+def _format_entry(entry: Entry, trade_currency: str) -> FillRow:
+    total, by_currency = _format_fees(entry.fee, trade_currency)
+    return {
+        "transact_time": entry.transact_time,
+        "exec_id": entry.exec_id,
+        "action": entry.action,
+        "account": entry.account,
+        "symbol": entry.symbol,
+        "side": entry.side,
+        "quantity": format_amount(entry.quantity),
+        "price": format_amount(entry.price),
+        "fee": total,
+        "fees_by_currency": by_currency,
+        "order_id": entry.order_id,
+        "liquidity": entry.liquidity or None,
+        "trade_id": entry.trade_id,
+        "pairing": entry.pairing,
+        "generation": entry.generation,
+        "log_position": entry.log_position,
+    }
+
+
+def read_order_mismatches(connection: Connection) -> list[str]:
+    """Describe up to MAX_MISMATCHES orders whose CumQty contradicts the books."""
+    query = select(orders.c.mismatch).where(orders.c.mismatch.is_not(None)).order_by(orders.c.key)
+    return list(connection.scalars(query.limit(MAX_MISMATCHES)))
 
 
 def describe_pending_amendment(connection: Connection) -> str | None:

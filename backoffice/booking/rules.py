@@ -3,10 +3,11 @@
 from decimal import Decimal
 
 from backoffice.booking.entry import ONE, ZERO, BookingError, Entry
-from backoffice.config.model import DropCopyConfig, to_nanoseconds
+from backoffice.config.model import DropCopyConfig, Instrument, to_nanoseconds
 
 Identity = tuple[str, int, str, str]
 """ExecID, trade generation, side and symbol. The last two are empty unless the profile scopes ExecIDs by them."""
+_PER_UNIT, _PERCENT = "2", "1"  # PriceType(423)
 
 
 class BookingRules:
@@ -17,9 +18,11 @@ class BookingRules:
         self._calendar = config.profile.reset if config.profile.exec_ids == "reused" else None
         self._per_side, self._per_symbol = config.profile.exec_ids_per_side, config.profile.exec_ids_per_symbol
         self._generations: list[range] = []
-        self._terms: dict[str, list[tuple[int, Decimal, Decimal]]] = {}
+        self.contract_tags = [str(tag) for tag in config.profile.contract_tags]
+        self._terms: dict[str, list[tuple[int, Instrument]]] = {}
         for terms in sorted(config.instrument, key=lambda terms: -terms.effective_at):
-            self._terms.setdefault(terms.symbol, []).append((terms.effective_at, terms.multiplier, terms.fee_rate))
+            self._terms.setdefault(terms.symbol, []).append((terms.effective_at, terms))
+        self._patterns = sorted((name for name in self._terms if name.endswith("*")), key=len, reverse=True)
 
     def find_generation(self, time: int) -> int:
         """Return the start of the trade generation that contains `time`, or 0 if ExecIDs never repeat."""
@@ -60,13 +63,41 @@ class BookingRules:
 
     def is_listed(self, symbol: str) -> bool:
         """Return whether any [[instrument]] applies to a symbol."""
-        return symbol in self._terms
+        return bool(self._list_terms(symbol))
 
     def find_terms(self, fill: Entry) -> tuple[Decimal, Decimal]:
-        """Return the multiplier and fee rate at a fill's time. Raise BookingError if its terms only start later."""
-        if fill.symbol not in self._terms:
+        """Return the multiplier and fee rate at a fill's time. Raise BookingError if they are not known."""
+        if fill.multileg == "summary":
             return ONE, ZERO
-        for effective_at, multiplier, fee_rate in self._terms[fill.symbol]:
+        if fill.contract:
+            self._check_units(fill, fill.contract)
+        if not self._terms:
+            return ONE, ZERO
+        if not (history := self._list_terms(fill.symbol)):
+            raise BookingError(f"ExecID {fill.exec_id} is in {fill.symbol}, which has no [[instrument]]; add one")
+        for effective_at, terms in history:
             if effective_at <= fill.transact_time:
-                return multiplier, fee_rate
+                return terms.multiplier, terms.fee_rate
         raise BookingError(f"ExecID {fill.exec_id} precedes every [[instrument]] of {fill.symbol}; add an earlier one")
+
+    def find_open_position_rule(self, symbol: str, after: int, until: int) -> str | None:
+        """Return `open_positions` of the symbol's last entry that sets it and takes effect between two times."""
+        for effective_at, terms in self._list_terms(symbol):
+            if after < effective_at <= until and terms.open_positions:
+                return terms.open_positions
+        return None
+
+    def _list_terms(self, symbol: str) -> list[tuple[int, Instrument]]:
+        """Return the entries that apply to a symbol, latest first."""
+        if symbol in self._terms:
+            return self._terms[symbol]
+        return next((self._terms[name] for name in self._patterns if symbol.startswith(name[:-1])), [])
+
+    def _check_units(self, fill: Entry, contract: dict[str, str]) -> None:
+        """Raise BookingError if a report shows that its value is not quantity times price times our multiplier."""
+        price_type, multiplier = contract.get("423", _PER_UNIT), contract.get("231", "1")
+        if price_type not in (_PER_UNIT, _PERCENT):
+            raise BookingError(f"PriceType(423) is {price_type[:64]!a}; supported: 1 (percent) and 2 (per unit)")
+        if not self._terms and (price_type == _PERCENT or multiplier not in ("0", "1")):
+            field = "PriceType(423) 1" if price_type == _PERCENT else f"ContractMultiplier(231) {multiplier}"
+            raise BookingError(f"ExecID {fill.exec_id} has {field}; add an [[instrument]] for {fill.symbol}")

@@ -206,4 +206,5 @@ def _find_listed_terms(rules: BookingRules, fill: Entry) -> _Terms | None:
 def _infer_terms(fill: Entry) -> _Terms:
     """Return the terms of a fill whose instrument was never listed, or has been removed since."""
     value = EXACT.multiply(EXACT.multiply(fill.quantity, fill.price.copy_abs()), fill.multiplier)
-    return fill.multiplier, EXACT.divide(fill.fee, value) if value and fill.reported_fee is None else ZERO
+    has_rate = value and fill.fee and fill.reported_fee is None
+    return fill.multiplier, EXACT.divide(fill.fee[0][1], value) if has_rate else ZERO

@@ -13,6 +13,7 @@ SIDES = {"1": "buy", "2": "sell", "3": "buy", "4": "sell", "5": "sell", "6": "se
 """Side(54). Buy minus, sell plus and short sales move a net position like any other buy or sell."""
 _MAX_TEXT = 255
 _AMOUNT = re.compile(r"-?(?:[0-9]{1,30}(?:\.[0-9]{0,30})?|\.[0-9]{1,30})")
+_CURRENCY = re.compile(r"[!-*,-~]{0,32}")
 _T = TypeVar("_T")
 
 
@@ -34,6 +35,13 @@ def parse_optional_text(name: str, value: str | None) -> str | None:
     return parse_text(name, value) if value else None
 
 
+def parse_currency(name: str, value: str) -> str:
+    """Return a currency code, which may be empty."""
+    if not _CURRENCY.fullmatch(value):
+        raise build_error(name, value, "expected a currency code of at most 32 characters, without spaces or +")
+    return value
+
+
 def parse_choice(name: str, value: str | None, choices: Mapping[str, _T]) -> _T:
     """Translate an enumerated value. The empty key of `choices` is the default."""
     try:
@@ -51,7 +59,7 @@ def parse_amount(name: str, value: str | None) -> Decimal:
 
 
 def parse_quantity(name: str, value: str | None, action: Action) -> Decimal:
-    """Parse a positive quantity. A correction may also be to zero."""
+    """Parse a positive quantity. In any report but a fill, it may also be zero."""
     quantity = parse_amount(name, value)
     if quantity < 0 or (action == "fill" and not quantity):
         raise build_error(name, value, "expected a positive quantity")

@@ -14,6 +14,7 @@ from pydantic import (
     BeforeValidator,
     ConfigDict,
     Field,
+    PositiveInt,
     ValidationInfo,
     model_validator,
 )
@@ -43,6 +44,10 @@ def _parse_address(value: object) -> Address:
 
 def _resolve_file(path: Path, info: ValidationInfo) -> Path:
     return Path(info.context or "") / path
+
+
+def _wrap_in_list(value: object) -> object:
+    return [value] if isinstance(value, int) else value
 
 
 HostPort = Annotated[Address, BeforeValidator(_parse_address)]
@@ -123,7 +128,20 @@ class VenueProfile(Table):
     """Whether a buy and a sell may use the same ExecID."""
     unscheduled_resets: tuple[AwareDatetime, ...] = ()
     """The times besides `reset` at which the venue restarted its sequence numbers and any reused ExecIDs."""
-    symbol_tag: int = Field(gt=0)
+    symbol_tag: Annotated[tuple[PositiveInt, ...], BeforeValidator(_wrap_in_list), Field(min_length=1)]
+    """The tags whose values, joined with spaces, name a contract. Only the first is required in a report."""
+    contract_tags: tuple[PositiveInt, ...]
+    """The tags in which the fills of one symbol must agree."""
+    account_party_role: PositiveInt | None = None
+    """The PartyRole(452) of the party whose PartyID(448) is the account."""
+    cum_qty: Literal["net", "gross", "unchecked"]
+    """Whether the venue's CumQty(14) is net of busts and corrections."""
+    fills_in_status_reports: bool
+    """Whether the venue reports new fills with ExecType(150) I."""
+    legs_reported: bool
+    """Whether the venue reports each leg of a spread beside its summary."""
+    transact_time_optional: bool
+    """Whether SendingTime(52) stands in for a missing TransactTime(60)."""
     trade_capture_id_tag: int = Field(gt=0)
     """The tag of a TradeCaptureReport that holds the fill's ExecID."""
     ignored_msg_types: tuple[Name, ...] = ()
@@ -148,6 +166,8 @@ class VenueProfile(Table):
     def _check_identity(self) -> Self:
         if self.exec_ids == "reused" and self.reset is None:
             raise ValueError('exec_ids is "reused" but reset is missing; set the time at which ExecIDs restart')
+        if {"8", "AE"} <= set(self.ignored_msg_types):
+            raise ValueError('ignored_msg_types has both "8" and "AE", so no fill would be booked; remove one')
         if self.both_halves and self.pairing == "none":
             raise ValueError('both_halves is set but pairing is "none"; allowed: "trade_id" or "exec_id"')
         return self
@@ -162,10 +182,13 @@ class Instrument(Table):
     """`[[instrument]]`: the terms of a symbol from the time `effective` until its next entry."""
 
     symbol: str
+    """A final `*` stands for any ending. The longest match applies."""
     effective: AwareDatetime = _UNIX_EPOCH
     multiplier: Decimal = Field(default=Decimal(1), gt=0)
     fee_rate: Decimal = Decimal(0)
     """A fraction of the fill's absolute value; negative for a rebate."""
+    open_positions: Literal["keep_price", "keep_cost"] | None = None
+    """What a position keeps if it is open when this entry changes the multiplier. Without it, booking stops."""
 
     @property
     def effective_at(self) -> int:

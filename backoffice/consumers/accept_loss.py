@@ -1,7 +1,12 @@
 """Records an operator's decision to continue without some messages."""
 
+from decimal import localcontext
+
 from sqlalchemy import insert, select, update
 
+from backoffice.booking.entry import EXACT
+from backoffice.booking.orders import Orders
+from backoffice.booking.rules import BookingRules
 from backoffice.booking.settings import CONFIG_CHANGED, BookingSettings, is_log_pruned
 from backoffice.config.model import DropCopyConfig
 from backoffice.consumers.loop import HOLE, MISSING_LOG_ROW, WATERMARK_AHEAD
@@ -49,6 +54,27 @@ def accept_config_change(database: Database, config: DropCopyConfig, who: str, w
         settings.store(connection, is_forced=True)
         record_decision(connection, "accepted", who, f"{subject}: {why}", now)
     return subject
+
+
+def accept_order(database: Database, config: DropCopyConfig, order_id: str, who: str, why: str, now: int) -> str:
+    """Accept the books of an order although its CumQty contradicts them, and describe the contradiction.
+
+    The order's later reports are compared again. `all` stands for every such order. Raises BackofficeError if there
+    is none.
+    """
+    accepted = []
+    with database.write(exclude="trades") as connection, localcontext(EXACT):
+        orders = Orders(connection, BookingRules(config))
+        for key, order in orders.read_mismatched().items():
+            if order_id in (order.order_id, "all"):
+                accepted.append(order.describe_mismatch() or "")
+                orders.put(key, order.accept())
+        if not accepted:
+            raise BackofficeError(f"--order: {order_id} has no CumQty mismatch; see `ordinal dropcopy status`")
+        orders.flush()
+        for mismatch in accepted:
+            record_decision(connection, "accepted", who, f"{mismatch}: {why}", now)
+    return accepted[0] if len(accepted) == 1 else f"the books of {len(accepted)} orders"
 
 
 def accept_stop(database: Database, position: int, who: str, why: str, now: int) -> str:

@@ -14,6 +14,7 @@ from backoffice.booking.clearing import parse_record, read_clearing_records
 from backoffice.booking.entry import BookingError, Entry
 from backoffice.booking.journal import Journal
 from backoffice.booking.messages import MessageReader
+from backoffice.booking.orders import Orders
 from backoffice.booking.rules import BookingRules
 from backoffice.config.calendar import SECOND
 from backoffice.config.model import DropCopyConfig
@@ -25,6 +26,7 @@ from backoffice.database.schema import (
     clearing_records,
     consumer_watermarks,
     dropcopy_log,
+    epochs,
     fill_journal,
     resolutions,
     source,
@@ -103,6 +105,12 @@ class Replay:
     def _copy_decisions(self, live: Connection, scratch: Connection) -> None:
         skips = select(resolutions).filter_by(kind="accepted", hole_id=None)
         insert_rows(scratch, resolutions, list(map(tuple, live.execute(skips))))
+        # The first epoch gives the age of the log, which decides whether an order may predate it.
+        insert_rows(scratch, epochs, list(map(tuple, live.execute(select(epochs).filter_by(epoch=1)))))
+        orders = Orders(scratch, self._rules)
+        for key, order in Orders(live, self._rules).read_accepted().items():
+            orders.put(key, order.restart())
+        orders.flush()
         # A discarded amendment is entered first, so that its message or record is a duplicate without effect.
         reader = MessageReader(self._config)
         for number, row in enumerate(live.execute(select(fill_journal).filter_by(status="discarded")).all(), 1):

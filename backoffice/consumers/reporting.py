@@ -13,29 +13,28 @@ from typing import Any
 
 from sqlalchemy import Connection, func, select
 
+from backoffice.booking.entry import BookingError
+from backoffice.booking.fields import split_message
+from backoffice.booking.messages import unwrap_report
 from backoffice.config.model import DropCopyConfig
 from backoffice.consumers.loop import ConsumerStopError
 from backoffice.database.log import LogRow, read_log
 from backoffice.database.schema import consumer_watermarks, dropcopy_log
 from backoffice.database.store import Database
 from backoffice.errors import BackofficeError, InvalidInputError, reason_of
-from gateway.fix.codec.fields import FieldViolation
-from gateway.fix.codec.parser import split_fields
-from gateway.fix.dictionary.data_dictionary import DataDictionary
 
 FILE_ROWS = 10_000
 REPORTING_WRITE_FAILED = "REPORTING_WRITE_FAILED"
-_NO_DICTIONARY = DataDictionary(b"FIX.4.4")
 _TAG_COLUMNS = {
-    "exec_id": b"17",
-    "exec_type": b"150",
-    "order_id": b"37",
-    "account": b"1",
-    "symbol": b"55",
-    "side": b"54",
-    "last_qty": b"32",
-    "last_px": b"31",
-    "transact_time": b"60",
+    "exec_id": "17",
+    "exec_type": "150",
+    "order_id": "37",
+    "account": "1",
+    "symbol": "55",
+    "side": "54",
+    "last_qty": "32",
+    "last_px": "31",
+    "transact_time": "60",
 }
 
 
@@ -130,9 +129,13 @@ def _build_table(rows: Sequence[LogRow]) -> Any:
 
 
 def _extract_tags(frame: bytes) -> list[str | None]:
-    parsed = split_fields(frame[frame.find(b"\x0135=") + 1 : -len(b"10=000\x01")], _NO_DICTIONARY)
-    fields = parsed.fields if isinstance(parsed, FieldViolation) else parsed
-    return [fields[tag].decode("latin-1") if tag in fields else None for tag in _TAG_COLUMNS.values()]
+    try:
+        fields, _ = split_message(frame.decode("latin-1"))
+        if fields.get("35") == "n":
+            fields, _ = split_message(unwrap_report(fields))
+    except BookingError:
+        return [None] * len(_TAG_COLUMNS)
+    return [fields[tag].partition("\x01")[0] if tag in fields else None for tag in _TAG_COLUMNS.values()]
 
 
 def _replace_file(file: Path, table: Any) -> None:

@@ -1,4 +1,4 @@
-"""Deletes the oldest rows of the drop-copy log. No other table is pruned."""
+"""Deletes the oldest rows of the drop-copy log. With them go the records of orders that never traded."""
 
 import time
 from collections.abc import Callable
@@ -8,7 +8,7 @@ from sqlalchemy import Connection, delete, func, select
 
 from backoffice.config.model import DropCopyConfig
 from backoffice.consumers.reporting import find_file_start
-from backoffice.database.schema import consumer_watermarks, dropcopy_log, source
+from backoffice.database.schema import consumer_watermarks, dropcopy_log, orders, source
 from backoffice.database.store import Database
 
 BATCH_ROWS = 10_000
@@ -37,9 +37,18 @@ def prune(database: Database, config: DropCopyConfig, before: int, progress: Cal
         with database.write() as connection:
             rows += connection.execute(delete(dropcopy_log).where(_POSITION.between(first, last))).rowcount
         progress(last + 1 - oldest, keep - oldest)
-        if database.file:
-            time.sleep(0.02)  # SQLite's writers poll for the lock, so the recorder needs a gap
-    return Pruned(rows, max(oldest, keep), limited_by)
+        _pause(database)
+    idle = select(orders.c.key).where(orders.c.idle_since < before).limit(BATCH_ROWS)
+    while True:
+        with database.write(exclude="trades") as connection:
+            if connection.execute(delete(orders).where(orders.c.key.in_(idle))).rowcount < BATCH_ROWS:
+                return Pruned(rows, max(oldest, keep), limited_by)
+        _pause(database)
+
+
+def _pause(database: Database) -> None:
+    if database.file:
+        time.sleep(0.02)  # SQLite's writers poll for the lock, so the recorder needs a gap
 
 
 def _find_limit(connection: Connection, config: DropCopyConfig, before: int) -> tuple[int, str]:

@@ -18,6 +18,7 @@ from backoffice.database.log import LogRow
 from backoffice.database.schema import source
 from backoffice.errors import reason_of
 
+SWEPT_ORDERS = 100
 _log = logging.getLogger(__name__)
 
 
@@ -41,6 +42,8 @@ class TradeConsumer:
             for row in rows:
                 for report in self._reader.read(row.msg_type, row.raw):
                     report.log_position = row.position
+                    if report.action == "status" and not report.transact_time:
+                        report.transact_time = row.received_at
                     reports.append((row, report))
             if not reports:
                 return
@@ -52,24 +55,32 @@ class TradeConsumer:
                 duplicates += not bookkeeper.book(report, row.received_at)
         except BookingError as error:
             raise ConsumerStopError(row.position, error.code, reason_of(error)) from None
-        journal.flush()
+        try:
+            journal.flush()
+        except BookingError as error:
+            # Any row may be the cause. The loop tries again with the rows before the stop, and so finds it by halving.
+            raise ConsumerStopError(rows[len(rows) // 2].position, error.code, reason_of(error)) from None
         if duplicates:
             _log.info("%d duplicates in log positions %d to %d", duplicates, rows[0].position, rows[-1].position)
 
     def sweep(self, connection: Connection, now: int) -> None:
+        """Do what needs every report that has arrived: explain missing fills, and time out lone halves."""
+        journal = Journal(connection, self._rules)
+        bookkeeper = Bookkeeper(journal, self._rules)
+        for order in journal.orders.read_mismatched(SWEPT_ORDERS).values():
+            bookkeeper.match_clearing_records(order)
+        if self._rules.profile.both_halves:
+            self._book_placeholders(connection, journal, bookkeeper, now)
+        journal.flush()
+
+    def _book_placeholders(self, connection: Connection, journal: Journal, bookkeeper: Bookkeeper, now: int) -> None:
         """Book placeholders for up to a page of lone halves that have timed out."""
-        profile = self._rules.profile
-        if not profile.both_halves:
-            return
         recovering, in_sync_at = connection.execute(select(source.c.recovering, source.c.in_sync_at)).one()
         if recovering:
             return
         # A counterpart cannot arrive during an outage, so only the session's progress shows that it is overdue.
-        until = min(now, in_sync_at or now) - round(profile.lone_half_timeout_s * SECOND)
+        until = min(now, in_sync_at or now) - round(self._rules.profile.lone_half_timeout_s * SECOND)
         self._settings.store(connection)
-        journal = Journal(connection, self._rules)
-        bookkeeper = Bookkeeper(journal, self._rules)
         for fill in journal.load_lone_halves(until, PAGE_ROWS):
             _log.warning("ExecID %s has no counterpart; booking a placeholder", fill.exec_id)
             bookkeeper.book_placeholder(fill)
-        journal.flush()

@@ -1,11 +1,13 @@
 """Bulk statements that bypass SQLAlchemy's per-row work."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 from sqlalchemy import ColumnElement, Connection, Table, any_, func
 
-from backoffice.database.amount import Amount, format_amount
+from backoffice.database.amount import Amount, FeesText, format_amount, format_fees
+
+_ENCODERS: dict[type, Callable[[Any], str]] = {Amount: format_amount, FeesText: format_fees}
 
 _COPIED_ROWS = 5000
 
@@ -14,10 +16,10 @@ def insert_rows(connection: Connection, table: Table, rows: Sequence[tuple[Any, 
     """Insert tuples that hold every column of `table` in order, with COPY on PostgreSQL. A duplicate key raises."""
     if not rows:
         return
-    if any(amounts := [isinstance(column.type, Amount) for column in table.columns]):
+    if any(encoders := [_ENCODERS.get(type(column.type)) for column in table.columns]):
         columns = [
-            [None if value is None else format_amount(value) for value in values] if is_amount else values
-            for is_amount, values in zip(amounts, zip(*rows, strict=True), strict=True)
+            [None if value is None else encode(value) for value in values] if encode else values
+            for encode, values in zip(encoders, zip(*rows, strict=True), strict=True)
         ]
         rows = list(zip(*columns, strict=True))
     _insert_encoded(connection, table, rows)

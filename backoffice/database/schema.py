@@ -19,7 +19,7 @@ from sqlalchemy import (
     text,
 )
 
-from backoffice.database.amount import Amount
+from backoffice.database.amount import Amount, FeesText
 
 VERSION = "0002"
 """Increase this with every change of the tables, so that a database with other tables is refused."""
@@ -157,11 +157,14 @@ fill_journal = Table(
     Column("quantity", Amount, nullable=False),
     Column("price", Amount, nullable=False),
     Column("transact_time", BigInteger, nullable=False),
-    Column("reported_fee", Amount),
+    Column("reported_fee", FeesText),
     Column("order_id", Text),
     Column("trade_id", Text),
     Column("ref_exec_id", Text),
     Column("ref_time", BigInteger),
+    Column("cum_qty", Amount),
+    Column("multileg", Text),
+    Column("is_time_estimated", Boolean, nullable=False, server_default=text("false")),
     Column("log_position", BigInteger),
     Column("id", _ROW_ID, primary_key=True, autoincrement=False),
     Column("generation", BigInteger, nullable=False),
@@ -169,7 +172,7 @@ fill_journal = Table(
     Column("fill_id", BigInteger),
     Column("sort_key", LargeBinary, nullable=False),
     Column("multiplier", Amount, nullable=False),
-    Column("fee", Amount, nullable=False),
+    Column("fee", FeesText, nullable=False),
     Column("pairing", Text),
     Column("waiting_since", BigInteger),
     Index("fill_key", "exec_id", "generation", "side", "liquidity", "symbol", "action", unique=True),
@@ -179,7 +182,27 @@ fill_journal = Table(
     _partial_index("fill_dependents", "fill_id IS NOT NULL", "fill_id"),
     _partial_index("pending_amendments", "status = 'pending'", "transact_time"),
     _partial_index("amendment_references", "ref_exec_id IS NOT NULL", "ref_exec_id", "generation"),
+    _partial_index("fills_without_order", "order_id IS NULL AND log_position IS NULL", "symbol", "transact_time"),
     info={"forbid": ("DELETE",)},
+)
+
+# Every order that was reported; see booking.orders.Order, which `totals` holds as MessagePack.
+orders = Table(
+    "orders",
+    metadata,
+    Column("key", Text, primary_key=True),
+    Column("totals", LargeBinary, nullable=False),
+    Column("mismatch", Text),  # how its CumQty contradicts the books
+    Column("is_accepted", Boolean, nullable=False),
+    Column("idle_since", BigInteger),  # NULL if it has traded
+    _partial_index("idle_orders", "idle_since IS NOT NULL", "idle_since"),
+    _partial_index("mismatched_orders", "mismatch IS NOT NULL", "key"),
+    sqlite_with_rowid=False,
+)
+
+# What the fills of each symbol have reported about its contract, as a JSON object by tag.
+contracts = Table(
+    "contracts", metadata, Column("symbol", Text, primary_key=True), Column("fields", Text, nullable=False)
 )
 
 
@@ -194,7 +217,7 @@ def _position_table(name: str, keeps_history: bool) -> Table:
         Column("quantity", Amount, nullable=False),
         Column("cost", Amount, nullable=False),
         Column("realized_pnl", Amount, nullable=False),
-        Column("fees", Amount, nullable=False),
+        Column("fees", FeesText, nullable=False),
         Column("multiplier", Amount, nullable=False),
     )
 
@@ -222,7 +245,7 @@ booking_settings = Table(
     Column("revision", BigInteger, nullable=False),  # how often an operator has replaced the settings
 )
 
-BOOK_TABLES = (clearing_records, fill_journal, net_positions, position_checkpoints)
+BOOK_TABLES = (clearing_records, fill_journal, orders, contracts, net_positions, position_checkpoints)
 """The tables that booking writes."""
 
 

@@ -5,7 +5,7 @@ from typing import Any, TypeVar
 
 from sqlalchemy import Connection, select
 
-from backoffice.booking.queries import describe_pending_amendment
+from backoffice.booking.queries import describe_pending_amendment, read_order_mismatches
 from backoffice.database.log import read_open_holes
 from backoffice.database.schema import consumer_watermarks, dropcopy_log, source
 
@@ -58,6 +58,7 @@ class Facts:
     consumers: tuple[ConsumerFacts, ...]
     holes: tuple[OpenHole, ...]
     pending_amendment: str | None = None
+    order_mismatches: tuple[str, ...] = ()
 
 
 def read_facts(connection: Connection) -> Facts:
@@ -71,6 +72,7 @@ def read_facts(connection: Connection) -> Facts:
         consumers,
         tuple(_convert(OpenHole, row) for row in holes),
         describe_pending_amendment(connection),
+        tuple(read_order_mismatches(connection)),
     )
 
 

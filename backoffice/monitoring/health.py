@@ -47,6 +47,7 @@ class Health:
     consumers: tuple[ConsumerFacts, ...] = ()
     holes: tuple[OpenHole, ...] = ()
     resend_window: ResendWindow | None = None
+    order_mismatches: tuple[str, ...] = ()
 
     @property
     def is_ready(self) -> bool:
@@ -74,6 +75,7 @@ def assess_health(facts: Facts, config: DropCopyConfig, now: int) -> Health:
         facts.consumers,
         facts.holes,
         _find_resend_window(config.profile, facts.source.in_sync_at or now, now),
+        facts.order_mismatches,
     )
 
 
@@ -120,6 +122,8 @@ def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfi
             reason += f"; to skip, run `accept-loss --position {position}`"
     elif consumer.name == "trades" and facts.pending_amendment:
         caught_up, code, reason = False, "UNMATCHED_AMENDMENT", facts.pending_amendment
+    elif consumer.name == "trades" and facts.order_mismatches and config.profile.cum_qty != "unchecked":
+        caught_up, code, reason = False, "CUM_QTY_MISMATCH", _describe_mismatches(facts.order_mismatches)
     elif not running:
         code, reason = "NOT_RUNNING", _describe_silence("consumer", consumer.updated_at, now)
     elif not caught_up:
@@ -163,6 +167,11 @@ def _describe_hole(facts: Facts, profile: VenueProfile, now: int) -> str:
     if is_trying and profile.feed_heartbeats and hole.kind != "unrecoverable":
         return f"{description}; wait while the recorder tries to recover it"
     return f"{description}; run `reconcile` or `accept-loss` with --hole {hole.id}"
+
+
+def _describe_mismatches(mismatches: tuple[str, ...]) -> str:
+    others = " (`status` lists more orders)" if len(mismatches) > 1 else ""
+    return f"{mismatches[0]}{others}; book what is missing with `reconcile`, or run `accept-loss --order ID`"
 
 
 def _describe_silence(role: str, updated_at: int | None, now: int) -> str:

@@ -191,6 +191,7 @@ def accept_loss(
     hole: Annotated[int | None, typer.Option(metavar="ID", help="An open hole.")] = None,
     position: Annotated[int | None, typer.Option(help="The log position at which a consumer has stopped.")] = None,
     amendment: Annotated[int | None, typer.Option(metavar="ID", help="An unmatched bust or correction.")] = None,
+    order: Annotated[str | None, typer.Option(metavar="ID", help="The OrderID of a CumQty mismatch, or `all`.")] = None,
     config_change: Annotated[
         bool, typer.Option("--config-change", help="Keep booked fills that the config contradicts. For a pruned log.")
     ] = False,
@@ -201,21 +202,26 @@ def accept_loss(
 
     Example: ordinal dropcopy accept-loss config/dropcopy.toml --hole 1 --who ann --why "venue confirms no fills"
     """
-    from backoffice.consumers.accept_loss import accept_config_change, accept_hole, accept_stop, discard_amendment
+    from backoffice.consumers import accept_loss as decisions
 
+    choices = [choice for choice in (hole, position, amendment, order, config_change or None) if choice is not None]
+    if len(choices) != 1 or (isinstance(choices[0], int) and not 1 <= choices[0] <= _MAX_ID):
+        options = "--hole, --position, --amendment, --order or --config-change"
+        raise UsageError(f"accept-loss: give one of {options}; see `ordinal dropcopy status`")
     if not who.strip() or not why.strip():
         raise UsageError("accept-loss: --who and --why must not be empty")
-    if config_change and (hole, position, amendment) == (None, None, None):
-        with _open(file, db) as (config, database):
-            accepted = accept_config_change(database, config, who, why, time.time_ns())
-        print(json.dumps({"accepted": accepted}) if as_json else f"accepted {printable(accepted)}")
-        return
-    number = hole or position or amendment or 0
-    if config_change or (hole, position, amendment).count(None) != 2 or not 1 <= number <= _MAX_ID:
-        raise UsageError("accept-loss: give either --hole, --position or --amendment; see `ordinal dropcopy status`")
-    with _open(file, db) as (_, database):
-        accept = accept_hole if hole else accept_stop if position else discard_amendment
-        accepted = accept(database, number, who, why, time.time_ns())
+    with _open(file, db) as (config, database):
+        now = time.time_ns()
+        if hole:
+            accepted = decisions.accept_hole(database, hole, who, why, now)
+        elif position:
+            accepted = decisions.accept_stop(database, position, who, why, now)
+        elif amendment:
+            accepted = decisions.discard_amendment(database, amendment, who, why, now)
+        elif order is not None:
+            accepted = decisions.accept_order(database, config, order, who, why, now)
+        else:
+            accepted = decisions.accept_config_change(database, config, who, why, now)
     print(json.dumps({"accepted": accepted}) if as_json else f"accepted {printable(accepted)}")
 
 

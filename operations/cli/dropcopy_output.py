@@ -4,7 +4,7 @@ import logging
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from rich.console import Console
 from rich.table import Table
@@ -37,7 +37,7 @@ def print_table(columns: Sequence[str], rows: Iterable[Mapping[str, object]]) ->
     for column in columns:
         table.add_column(column, justify="right" if column in _NUMBERS else "left", overflow="fold")
     for row in rows:
-        table.add_row(*(_format_cell(row[column]) for column in columns))
+        table.add_row(*(_format_cell(_select_value(row, column)) for column in columns))
     Console(width=1000, markup=False, emoji=False).print(table)
 
 
@@ -67,6 +67,15 @@ def print_health(health: "Health") -> None:
             ("hole", "position", "kind", "detected", "detail"),
             (asdict(hole) | {"hole": hole.id, "detected": format_time(hole.detected_at)} for hole in health.holes),
         )
+    if len(health.order_mismatches) > 1:
+        print()
+        print(*map(printable, health.order_mismatches), sep="\n")
+
+
+def _select_value(row: Mapping[str, Any], column: str) -> object:
+    if column in ("fee", "fees") and row.get("fees_by_currency"):
+        return " + ".join(f"{amount} {currency}".rstrip() for currency, amount in row["fees_by_currency"].items())
+    return row[column]
 
 
 def print_rebuild(result: "Rebuild") -> None:

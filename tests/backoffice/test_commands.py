@@ -47,6 +47,7 @@ def test_reconciled_fills_appear_in_positions_and_fills(database, command, tmp_p
                 "average_price": "100.5",
                 "realized_pnl": "2",
                 "fees": "0",
+                "fees_by_currency": {},
             }
         ],
     )
@@ -102,7 +103,7 @@ def test_a_bust_of_an_unknown_fill_fails_health(database, command):
         ("run --http 127.0.0.1:{port}", 2, "address already in use"),
         ("consume --only reporting", 2, "allowed: trades"),
         ("reconcile x.csv --hole 1", 2, "--who: missing"),
-        ("accept-loss --who a --why b", 2, "either --hole, --position or --amendment"),
+        ("accept-loss --who a --why b", 2, "give one of --hole, --position,"),
         ("accept-loss --hole 1 --who a --why=", 2, "must not be empty"),
     ],
 )

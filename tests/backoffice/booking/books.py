@@ -2,7 +2,7 @@
 
 from sqlalchemy import select
 
-from backoffice.booking.queries import describe_pending_amendment, read_fills, read_positions
+from backoffice.booking.queries import describe_pending_amendment, read_fills, read_order_mismatches, read_positions
 from backoffice.consumers.trades import TradeConsumer
 from backoffice.database.schema import consumer_watermarks
 from backoffice.database.store import Database
@@ -34,6 +34,17 @@ def correct(exec_id: str, reference: str, quantity: object, price: object, extra
     return fill(exec_id, quantity, price, f"150=G|19={reference}|{extra}", time)
 
 
+def wrap(message: bytes, before: str = "<RTRF>", after: str = "</RTRF>") -> bytes:
+    """Return an XMLnonFIX(n) message with a whole FIX message in its XmlData."""
+    data = before.encode() + frame("8=FIX.4.2|9=99") + message + frame("10=000") + after.encode()
+    return frame(f"35=n|212={len(data)}") + b"213=" + data + b"\x01"
+
+
+def describe_position(position: dict) -> str:
+    fees = " + ".join(f"{amount} {name}".rstrip() for name, amount in position["fees_by_currency"].items())
+    return " ".join([*list(position.values())[:5], fees or "0"])
+
+
 class Books:
     def __init__(self, database: Database, name: str = "generic", instrument: object = (), **profile: object) -> None:
         self.database = database
@@ -50,7 +61,11 @@ class Books:
     def positions(self) -> list[str]:
         """Return `account symbol quantity average_price realized_pnl fees` for each net position."""
         with self.database.read() as connection:
-            return [" ".join(position.values()) for position in read_positions(connection, self.config)]
+            return list(map(describe_position, read_positions(connection, self.config)))
+
+    def mismatches(self) -> list[str]:
+        with self.database.read() as connection:
+            return read_order_mismatches(connection)
 
     def fills(self, columns: str = "exec_id", **filters) -> list[str]:
         with self.database.read() as connection:

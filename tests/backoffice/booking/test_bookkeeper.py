@@ -147,7 +147,8 @@ def test_failed_transaction_does_not_use_up_the_key(database):
 
 def test_terms_are_those_at_the_time_of_the_fill(database):
     terms = [
-        {"symbol": "ALFA", "effective": "2026-01-12T12:00:00Z", "multiplier": 5, "fee_rate": "0.002"},
+        {"symbol": "ALFA", "effective": "2026-01-12T12:00:00Z", "multiplier": 5, "fee_rate": "0.002"}
+        | {"open_positions": "keep_cost"},
         {"symbol": "ALFA", "effective": "2026-01-01T00:00:00Z", "multiplier": 10, "fee_rate": "0.001"},
     ]
     books = Books(database, instrument=terms)

@@ -10,13 +10,14 @@ from msgspec.structs import astuple
 
 from backoffice.booking.entry import BookingError
 from backoffice.booking.messages import MessageReader
+from backoffice.database.amount import format_fees
 from gateway.fix.dictionary.version import Version
 from gateway.messages.dictionary.dialect import Dialect
 from gateway.messages.dictionary.translation import translate_message
 from gateway.messages.dictionary.wire_format import WireFormat
 from gateway.messages.execution_report import render
 from gateway.messages.trade_capture import TradeRequest, trade_capture_report
-from tests.backoffice.booking.books import NOON, fill, frame
+from tests.backoffice.booking.books import NOON, fill, frame, wrap
 from tests.backoffice.rig import make_config
 from tests.gateway.messages.test_execution_report import ACCEPTED, CANCELED, FILL, REJECTED, TIME
 
@@ -27,7 +28,11 @@ TWO_SIDES = f"{TRADE}|552=2|54=1|37=O1|453=2|448=P|448=Q|1=ours|12=3|1057=Y|54=2
 
 def read(raw, columns="action exec_id side quantity price", reader=READER):
     entries = reader.read(raw[3 : raw.index(1)].decode(), raw)
-    return [" ".join(str(getattr(entry, name)) for name in columns.split()) for entry in entries]
+    return [" ".join(show(getattr(entry, name)) for name in columns.split()) for entry in entries]
+
+
+def show(value):
+    return format_fees(value) if isinstance(value, tuple) else str(value)
 
 
 @pytest.mark.parametrize("dialect", Dialect)
@@ -41,7 +46,8 @@ def test_ordinal_report_and_its_replay_give_the_same_entry(version, dialect):
     values = "acc", "ABC", 3, Decimal("9.89"), TIME // 1000 * 1000, None, "sym-1-41", trade_id
     expected = [("fill", "sym-1-57-1", "buy", liquidity, *values)]
     assert translate(render(FILL, "sym-1", "CL1")) == expected
-    assert [translate(render(event, "sym-1", "CL1")) for event in (ACCEPTED, CANCELED, REJECTED)] == [[], [], []]
+    others = [translate(render(event, "sym-1", "CL1")) for event in (ACCEPTED, CANCELED, REJECTED)]
+    assert [[report[0] for report in reports] for reports in others] == [["status"], ["status"], []]
     if trade_id:
         assert translate(trade_capture_report(FILL, "sym-1", TradeRequest(b"R", b"0"), 1, True)) == expected
 
@@ -54,8 +60,8 @@ def test_ordinal_report_and_its_replay_give_the_same_entry(version, dialect):
         ("20=2|150=1|19=Z", ["correction A buy 10 100"]),
         ("150=H|19=A|31=|32=", ["bust A/bust buy 0 0"]),
         ("54=5|31=-.5", ["fill A sell 10 -0.5"]),
-        ("20=3|150=2", []),
-        ("150=I", []),
+        ("20=3|150=2", ["status A buy 10 0"]),
+        ("150=I|17=0", []),
         ("150=D|32=0.0", []),
     ],
 )
@@ -91,14 +97,15 @@ def test_groups_data_fields_and_user_defined_tags_are_ignored():
 
 
 def test_reported_fees_are_summed_unless_disabled():
-    raw = fill("A") + frame("12=0.1|13=1|136=3|137=2|138=USD|137=2|138=USD|137=-0.5")
-    assert read(raw, "reported_fee") == ["4.5"]
+    raw = fill("A") + frame("15=USD|12=0.1|13=1|136=3|137=2|138=USD|137=2|138=USD|137=-0.5")
+    assert read(raw, "reported_fee") == ["4.5 USD"]
     reader = MessageReader(make_config(booking={"default_account": "x", "fees": "configured"}))
     assert read(raw, "reported_fee", reader) == ["None"]
 
 
 UNBOOKABLE = {
-    "MsgType(35) is 'n'": frame("35=n"),
+    "MsgType(35) is 'J'; ask the venue": frame("35=J"),
+    "XmlData(213) is missing": frame("35=n"),
     "ExecType(150) is 'K'": fill("A", extra="150=K"),
     "ExecType(150) is missing": fill("A", extra="150="),
     "ExecType 4 is not a trade": fill("A", extra="150=4"),
@@ -111,10 +118,11 @@ UNBOOKABLE = {
     "TransactTime(60) is missing": fill("A", time=""),
     "TransactTime(60) is '9999": fill("A", time="99990101-00:00:00"),
     "profile.symbol_tag": fill("A", extra="55=[N/A]"),
-    "only the legs": fill("A", extra="442=3"),
+    "profile.legs_reported": fill("A", extra="442=3"),
     "CommType(13) is '2'": fill("A", extra="12=1|13=2"),
     "MiscFeeBasis(891) is '2'": fill("A", extra="137=1|891=2"),
-    "EUR and USD": fill("A", extra="15=USD|137=1|138=EUR"),
+    "tag 138 is 'EUR'": fill("A", extra="138=EUR|137=1"),
+    "MiscFeeCurr(138) is 'A + B'": fill("A", extra="137=1|138=A + B"),
     "tag 354 is '99'": fill("A", extra="354=99|355=x"),
     "booking.accounts": frame(TWO_SIDES),
     "NoSides(552) is '2'": frame(f"{TRADE}|552=2|54=1"),
@@ -129,10 +137,12 @@ def test_possible_trade_that_is_not_understood_is_an_error(reason):
         read(UNBOOKABLE[reason])
 
 
-@given(st.sampled_from(["8", "AE"]), st.integers(0, 140), st.integers(0, 9), st.binary(max_size=4))
+@given(st.sampled_from(["8", "AE", "n"]), st.integers(0, 140), st.integers(0, 9), st.binary(max_size=4))
 def test_damaged_message_raises_only_booking_errors(msg_type, offset, length, noise):
     raw = frame(f"{TRADE}|150=F|354=3|355=a|b|552=1|54=1|37=O1|1=ours|12=3|13=1|137=2|138=USD|527=T")
+    reader = MessageReader(make_config(profile={"wrapped_reports": True, "account_party_role": 24}))
+    raw = wrap(raw) if msg_type == "n" else raw
     try:
-        READER.read(msg_type, raw[:offset] + noise + raw[offset + length :])
+        reader.read(msg_type, raw[:offset] + noise + raw[offset + length :])
     except BookingError as error:
         assert error.code == "UNBOOKABLE_MESSAGE"

@@ -30,7 +30,14 @@ def fill(number: int, side: int, quantity: int, price: int) -> dict:
 
 def position(*amounts: str) -> list[dict]:
     names = ("quantity", "average_price", "realized_pnl", "fees")
-    return [{"account": "DESK", "symbol": "GOLD", **dict(zip(names, amounts, strict=True))}]
+    return [
+        {
+            "account": "DESK",
+            "symbol": "GOLD",
+            **dict(zip(names, amounts, strict=True)),
+            "fees_by_currency": {"": amounts[3]},
+        }
+    ]
 
 
 @pytest.mark.parametrize("version", ["FIX.4.2", "FIX.4.4", "FIX.5.0SP2"])
