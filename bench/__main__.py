@@ -42,7 +42,7 @@ PARTS = {
     "catch_up": Part("bench.catch_up"),
     "pauses": Part("bench.pauses"),
     "memory": Part("bench.memory"),
-    "ingestion": Part("bench.ingestion"),
+    "ingestion": Part("bench.ingestion", arguments=lambda options, scratch: (options, scratch)),
     "ledger": Part("bench.ledger.throughput"),
     "ledger_history": Part("bench.ledger.history"),
     "clearing": Part("bench.ledger.clearing"),

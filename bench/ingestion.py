@@ -2,35 +2,37 @@
 
 The venue resends every fill after an outage. After a second outage, it repeats them all under new sequence numbers.
 Each pass is timed from the ResendRequest until the trade consumer commits the last message. Commits are synced to disk.
+BASELINE repeats the resend at another commit, in alternating rounds.
 """
 
 import re
 import socket
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any
+from statistics import median
+from typing import Any, NamedTuple
 
 from rich.table import Table
 from sqlalchemy import func, select
 
-from backoffice.booking.queries import read_positions
 from backoffice.config.loader import load_config
 from backoffice.consumers.loop import PAGE_ROWS
 from backoffice.database.bulk import insert_rows
 from backoffice.database.log import LogRow
-from backoffice.database.schema import dropcopy_log, fill_journal
+from backoffice.database.schema import consumer_watermarks, dropcopy_log, fill_journal, net_positions
 from backoffice.database.store import Database
-from backoffice.monitoring.facts import read_facts
 from bench.fix_text import VENUE, frame, utc_timestamp
 from bench.ingestion_queries import measure_queries
+from bench.latency.options import Options
+from bench.latency.targets import check_out
 from bench.postgres import PostgresServer
 from bench.tables import table
+from bench.venue_process import ordinal_command
 from gateway.fix.codec.fields import timestamp_text
 
 MESSAGES = 570_000
@@ -44,28 +46,51 @@ profile = {{ name = "shared-exec-ids", reset = {{ time = "{_RESET:%H:%M}", time_
 booking.default_account = "HOUSE"
 monitoring.http = "127.0.0.1:0"
 """
+_POSITIONS = select(net_positions.c["account", "symbol", "quantity", "cost", "realized_pnl"])
+_RATES = ("new messages/s", "duplicate messages/s")
 
 
-def measure(scratch: Path, messages: int = MESSAGES, history_rows: tuple[int, ...] = HISTORY_ROWS) -> dict[str, Any]:
+class _Run(NamedTuple):
+    file: Path
+    messages: int
+    history_rows: tuple[int, ...]
+    baseline: Path | None
+    rounds: int
+
+
+def measure(
+    options: Options, scratch: Path, messages: int = MESSAGES, history_rows: tuple[int, ...] = HISTORY_ROWS
+) -> dict[str, Any]:
     """Return the results by database. A full run needs about 6 GB of disk space."""
     scratch.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=scratch) as directory:
+    with tempfile.TemporaryDirectory(dir=scratch) as directory, tempfile.TemporaryDirectory(dir=scratch) as checkout:
         file = Path(directory) / "dropcopy.toml"
         file.write_text(_CONFIG)
+        baseline = check_out(options.baseline, Path(checkout)) if options.baseline else None
+        run = _Run(file, messages, history_rows, baseline, options.rounds if baseline else 1)
         with tempfile.TemporaryDirectory(dir=scratch) as data:
-            sqlite = _measure_database(file, lambda name: f"sqlite:///{data}/{name}.db", messages, history_rows)
+            sqlite = _measure_database(run, lambda name: f"sqlite:///{data}/{name}.db")
         with PostgresServer(fsync=True) as server:
-            postgresql = _measure_database(file, lambda name: server.create_schema(), messages, history_rows)
+            postgresql = _measure_database(run, lambda name: server.create_schema())
     return {"SQLite": sqlite, "PostgreSQL": postgresql}
 
 
-def _measure_database(
-    file: Path, create_url: Callable[[str], str], messages: int, history_rows: tuple[int, ...]
-) -> dict[str, Any]:
-    resend = _measure_resend(file, create_url("resend"), messages)
-    resend["bare log inserts/s"] = _measure_inserts(create_url("inserts"), messages)
-    config = load_config(file, {"database": create_url("queries")})
-    return {"resend": resend, "queries": measure_queries(config, _encode_fill(0, 1, utc_timestamp()), history_rows)}
+def _measure_database(run: _Run, create_url: Callable[[str], str]) -> dict[str, Any]:
+    """Measure the median rates, and the worst of each other figure."""
+    current, earlier = [], []
+    for number in range(run.rounds):
+        current.append(_measure_resend(run, create_url(f"resend-{number}"), None))
+        if run.baseline:
+            earlier.append(_measure_resend(run, create_url(f"baseline-{number}"), run.baseline))
+    resend: dict[str, float] = {name: max(each[name] for each in current) for name in current[0]}
+    for name in _RATES:
+        resend[name] = round(median(each[name] for each in current))
+        if earlier:
+            ratios = [new[name] / old[name] for new, old in zip(current, earlier, strict=True)]
+            resend[f"{name}, current / baseline"] = round(median(ratios), 2)
+    resend["bare log inserts/s"] = _measure_inserts(create_url("inserts"), run.messages)
+    config = load_config(run.file, {"database": create_url("queries")})
+    return {"resend": resend, "queries": measure_queries(config, _encode_fill(0, 1, utc_timestamp()), run.history_rows)}
 
 
 def _encode_fill(number: int, seq_num: int, now: str) -> bytes:
@@ -80,11 +105,12 @@ def _encode_fill(number: int, seq_num: int, now: str) -> bytes:
     return frame("8", "XCHG", seq_num, now, body.replace("|", "\x01"))
 
 
-def _measure_resend(file: Path, url: str, messages: int) -> dict[str, int]:
-    config, rates, positions = load_config(file), [], []
+def _measure_resend(run: _Run, url: str, tree: Path | None) -> dict[str, int]:
+    """Read only columns that the baseline's tables have too."""
+    file, messages, rates, positions = run.file, run.messages, [], []
     with socket.create_server(("127.0.0.1", 0)) as listener, closing(Database(url)) as database:
         listener.settimeout(60)
-        command = [Path(sys.executable).with_name("ordinal"), "dropcopy", "run", file, "--db", url]
+        command = [*ordinal_command(tree), "dropcopy", "run", file, "--db", url]
         command += ["--connect", f"127.0.0.1:{listener.getsockname()[1]}"]
         log = file.with_suffix(".log")
         with log.open("w") as stream, subprocess.Popen(command, stderr=stream) as process:
@@ -93,7 +119,7 @@ def _measure_resend(file: Path, url: str, messages: int) -> dict[str, int]:
                     with listener.accept()[0] as peer:
                         rates.append(round(messages / _time_resend(peer, database, first, messages)))
                     with database.read() as connection:
-                        positions.append(read_positions(connection, config))
+                        positions.append(sorted(connection.execute(_POSITIONS)))
                 peak_kib = int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{process.pid}/status").read_text())[0])
             except Exception as error:
                 error.add_note(log.read_text()[-2000:])
@@ -126,11 +152,11 @@ def _time_resend(peer: socket.socket, database: Database, first: int, messages: 
         peer.sendall(b"".join(_encode_fill(number, first + number, now) for number in numbers))
     while True:
         with database.read() as connection:
-            facts = read_facts(connection)
-        if any(consumer.watermark >= first + messages for consumer in facts.consumers):  # the Logon is a row too
+            consumers = connection.execute(select(consumer_watermarks.c["watermark", "stop_detail"])).all()
+        if any(consumer.watermark >= first + messages for consumer in consumers):  # the Logon is a row too
             return time.monotonic() - began
-        if time.monotonic() - began > DEADLINE_S or any(consumer.stop_code for consumer in facts.consumers):
-            raise RuntimeError(f"the resend was not booked: {facts}")
+        if time.monotonic() - began > DEADLINE_S or any(consumer.stop_detail for consumer in consumers):
+            raise RuntimeError(f"the resend was not booked: {consumers}")
         time.sleep(0.05)
 
 

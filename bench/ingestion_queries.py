@@ -1,13 +1,17 @@
-"""The cost of drop-copy ingestion's recurring queries, as SQL statements lengthen the log and the fill journal."""
+"""The cost of drop-copy ingestion's recurring queries, as SQL statements lengthen the log, the fill journal and the orders."""
 
 import timeit
 from collections.abc import Callable
 from contextlib import closing
+from decimal import Decimal
 from statistics import median
 
+import msgspec
 from sqlalchemy import Connection, insert, text, update
 
+from backoffice.booking.entry import Entry
 from backoffice.booking.journal import Journal
+from backoffice.booking.orders import Order, Orders
 from backoffice.booking.rules import BookingRules
 from backoffice.config.model import DropCopyConfig
 from backoffice.consumers.loop import PAGE_ROWS
@@ -17,6 +21,7 @@ from backoffice.database.store import Database
 from backoffice.monitoring.facts import read_facts
 
 LONE_HALVES = 10
+_TOTALS = msgspec.msgpack.encode(Order("O", "S", "buy", booked=Decimal(1)))
 _BATCH_ROWS = 250_000
 _NUMBERS = "WITH RECURSIVE s(n) AS (SELECT CAST(:first AS BIGINT) UNION ALL SELECT n + 1 FROM s WHERE n < :last)"
 _GROW_LOG = text(
@@ -29,6 +34,10 @@ _GROW_JOURNAL = text(
     " SELECT n, 'fill', 'E' || (100000000 + n), 'buy', 'add', 'A', 'S', '1', '100', n, 0, 'booked', :key, '1', '0',"
     f" CASE WHEN n <= {LONE_HALVES} THEN n END FROM s"
 )
+_GROW_ORDERS = text(
+    f"{_NUMBERS} INSERT INTO orders (key, totals, is_accepted)"
+    " SELECT 'O' || (100000000 + n) || ' 0 buy S', :totals, false FROM s"
+)
 
 
 def measure_queries(config: DropCopyConfig, raw: bytes, sizes: tuple[int, ...]) -> dict[str, float]:
@@ -37,6 +46,7 @@ def measure_queries(config: DropCopyConfig, raw: bytes, sizes: tuple[int, ...]) 
     queries = {
         "lone halves": (lambda connection: Journal(connection, rules).load_lone_halves(2**62, PAGE_ROWS), LONE_HALVES),
         "page": (lambda connection: read_log(connection, rows - PAGE_ROWS + 1, rows), PAGE_ROWS),
+        "CumQty of a page of orders": (lambda connection: _find_orders(connection, config, rows), PAGE_ROWS),
         "status": (lambda connection: read_facts(connection).consumers, 1),
     }
     with closing(Database(config.database)) as database:
@@ -49,10 +59,21 @@ def measure_queries(config: DropCopyConfig, raw: bytes, sizes: tuple[int, ...]) 
                 with database.write() as connection:
                     connection.execute(_GROW_LOG, {"first": first, "last": rows, "raw": raw})
                     connection.execute(_GROW_JOURNAL, {"first": first, "last": rows, "key": b"%012d" % rows})
+                    connection.execute(_GROW_ORDERS, {"first": first, "last": rows, "totals": _TOTALS})
                     connection.execute(update(source).values(last_position=rows))
                     connection.execute(update(consumer_watermarks).values(watermark=rows - PAGE_ROWS))
             results += [(name, size, _time_query(database, *query)) for name, query in queries.items()]
     return {f"{name}, {size:,} rows": milliseconds for name, size, milliseconds in sorted(results)}
+
+
+def _find_orders(connection: Connection, config: DropCopyConfig, count: int) -> list[Order]:
+    """Load orders that are spread evenly over the history, and return those that it has."""
+    profile = config.profile.model_copy(update={"exec_ids": "unique"})
+    orders = Orders(connection, BookingRules(config.model_copy(update={"profile": profile})))
+    numbers = range(1, count + 1, count // PAGE_ROWS)
+    reports = [Entry("fill", "E", "buy", "", "A", "S", order_id=f"O{100_000_000 + n}") for n in numbers]
+    orders.load(reports)
+    return [order for report in reports if (order := orders.find(report, report.order_id)) and order.booked]
 
 
 def _time_query(database: Database, query: Callable[[Connection], list], expected_rows: int) -> float:

@@ -45,7 +45,13 @@ async def test_every_component_follows_a_correction_and_a_bust(tmp_path: Path) -
         assert [read_body(frame) for frame in resent] == [read_body(frame) for frame in reports]
 
         await wait_for(read_totals, venue, {"ALFA": -30, "USD": 30_750})
-        position = {"quantity": "-30", "average_price": "10.25", "realized_pnl": "0", "fees": "0"}
+        position = {
+            "quantity": "-30",
+            "average_price": "10.25",
+            "realized_pnl": "0",
+            "fees": "0",
+            "fees_by_currency": {},
+        }
         back_office.wait_for(back_office.positions, [{"account": "ACME", "symbol": "ALFA", **position}])
         back_office.wait_until_healthy()
 

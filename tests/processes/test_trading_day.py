@@ -170,7 +170,13 @@ def test_all_books_agree_after_a_trading_day(tmp_path: Path) -> None:
         wait_for(lambda: day.read_balances("BOLT"), {"ALFA": "190", "USD": "-1908.00"})
         wait_for(lambda: day.read_balances("CRUX"), {"ALFA": "10", "USD": "-102.00"})
 
-        position = {"quantity": "-200", "average_price": "10.05", "realized_pnl": "0", "fees": "0"}
+        position = {
+            "quantity": "-200",
+            "average_price": "10.05",
+            "realized_pnl": "0",
+            "fees": "0",
+            "fees_by_currency": {},
+        }
         back_office.wait_for(back_office.positions, [{"account": "ACME", "symbol": "ALFA", **position}])
         back_office.wait_until_healthy()
     assert "no difference in" in run_tool(venue, "audit")

@@ -155,7 +155,9 @@ def test_account_in_parties(database):
 
 @on_sqlite
 def test_fill_without_an_account_has_that_of_its_order(database):
-    assert Books(database).book(fill("N", 0, 0, "150=0|1=desk|14=0"), fill("A")) == ["desk ALFA 10 100 0 0"]
+    assert Books(database).book(fill("N", 0, 0, "150=0|1=desk|14=0"), fill("A", extra="14=10")) == [
+        "desk ALFA 10 100 0 0"
+    ]
 
 
 def test_sending_time_stands_in_for_transact_time(database):

@@ -37,7 +37,7 @@ async def test_first_trade_appears_in_positions(tmp_path, venue, database_url):
         member.wait_until_healthy()
         await (await logged_on(venue, "ACME-1")).order("S", "sell 100 ALFA 10.50")
         await (await logged_on(venue, "BOLT-1")).order("B", "buy 40 ALFA 10.50")
-        amounts = {"quantity": "-40", "average_price": "10.5", "realized_pnl": "0", "fees": "0"}
+        amounts = {"quantity": "-40", "average_price": "10.5", "realized_pnl": "0", "fees": "0", "fees_by_currency": {}}
         member.wait_for(member.positions, [{"account": "ACME", "symbol": "ALFA", **amounts}])
         assert member.stop("run", signal.SIGINT) == 0
         assert json.loads(member.command("prune", "--keep-days", "0", "--json"))["rows"] > 0
