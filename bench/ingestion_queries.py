@@ -1,4 +1,4 @@
-"""The cost of drop-copy ingestion's recurring queries, as SQL statements lengthen the log, the fill journal and the orders."""
+"""The cost of drop-copy ingestion's recurring queries, as SQL statements lengthen its tables."""
 
 import timeit
 from collections.abc import Callable
