@@ -16,6 +16,7 @@ from backoffice.database.store import Database, RoleLock
 from backoffice.errors import BackofficeError, InvalidInputError, RoleLockError, reason_of
 from backoffice.monitoring.endpoints import HealthProbe, serve_http
 from backoffice.monitoring.health import PROCESS_TIMEOUT_S
+from backoffice.recorder.logon import LogonBuilder
 from backoffice.recorder.recorder import run_recorder
 from backoffice.shutdown import wait_for_stop
 
@@ -33,8 +34,8 @@ Role = Callable[[RoleLock, asyncio.Event], Awaitable[None]]
 def create_role(name: str, config: DropCopyConfig) -> Role:
     """Return the role `recorder` or an enabled consumer. Raise InvalidInputError if it lacks a prerequisite."""
     if name == "recorder":
-        # A missing password or PEM file must fail before any role starts.
-        config.source.read_password()
+        # A missing secret, hook or PEM file must fail before any role starts.
+        LogonBuilder(config)
         if config.source.tls:
             config.source.tls.create_context()
         return partial(run_recorder, config)

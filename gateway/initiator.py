@@ -64,13 +64,13 @@ class Initiator:
         """Log on (see Session.start) and serve the connection until it ends.
 
         Return why this side closed it, or an empty string if the peer or the network did. An exception from the
-        handler closes the connection and propagates.
+        handler or from `complete_logon` closes the connection and propagates.
         """
         if self._streams is None:
             raise RuntimeError("the initiator is not connected; call connect() first")
         reader, writer = self._streams
-        self._session.start(_now(), heart_bt_int, username, password, reset, extra_fields)
         try:
+            self._session.start(_now(), heart_bt_int, username, password, reset, extra_fields)
             reason = await self._serve(reader, writer)
             if not writer.is_closing():  # in Python 3.11, a TLS transport that was closed twice fails in abort()
                 writer.close()

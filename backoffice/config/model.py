@@ -2,6 +2,7 @@
 
 import os
 import ssl
+from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
@@ -23,6 +24,10 @@ from backoffice.config.calendar import ResetCalendar
 from backoffice.errors import InvalidInputError, reason_of
 
 _UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+SESSION_TAGS = frozenset({8, 9, 10, 34, 35, 43, 49, 52, 56, 98, 108, 122, 141, 1137})
+"""The tags that the FIX session sets itself."""
+_ROUTING_TAGS = (50, 57, 115, 116, 128, 129, 142, 143, 144, 145)
+_REQUEST_ID_TAGS = {"H": 790, "AF": 584, "AD": 568}
 
 
 class Address(NamedTuple):
@@ -55,6 +60,13 @@ File = Annotated[Path, AfterValidator(_resolve_file)]
 """A file or directory, relative to the config's directory."""
 Name = Annotated[str, Field(pattern=r"^[ -~]+$")]
 Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False)]
+FixFields = dict[Annotated[int, Field(gt=0)], Annotated[Name, Field(coerce_numbers_to_str=True)]]
+"""Values by tag, in the order in which they are sent."""
+
+
+def encode_values(fields: Mapping[int, str]) -> dict[bytes, bytes]:
+    """Convert configured fields to the bytes of the FIX engine."""
+    return {b"%d" % tag: value.encode() for tag, value in fields.items()}
 
 
 class Table(BaseModel):
@@ -94,6 +106,8 @@ class Source(Table):
     username: Name | None = None
     password: str | None = Field(default=None, repr=False)
     password_env: Name | None = None
+    signing_secret_env: Name | None = None
+    """The environment variable with the secret for `profile.logon_hook`. The secret itself is never sent."""
     tls: Tls | None = None
 
     @model_validator(mode="after")
@@ -114,6 +128,25 @@ class Source(Table):
         if self.password_env not in os.environ:
             raise InvalidInputError(f"source.password_env: {self.password_env} is not set; export the password in it")
         return os.environ[self.password_env]
+
+    def read_signing_secret(self) -> str:
+        """Return the secret, or an empty string. Raise InvalidInputError if its environment variable is not set."""
+        if (name := self.signing_secret_env) and name not in os.environ:
+            raise InvalidInputError(f"source.signing_secret_env: {name} is not set; export the secret in it")
+        return os.environ[name] if name else ""
+
+
+class Probe(Table):
+    """`[profile.probe]`: a request that changes nothing at the venue, and whose answer proves a quiet feed current."""
+
+    msg_type: Literal["H", "AF", "AD"]
+    fields: FixFields = {}
+    id_tag: int | None = Field(default=None, gt=0)
+
+    @property
+    def request_id_tag(self) -> int:
+        """The tag that holds the recorder's request ID, and that the answer must repeat."""
+        return self.id_tag or _REQUEST_ID_TAGS[self.msg_type]
 
 
 class VenueProfile(Table):
@@ -161,6 +194,44 @@ class VenueProfile(Table):
     reset: ResetCalendar | None = None
     resend_window_s: Seconds | None = None
     """How long the venue keeps each message for resends, if that is limited."""
+    no_trading_until: ResetCalendar | None = None
+    """The venue cannot trade from its Logout at a `reset` until the next of these times."""
+    header_fields: FixFields = {}
+    logon_fields: FixFields = {}
+    logon_hook: File | None = None
+    resend_request_messages: int | None = Field(default=None, ge=1)
+    """The most messages that one ResendRequest may ask for."""
+    subscription: FixFields | None = None
+    """The fields of a TradeCaptureReportRequest that follows each Logon."""
+    probe: Probe | None = None
+
+    @property
+    def resets_at_logon(self) -> bool:
+        """Whether each Logon has ResetSeqNumFlag(141)=Y."""
+        return self.logon_fields.get(141) == "Y"
+
+    @model_validator(mode="after")
+    def _check_session(self) -> Self:
+        if self.no_trading_until and self.reset in (None, self.no_trading_until):
+            raise ValueError("no_trading_until needs an earlier reset; set reset to the time of the venue's Logout")
+        if others := self.header_fields.keys() - _ROUTING_TAGS:
+            raise ValueError(f"header_fields has tag {min(others)}; allowed: {', '.join(map(str, _ROUTING_TAGS))}")
+        if self.logon_fields.get(141, "Y") not in ("Y", "N"):
+            raise ValueError(f'logon_fields has 141 = "{self.logon_fields[141]}"; allowed: "Y" or "N"')
+        if self.feed_heartbeats and (self.probe or self.subscription is not None):
+            raise ValueError("feed_heartbeats already proves the feed current; remove probe and subscription")
+        if self.subscription and self.subscription.get(263, "1") != "1":
+            raise ValueError('subscription needs 263 = "1", because other requests miss the trades of an outage')
+        taken = SESSION_TAGS.union(self.header_fields)
+        conflicts = {
+            "logon_fields": self.logon_fields.keys() & (taken - {141} | {553, 554}),
+            "subscription": (self.subscription or {}).keys() & (taken | {568}),
+            "probe.fields": self.probe and self.probe.fields.keys() & (taken | {self.probe.request_id_tag}),
+        }
+        for key, tags in conflicts.items():
+            if tags:
+                raise ValueError(f"{key} has tag {min(tags)}, which the recorder or another key sets; remove it")
+        return self
 
     @model_validator(mode="after")
     def _check_identity(self) -> Self:
@@ -237,6 +308,12 @@ class DropCopyConfig(Table):
     def consumers(self) -> tuple[str, ...]:
         """The names of the enabled consumers."""
         return ("trades", "reporting") if self.reporting else ("trades",)
+
+    @model_validator(mode="after")
+    def _check_signing(self) -> Self:
+        if self.source.signing_secret_env and not self.profile.logon_hook:
+            raise ValueError("source.signing_secret_env: nothing uses it; set profile.logon_hook, or remove it")
+        return self
 
     @model_validator(mode="after")
     def _check_instruments(self) -> Self:

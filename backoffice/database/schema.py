@@ -55,6 +55,18 @@ source = Table(
     Column("current_at", BigInteger),  # the last evidence that the feed delivers; never a FIX Heartbeat
     Column("reason", Text),  # why the source is not connected or not current
     Column("feed_state", Text),  # JSON: the totals that Ordinal's feed heartbeats are checked against
+    Column("logged_out_for", BigInteger),  # the scheduled reset at which the venue logged out in order, until a Logon
+)
+
+# An operator's statements that a quiet feed was current. The recorder adopts the latest one as `source.current_at`.
+confirmations = Table(
+    "confirmations",
+    metadata,
+    Column("id", _ROW_ID, primary_key=True),
+    Column("who", Text, nullable=False),
+    Column("why", Text, nullable=False),
+    Column("confirmed_at", BigInteger, nullable=False),
+    info=_APPEND_ONLY,
 )
 
 # Every inbound message. Positions are dense and start at 1.

@@ -103,7 +103,7 @@ def _check_source(facts: Facts, config: DropCopyConfig, now: int) -> Check:
     elif source.recovering:
         code, reason = "RECOVERING", source.reason or "a resend or replay is in progress"
     elif not current:
-        code, reason = "STALE", source.reason or _describe_staleness(source.current_at, limit_s, now)
+        code, reason = "STALE", _describe_stale_source(facts, config, now)
     return Check("source", connected, caught_up, current, _age_s(source.current_at, now), code, reason)
 
 
@@ -119,7 +119,7 @@ def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfi
     elif code and code != HOLE:
         reason = f"stopped at log position {position}: {consumer.stop_detail}"
         if code not in (WATERMARK_AHEAD, CONFIG_CHANGED, REPORTING_WRITE_FAILED):
-            reason += f"; to skip, run `accept-loss --position {position}`"
+            reason += f"; `accept-loss --position {position}` skips the message and any fill in it"
     elif consumer.name == "trades" and facts.pending_amendment:
         caught_up, code, reason = False, "UNMATCHED_AMENDMENT", facts.pending_amendment
     elif consumer.name == "trades" and facts.order_mismatches and config.profile.cum_qty != "unchecked":
@@ -177,6 +177,18 @@ def _describe_mismatches(mismatches: tuple[str, ...]) -> str:
 def _describe_silence(role: str, updated_at: int | None, now: int) -> str:
     since = f"last reported {_age_s(updated_at, now):.0f} s ago" if updated_at else "has never reported"
     return f"the {role} {since}; start it or check its log"
+
+
+def _describe_stale_source(facts: Facts, config: DropCopyConfig, now: int) -> str:
+    source, profile = facts.source, config.profile
+    age = _describe_staleness(source.current_at, config.monitoring.staleness_limit_s, now)
+    if profile.feed_heartbeats:
+        return source.reason or age
+    cause = "the venue has not answered profile.probe" if profile.probe else None
+    remedy = "if you have checked that no fill is missing, run `confirm`"
+    if not profile.probe:
+        remedy += "; profile.probe lets the recorder prove a quiet feed current"
+    return "; ".join(filter(None, (age, source.reason or cause, remedy)))
 
 
 def _describe_staleness(current_at: int | None, limit_s: float, now: int) -> str:

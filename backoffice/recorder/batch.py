@@ -36,6 +36,7 @@ class SourceState:
     current_at: int | None = None
     reason: str | None = None
     feed_state: str | None = None
+    logged_out_for: int | None = None
 
 
 class Epoch(NamedTuple):

@@ -6,14 +6,16 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 
-from backoffice.config.model import DropCopyConfig, Source
+from backoffice.config.calendar import SECOND
+from backoffice.config.model import DropCopyConfig, encode_values
 from backoffice.database.store import RoleLock
 from backoffice.errors import reason_of
+from backoffice.recorder.logon import LogonBuilder, LogonHookError
 from backoffice.recorder.recording import Recording
-from backoffice.recorder.store import commit_batch, load_state
+from backoffice.recorder.requests import PROBES_PER_LIMIT
+from backoffice.recorder.store import commit_batch, load_state, read_confirmation
 from backoffice.shutdown import wait_for_stop
 from gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
-from gateway.fix.dictionary.tags import TRADE_CAPTURE_REPORT_REQUEST
 from gateway.fix.limits import Limits
 from gateway.fix.session.events import Event
 from gateway.fix.session.settings import SessionSettings
@@ -34,16 +36,16 @@ async def run_recorder(config: DropCopyConfig, lock: RoleLock, stop: asyncio.Eve
     DatabaseUnavailableError and RoleLockError close the connection and propagate. Nothing uncommitted was
     acknowledged, so the next call requests it again.
     """
-    password = (config.source.read_password() or "").encode()
+    logon = LogonBuilder(config)
     # Leaving this block waits for a commit in progress, even after a cancellation.
     with ThreadPoolExecutor(1, "recorder") as thread:
         stored = await asyncio.wrap_future(thread.submit(load_state, lock))
-        await _Recorder(config.source, password, Recording(config, password, *stored), lock, thread, stop).run()
+        await _Recorder(config, logon, Recording(config, logon, *stored), lock, thread, stop).run()
 
 
-def build_settings(source: Source) -> SessionSettings:
+def build_settings(config: DropCopyConfig, logon: LogonBuilder) -> SessionSettings:
     """Return session settings that accept any message type, tag and group."""
-    version = source.fix_version
+    source, version = config.source, config.source.fix_version
     return SessionSettings(
         source.sender_comp_id.encode(),
         source.target_comp_id.encode(),
@@ -51,23 +53,26 @@ def build_settings(source: Source) -> SessionSettings:
         limits=Limits(message_bytes=1_048_576, heart_bt_int_max_s=max(300, source.heartbeat_s)),
         report_messages=True,
         report_gaps=True,
+        header_fields=encode_values(config.profile.header_fields),
+        resend_request_messages=config.profile.resend_request_messages or 0,
+        complete_logon=logon.complete,
     )
 
 
 class _Recorder:
     def __init__(
         self,
-        source: Source,
-        password: bytes,
+        config: DropCopyConfig,
+        logon: LogonBuilder,
         recording: Recording,
         lock: RoleLock,
         thread: Executor,
         stop: asyncio.Event,
     ) -> None:
-        self._source, self._password, self._recording = source, password, recording
+        self._config, self._recording = config, recording
         self._lock, self._thread, self._stop = lock, thread, stop
-        self._settings = build_settings(source)
-        self._tls = source.tls.create_context() if source.tls else None
+        self._settings = build_settings(config, logon)
+        self._tls = config.source.tls.create_context() if config.source.tls else None
         self._initiator = Initiator(self._settings, self._on_events)
         self._committing = asyncio.Lock()
 
@@ -82,14 +87,22 @@ class _Recorder:
             await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _refresh(self) -> None:
-        """Show every second that the recorder is running, and log out when it stops."""
-        while not await wait_for_stop(self._stop, 1):
+        """At least every second, show that the recorder is running and renew the evidence. Log out when it stops."""
+        period_s = min(1, self._config.monitoring.staleness_limit_s / PROBES_PER_LIMIT / 2)
+        while not await wait_for_stop(self._stop, period_s):
+            if confirmed_at := await asyncio.wrap_future(self._thread.submit(read_confirmation, self._lock)):
+                self._recording.on_confirmation(confirmed_at, time.time_ns())
             await self._commit()
+            self._recording.send_requests(self._initiator.send, time.time_ns())
+        self._log_out()
+
+    def _log_out(self) -> None:
+        self._recording.on_logout_requested()
         self._initiator.logout()
 
     async def _reconnect(self) -> None:
         delay_s, logged = 0.0, None
-        while not await wait_for_stop(self._stop, delay_s):
+        while not await wait_for_stop(self._stop, max(delay_s, self._recording.time_to_reset(time.time_ns()) / SECOND)):
             began = time.monotonic()
             reason = self._recording.on_disconnected(await self._run_connection())
             await self._commit()
@@ -105,22 +118,24 @@ class _Recorder:
 
     async def _run_connection(self) -> str:
         """Serve one connection, and return why it ended; an empty string if the venue closed it."""
-        source = self._source
+        source = self._config.source
         self._initiator = Initiator(self._settings, self._on_events, self._recording.prepare_logon(time.time_ns()))
         try:
             await self._initiator.connect(*source.connect, self._tls)
         except OSError as error:
             return f"cannot connect to {source.connect}: {reason_of(error)}"
-        username = (source.username or "").encode()
-        return await self._initiator.run(source.heartbeat_s, username=username, password=self._password)
+        try:
+            return await self._initiator.run(source.heartbeat_s, reset=self._config.profile.resets_at_logon)
+        except LogonHookError as error:
+            return str(error)
 
     async def _on_events(self, events: Sequence[Event], numbers: SequenceState) -> None:
-        request = self._recording.on_events(events, numbers, time.time_ns())
+        self._recording.on_events(events, numbers, time.time_ns())
         await self._commit()
         if self._stop.is_set() or self._recording.must_reconnect:
-            self._initiator.logout()
-        elif request:
-            self._initiator.send(TRADE_CAPTURE_REPORT_REQUEST, request)
+            self._log_out()
+        else:
+            self._recording.send_requests(self._initiator.send, time.time_ns())
 
     async def _commit(self) -> None:
         # Not `async with`: after a failure, another commit would store sequence numbers beyond the lost rows.

@@ -7,7 +7,7 @@ from sqlalchemy import insert, select, update
 
 from backoffice.database.bulk import insert_rows
 from backoffice.database.log import read_open_holes, resolve_hole
-from backoffice.database.schema import dropcopy_log, epochs, holes, source, witness_ledger
+from backoffice.database.schema import confirmations, dropcopy_log, epochs, holes, source, witness_ledger
 from backoffice.database.store import RoleLock
 from backoffice.recorder.batch import Batch, HoleKind, SourceState
 
@@ -22,6 +22,16 @@ def load_state(lock: RoleLock) -> tuple[SourceState, int, set[int]]:
         number = witness_ledger.c.first_seq_num  # ahead of next_in, each row has one number
         witnessed = connection.scalars(select(number).filter_by(epoch=state.epoch).where(number >= state.next_in))
         return state, started_at or 0, set(witnessed)
+
+
+def read_confirmation(lock: RoleLock) -> int | None:
+    """Return the time of the latest operator confirmation, unless a hole has been detected since."""
+    with lock.database.read() as connection:
+        confirmed_at = connection.scalar(
+            select(confirmations.c.confirmed_at).order_by(confirmations.c.id.desc()).limit(1)
+        )
+        detected_at = connection.scalar(select(holes.c.detected_at).order_by(holes.c.id.desc()).limit(1))
+    return confirmed_at if confirmed_at and confirmed_at > (detected_at or 0) else None
 
 
 def commit_batch(lock: RoleLock, state: SourceState, batch: Batch) -> None:

@@ -226,6 +226,30 @@ def accept_loss(
 
 
 @dropcopy_app.command()
+def confirm(
+    file: ConfigFile,
+    who: Annotated[str, typer.Option(help="The person responsible.")],
+    why: Annotated[str, typer.Option(help="How you know that no fill is missing, for the audit trail.")],
+    db: Db = None,
+    as_json: Json = False,
+) -> None:
+    """Confirm that a quiet feed is current. This is recorded permanently, and is valid for one staleness limit.
+
+    Example: ordinal dropcopy confirm config/other-venue.toml --who ann --why "the venue's portal shows no new fills"
+    """
+    from backoffice.monitoring.confirmation import confirm_current
+
+    if not who.strip() or not why.strip():
+        raise UsageError("confirm: --who and --why must not be empty")
+    with _open(file, db) as (config, database):
+        now = time.time_ns()
+        confirm_current(database, config, who, why, now)
+    until = now + round(config.monitoring.staleness_limit_s * 10**9)
+    summary = f"confirmed until {format_time(until)}; health follows within a few seconds"
+    print(json.dumps({"confirmed_at": now, "valid_until": until}) if as_json else summary)
+
+
+@dropcopy_app.command()
 def prune(
     file: ConfigFile,
     keep_days: Annotated[int, typer.Option(min=0, max=36_500, help="Keep the messages of this many days.")],

@@ -2,6 +2,7 @@
 
 import asyncio
 import ssl
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Self
 
@@ -19,6 +20,10 @@ class ScriptedVenue:
         self.password = "demo"
         self.is_open = True
         """Whether Logons are answered."""
+        self.resend_limit: int | None = None
+        """The most messages that a ResendRequest may ask for."""
+        self.handlers: dict[str, Callable[[dict[str, str]], object]] = {}
+        """Replaces the answer to a MsgType."""
         self.received: list[dict[str, str]] = []
         self.logged_on = asyncio.Event()
         self._writer: asyncio.StreamWriter | None = None
@@ -70,7 +75,9 @@ class ScriptedVenue:
                 frame = await reader.readuntil(b"\x0110=") + await reader.readexactly(4)
                 if writer.is_closing():
                     break
-                fields = dict(field.split("=", 1) for field in frame.decode().split("\x01")[:-1])
+                pairs = [field.split("=", 1) for field in frame.decode().split("\x01")[:-1]]
+                fields = dict(pairs)
+                assert len(fields) == len(pairs) or fields["35"] == "AD", f"a tag repeats in {frame!r}"
                 self.received.append(fields)
                 await self._answer(fields, writer)
         if self._writer is writer:
@@ -82,20 +89,28 @@ class ScriptedVenue:
         if fields["35"] == "A":
             self.disconnect()
             self._writer = writer
-            self._log_on(fields)
+            self.handlers.get("A", self.log_on)(fields)
             return
         self.next_in = max(self.next_in, int(fields["34"]) + 1)
-        if fields["35"] in ("0", "1"):
+        if fields["35"] in self.handlers:
+            self.handlers[fields["35"]](fields)
+        elif fields["35"] in ("0", "1"):
             self.send("0", f"112={fields['112']}|" if "112" in fields else "")
         elif fields["35"] == "2":
-            await self._resend(int(fields["7"]), writer)
+            first, last = int(fields["7"]), int(fields["16"])
+            if self.resend_limit and not 0 <= last - first < self.resend_limit:
+                self.send("3", f"45={fields['34']}|58=range exceeds {self.resend_limit}|")
+            else:
+                await self._resend(first, last or self.next_out - 1, writer)
         elif fields["35"] == "5":
             if "58" not in fields:
                 self.send("5")
             self.disconnect()
 
-    def _log_on(self, fields: dict[str, str]) -> None:
+    def log_on(self, fields: dict[str, str]) -> None:
         number = int(fields["34"])
+        if fields.get("141") == "Y" and fields.get("554") == self.password:
+            self.reset()
         if fields.get("554") != self.password:
             self.send("5", f"58=wrong password {fields.get('554')}|")
             self.disconnect()
@@ -104,12 +119,18 @@ class ScriptedVenue:
             self.disconnect()
         else:
             self.next_in = number + 1
-            self.send("A", "".join(f"{tag}={fields[tag]}|" for tag in ("98", "108", "554", "1137") if tag in fields))
+            self.send(
+                "A",
+                "".join(
+                    f"{tag}={fields[tag]}|" for tag in ("98", "108", "141", "95", "96", "554", "1137") if tag in fields
+                ),
+            )
             self.logged_on.set()
 
-    async def _resend(self, number: int, writer: asyncio.StreamWriter) -> None:
+    async def _resend(self, number: int, last: int, writer: asyncio.StreamWriter) -> None:
+        """A gap fill extends to the next stored message, even beyond `last`."""
         end = self.next_out
-        while number < end and not writer.is_closing():
+        while number < end and number <= last and not writer.is_closing():
             following = number + 1
             if number in self.history:
                 msg_type, sent_at, body = self.history[number]

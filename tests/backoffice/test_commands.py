@@ -126,3 +126,8 @@ def test_a_missing_driver_is_named(monkeypatch, capsys):
 def test_heavy_packages_are_loaded_only_when_needed():
     assert "sqlalchemy" not in packages_loaded_by("operations.cli.app")
     assert {"psycopg", "pyarrow"} & packages_loaded_by("backoffice.service") == set()
+
+
+def test_confirm_needs_a_reason_and_cannot_replace_feed_heartbeats(command):
+    assert command("confirm", "--who", "ann", "--why", " ")[0] == 2
+    assert "only feed heartbeats" in command("confirm", "--who", "ann", "--why", "portal")[2]

@@ -18,18 +18,23 @@ Sessions share them, because market data has thousands of lengths.
 
 
 class FrameEncoder:
-    """Encodes the frames of one session direction."""
+    """Encodes the frames of one session direction. `header` is encoded fields that follow the CompIDs."""
 
     __slots__ = ("_begin_string", "_decimals", "_prefixes", "_template")
 
     def __init__(
-        self, begin_string: bytes, sender_comp_id: bytes, target_comp_id: bytes, decimals: int = MICROSECONDS
+        self,
+        begin_string: bytes,
+        sender_comp_id: bytes,
+        target_comp_id: bytes,
+        decimals: int = MICROSECONDS,
+        header: bytes = b"",
     ) -> None:
         self._begin_string = begin_string
         self._decimals = decimals
         self._prefixes = _PREFIXES.setdefault(begin_string, {})
-        comp_ids = b"49=%b\x0156=%b" % (sender_comp_id, target_comp_id)
-        self._template = b"35=%b\x01" + comp_ids.replace(b"%", b"%%") + b"\x0134=%d\x0152=%b\x01%b"
+        identity = b"49=%b\x0156=%b\x01%b" % (sender_comp_id, target_comp_id, header)
+        self._template = b"35=%b\x01" + identity.replace(b"%", b"%%") + b"34=%d\x0152=%b\x01%b"
 
     def add_frames(
         self, out: list[bytes], msg_seq_num: int, sending_time: int, messages: Iterable[tuple[bytes, bytes]]
@@ -65,6 +70,10 @@ class FrameEncoder:
     def gap_fill(self, begin: int, new_seq_no: int, sending_time: int) -> bytes:
         """Encode a SequenceReset-GapFill for [begin, new_seq_no), with MsgSeqNum `begin` (FIX 4.4 vol. 2)."""
         return self.encode_resend(SEQUENCE_RESET, begin, sending_time, b"123=Y\x0136=%d\x01" % new_seq_no, sending_time)
+
+    def format_time(self, nanoseconds: int) -> bytes:
+        """Return a time in nanoseconds UTC as it appears in SendingTime(52)."""
+        return _format_time(nanoseconds, self._decimals)
 
     def _build_prefix(self, length: int) -> tuple[bytes, int]:
         if len(self._prefixes) >= _PREFIX_CACHE_SIZE:

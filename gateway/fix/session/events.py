@@ -117,6 +117,8 @@ class MessageQueued(NamedTuple):
     sequence_index: int
     msg_seq_num: int
     msg_type: bytes
+    text: bytes = b""
+    """Text(58). A Reject of our ResendRequest explains why the gap stays open, and is itself queued behind it."""
 
 
 class SeqNumsSkipped(NamedTuple):

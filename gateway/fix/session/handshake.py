@@ -262,13 +262,17 @@ class Handshake:
         return dictionary.appl_ver_id if dictionary.begin_string == FIXT else None
 
     def _send_logon(self, reset: bool, extra_fields: bytes, now: Instant) -> None:
-        body = encode_fields(
-            (Tag.ENCRYPT_METHOD, 0),
-            (Tag.HEART_BT_INT, self._state.heart_bt_int),
-            (Tag.RESET_SEQ_NUM_FLAG, b"Y" if reset else None),
-        )
-        version = encode_fields((Tag.DEFAULT_APPL_VER_ID, self._default_appl_ver_id))
-        self._writer.send(LOGON, body + extra_fields + version, now)
+        options = {
+            Tag.ENCRYPT_METHOD: b"0",
+            Tag.HEART_BT_INT: b"%d" % self._state.heart_bt_int,
+            Tag.RESET_SEQ_NUM_FLAG: b"Y" if reset else b"",
+        }
+        version = {Tag.DEFAULT_APPL_VER_ID: self._default_appl_ver_id or b""}
+        body = encode_fields(*options.items()) + extra_fields + encode_fields(*version.items())
+        if complete := self._settings.complete_logon:
+            fields = self._writer.preview_header(LOGON, now) | options | version
+            body = complete({tag: value for tag, value in fields.items() if value}) + body
+        self._writer.send(LOGON, body, now)
 
     def _consume_or_queue(self, logon: InboundMessage) -> None:
         msg_seq_num = parse_seq_num(logon.fields, Tag.MSG_SEQ_NUM)

@@ -42,6 +42,7 @@ class InboundGap:
         "_processed_digests",
         "_queue",
         "_queued_bytes",
+        "_request_messages",
         "_requested_from",
         "highest",
         "is_request_deferred",
@@ -50,7 +51,8 @@ class InboundGap:
         "requested_until",
     )
 
-    def __init__(self, capacity: int, capacity_bytes: int) -> None:
+    def __init__(self, capacity: int, capacity_bytes: int, request_messages: int = 0) -> None:
+        self._request_messages = request_messages
         self._capacity = capacity
         self._capacity_bytes = capacity_bytes
         self._queued_bytes = 0
@@ -116,6 +118,8 @@ class InboundGap:
         if self.highest < expected or self.requested_until:
             return False
         self.requested_until = min(self._queue, default=self.highest + 1) - 1
+        if self._request_messages:
+            self.requested_until = min(self.requested_until, expected + self._request_messages - 1)
         self._requested_from = self._requested_from or expected
         self.progress_at = now
         return True
@@ -123,7 +127,7 @@ class InboundGap:
     def was_requested(self, msg_seq_num: int) -> bool:
         """Whether our ResendRequests covered this MsgSeqNum.
 
-        The requests are open-ended, so they also cover messages that were already queued.
+        Open-ended requests also cover messages that were already queued.
         """
         return self._requested_from <= msg_seq_num <= self._highest_queued
 

@@ -306,7 +306,8 @@ class MessageReceiver:
             state.resends.on_resend_request_sent(state.next_out)
         gap.request_seq_num = state.next_out
         gap.progress_at = now.monotonic
-        self._writer.send(RESEND_REQUEST, encode_fields((Tag.BEGIN_SEQ_NO, state.next_in), (Tag.END_SEQ_NO, 0)), now)
+        end = gap.requested_until if self._settings.resend_request_messages else 0
+        self._writer.send(RESEND_REQUEST, encode_fields((Tag.BEGIN_SEQ_NO, state.next_in), (Tag.END_SEQ_NO, end)), now)
 
     def _skip(self, first: int, new_seq_no: int, is_gap_fill: bool) -> None:
         self._state.next_in = new_seq_no

@@ -84,6 +84,15 @@ class SessionSettings:
     """Whether every inbound message yields a MessageReceived event with its raw frame. Disables the fast path."""
     report_gaps: bool = False
     """Whether the session reports irregular sequence numbers, and passes a garbled resend instead of waiting for it."""
+    header_fields: Fields = field(default_factory=dict)
+    """Further header fields of every outbound message, such as SenderSubID(50). They replace a reject's routing."""
+    resend_request_messages: int = 0
+    """The most messages that one ResendRequest asks for. With 0, every request is open-ended."""
+    complete_logon: Callable[[Fields], bytes] | None = None
+    """Receives the header and session fields of each outbound Logon as sent, and returns encoded fields to add.
+
+    They precede the body, so they may begin with header fields. An exception propagates to the driver.
+    """
     translate: Callable[[bytes, bytes], Message] | None = None
     """Rewrites each outbound (MsgType, body) before it is framed. `drain_sent` returns the original."""
     policy: SessionPolicy = field(default_factory=_StandardPolicy)

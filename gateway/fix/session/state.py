@@ -163,7 +163,8 @@ class ProtocolState:
     def enqueue(self, msg_seq_num: int, message: InboundMessage) -> None:
         """Hold a message until the gap before it closes."""
         self.gap.enqueue(msg_seq_num, message)
-        self.report_gap(MessageQueued(self.sequence_index, msg_seq_num, message.fields.get(Tag.MSG_TYPE, b"")))
+        msg_type, text = message.fields.get(Tag.MSG_TYPE, b""), message.fields.get(Tag.TEXT, b"")
+        self.report_gap(MessageQueued(self.sequence_index, msg_seq_num, msg_type, text))
 
     def queue_resend(self, begin: int, end: int, open_ended: bool = False) -> None:
         """Ask the driver to resend an inclusive range."""
@@ -181,4 +182,5 @@ class ProtocolState:
         self.acks.request_at = now.monotonic + self.heart_bt_int * NANOSECONDS_PER_SECOND
 
     def _create_gap(self) -> InboundGap:
-        return InboundGap(self._settings.limits.gap_queue_messages, self._settings.limits.gap_queue_bytes)
+        limits = self._settings.limits
+        return InboundGap(limits.gap_queue_messages, limits.gap_queue_bytes, self._settings.resend_request_messages)

@@ -41,8 +41,25 @@ class MessageWriter:
         self._settings = settings
         self._state = state
         self._frames = FrameEncoder(
-            settings.dictionary.begin_string, settings.sender_comp_id, settings.target_comp_id, settings.time_decimals
+            settings.dictionary.begin_string,
+            settings.sender_comp_id,
+            settings.target_comp_id,
+            settings.time_decimals,
+            encode_fields(*settings.header_fields.items()),
         )
+
+    def preview_header(self, msg_type: bytes, now: Instant) -> Fields:
+        """Return the header, without BodyLength, that the next message gets if it is sent at `now`."""
+        settings = self._settings
+        return {
+            Tag.BEGIN_STRING: settings.dictionary.begin_string,
+            Tag.MSG_TYPE: msg_type,
+            Tag.SENDER_COMP_ID: settings.sender_comp_id,
+            Tag.TARGET_COMP_ID: settings.target_comp_id,
+            **settings.header_fields,
+            Tag.MSG_SEQ_NUM: b"%d" % self._state.next_out,
+            Tag.SENDING_TIME: self._frames.format_time(now.wall),
+        }
 
     def send_applications(self, entry: SentEntry, messages: Sequence[Message], now: Instant) -> None:
         """Number application messages, and encode them if the session is established."""
@@ -97,14 +114,14 @@ class MessageWriter:
             (Tag.REF_MSG_TYPE, msg_type if len(msg_type) <= _REF_MSG_TYPE_BYTES else None),
             (Tag.SESSION_REJECT_REASON, code.reason if is_defined else None),
         )
-        self.send(REJECT, encode_reply_routing(fields) + body, now, reason)
+        self.send(REJECT, self._encode_routing(fields) + body, now, reason)
         return MessageRejected(msg_seq_num, msg_type, code.reason, tag or None, reason.text, fields)
 
     def send_unsupported_type(self, msg_seq_num: int, fields: Fields, now: Instant) -> None:
         """Send a BusinessMessageReject(j) for a valid MsgType that the session does not accept."""
         code = SessionRejectReason.UNSUPPORTED_MESSAGE_TYPE
         body = encode_business_reject(msg_seq_num, fields, code.reason)
-        self.send(BUSINESS_MESSAGE_REJECT, encode_reply_routing(fields) + body, now, code.format())
+        self.send(BUSINESS_MESSAGE_REJECT, self._encode_routing(fields) + body, now, code.format())
 
     def resend(self, msg_seq_num: int, sending_time: int, msg_type: bytes, body: bytes, now: Instant) -> None:
         """Resend a message of the current range, and gap-fill the sequence numbers before it."""
@@ -115,6 +132,9 @@ class MessageWriter:
     def end_resend(self, now: Instant) -> None:
         """Gap-fill the remainder of the current range."""
         self._write_gap_fill(self._state.resends.finish(), now)
+
+    def _encode_routing(self, fields: Fields) -> bytes:
+        return b"" if self._settings.header_fields else encode_reply_routing(fields)  # a tag may not repeat
 
     def _write_gap_fill(self, gap_fill: GapFill | None, now: Instant) -> None:
         if gap_fill is not None:

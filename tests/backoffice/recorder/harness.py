@@ -1,6 +1,7 @@
 """Drives a Recording through a real FIX session, without I/O."""
 
 from backoffice.recorder.batch import Batch, SourceState
+from backoffice.recorder.logon import LogonBuilder
 from backoffice.recorder.recorder import build_settings
 from backoffice.recorder.recording import Recording
 from gateway.fix.codec.fields import timestamp_text
@@ -21,12 +22,16 @@ class Harness:
         self.state, self.stored, self.now = SourceState(), Batch(), NOW
         self.requests: list[str] = []
 
-    def connect(self) -> None:
+    def connect(self, restart: bool = True) -> None:
         witnessed = {it.first_seq_num for it in self.stored.witnesses if it.epoch == self.state.epoch}
         started_at = self.stored.epochs[-1].started_at if self.stored.epochs else 0
-        self._recording = Recording(self._config, b"demo", self.state, started_at, witnessed)
-        self._session = Session(build_settings(self._config.source), self._recording.prepare_logon(self.now))
-        self._session.start(Instant(self.now, self.now), 30)
+        logon = LogonBuilder(self._config)
+        if restart:
+            self._recording = Recording(self._config, logon, self.state, started_at, witnessed)
+        else:
+            self._recording.on_disconnected("")
+        self._session = Session(build_settings(self._config, logon), self._recording.prepare_logon(self.now))
+        self._session.start(Instant(self.now, self.now), 30, reset=self._config.profile.resets_at_logon)
         self.receive(b"")
 
     def log_on(self, number: int | None = None, body: str = "") -> "Harness":
@@ -47,11 +52,23 @@ class Harness:
     def receive(self, data: bytes) -> None:
         now = Instant(self.now, self.now)
         events = self._session.receive(data, now) + self._session.accept_logon(now)
-        if request := self._recording.on_events(events, self._session.numbers, self.now):
-            self.requests.append(request.decode().replace("\x01", "|"))
+        self._recording.on_events(events, self._session.numbers, self.now)
+        self._recording.send_requests(self._send_request, self.now)
         self.state, batch = self._recording.take_batch(self.now)
         for name, rows in vars(batch).items():
             getattr(self.stored, name).extend(rows)
+
+    def _send_request(self, msg_type: bytes, body: bytes) -> int:
+        self.requests.append(body.decode().replace("\x01", "|"))
+        return self._session.send_stored(msg_type, body, Instant(self.now, self.now))
+
+    def log_out(self) -> None:
+        self._recording.on_logout_requested()
+        self._session.logout(None, Instant(self.now, self.now))
+
+    def answer(self, msg_type: str, body: str = "", request: int = -1) -> None:
+        """Send a message with the ID of a request."""
+        self.send(msg_type, f"{self.requests[request].partition('|')[0]}|{body}")
 
     @property
     def holes(self) -> list[tuple]:

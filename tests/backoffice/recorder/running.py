@@ -14,10 +14,12 @@ from tests.backoffice.rig import make_config
 
 @asynccontextmanager
 async def recording(
-    database: Database, address: str, profile: str = "generic", **source: object
+    database: Database, address: str, profile: str | dict = "generic", limit_s: float = 10, **source: object
 ) -> AsyncIterator[asyncio.Task]:
     """Record until the block ends. Cancelling the task drops the connection like a kill."""
-    config, stop = make_config(source={"connect": address, **source}, profile={"name": profile}), asyncio.Event()
+    keys = {"name": profile} if isinstance(profile, str) else {"name": "generic", **profile}
+    config = make_config(source={"connect": address, **source}, profile=keys, monitoring={"staleness_limit_s": limit_s})
+    stop = asyncio.Event()
     with database.lock("recorder") as lock:
         task = asyncio.create_task(run_recorder(config, lock, stop))
         try:

@@ -32,9 +32,6 @@ class Ordinal(Harness):
     def skip_one(self) -> None:
         self.gap_fill(self.state.next_in + 1)
 
-    def answer(self, msg_type: str, body: str = "", request: int = -1) -> None:
-        self.send(msg_type, f"{self.requests[request].partition('|')[0]}|{body}")
-
     @property
     def outcome(self) -> tuple[list[str], list[str]]:
         return [it.kind for it in self.stored.holes], [it.kind for it in self.stored.resolutions]

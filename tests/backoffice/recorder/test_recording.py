@@ -121,14 +121,13 @@ def test_message_that_stays_garbled_is_recorded_and_marked() -> None:
     assert [row.msg_seq_num for row in venue.stored.rows] == [1, 2, 3, 4]
 
 
-def test_only_reports_on_this_connection_make_the_source_current() -> None:
+def test_only_reports_make_the_source_current() -> None:
     venue = Harness().log_on()
     venue.send("8")
     venue.now += SECOND
     venue.send("0")
     venue.send("B", "148=hello|")
     assert (venue.state.current_at, venue.state.in_sync_at) == (NOW, NOW + SECOND)
-    assert venue.log_on().state.current_at is None
 
 
 def test_loss_announcement_is_a_hole_without_feed_heartbeats() -> None:
