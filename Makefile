@@ -61,8 +61,8 @@ test-newest:
 test-subset: $(INSTALLED_TEST) bytecode
 	$(BIN)/pytest -m "not long and not soak" --numprocesses 2 --dist loadgroup \
 		tests/gateway/transport tests/exchange/streams/local/test_sequencer.py tests/exchange/hosting/test_status_client.py \
-		tests/operations/ledger/api/test_connections.py tests/operations/console/test_operator_routes.py \
-		tests/operations/fix_tools/test_certify.py tests/backoffice/test_service.py
+		tests/gateway/ledger_api/test_connections.py tests/ordinal/monitor/console/test_operator_routes.py \
+		tests/ordinal/fix_tools/test_certify.py tests/ordinal/dropcopy/test_service.py
 
 # Faults on a venue of three nodes in network namespaces, which need root. Part of test-long. FAULTS=9 sets the number.
 test-jetstream: $(INSTALLED_TEST) network-tools bytecode
@@ -78,7 +78,7 @@ golden: $(INSTALLED_TEST)
 
 # Compare the matcher with the reference implementation: make oracle STEPS=1000000 SEED=100
 oracle: $(INSTALLED_TEST)
-	ORACLE_STEPS=$(or $(STEPS),100000) ORACLE_SEED=$(or $(SEED),0) $(BIN)/pytest -q tests/exchange/symbol_partition/matching/test_matcher_against_oracle.py
+	ORACLE_STEPS=$(or $(STEPS),100000) ORACLE_SEED=$(or $(SEED),0) $(BIN)/pytest -q tests/exchange/matching/test_matcher_against_oracle.py
 
 # Run the venue in the deterministic simulator, with fault injection: make simulate SEEDS=2000 SEED_START=0
 simulate: $(INSTALLED_TEST)
@@ -99,7 +99,7 @@ vendor:
 	mkdir -p build/vendor && cp package.json build/vendor/
 	cd build/vendor && npm install --ignore-scripts --no-package-lock --no-audit --no-fund
 	cp $(addprefix build/vendor/node_modules/uplot/,LICENSE dist/uPlot.iife.min.js dist/uPlot.min.css) \
-		operations/console/static/vendor/uplot/
+		ordinal/monitor/console/static/vendor/uplot/
 
 # Precompile, so that a dozen processes starting together do not each compile the same modules.
 bytecode: | $(BIN)/pip

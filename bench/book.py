@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 from rich.table import Table
 
 from bench.tables import table
-from exchange.records.trading.order_entry import OrderAttributes
-from exchange.symbol_partition.book.order_book import Book, Order
+from ordinal.exchange.matching.book.order_book import Book, Order
+from ordinal.exchange.records.trading.order_entry import OrderAttributes
 
 EVENTS = 500_000
 ADD_SHARE, CANCEL_SHARE = 0.6, 0.3

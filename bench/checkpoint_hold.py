@@ -13,10 +13,11 @@ from multiprocessing import get_context
 
 import uvloop
 
-from exchange.decoding.checkpoints.forked_encoding import encode_in_child
-from exchange.records.codec import encode
-from exchange.records.trading import reference_data
-from exchange.records.trading.order_entry import (
+from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading import reference_data
+from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     NewOrder,
     OrderAttributes,
@@ -25,7 +26,6 @@ from exchange.records.trading.order_entry import (
     TimeInForce,
     order_stream,
 )
-from exchange.symbol_partition.matching.matcher import Matcher
 
 RESTING, CANCELED = 100_000, 50_000
 PARTICIPANTS = ("ACME", "BOLT", "CRUX", "DUNE")

@@ -12,11 +12,11 @@ from bench import report_encoders
 from bench.fix_text import VENUE, frame, new_order_body
 from bench.tables import table
 from bench.timing import microseconds_per_call
-from gateway.fix.codec.fields import FieldViolation
-from gateway.fix.codec.framing import Framing
-from gateway.fix.codec.layouts import Layout, Layouts
-from gateway.fix.codec.parser import split_fields
-from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from ordinal.gateway.fix.codec.fields import FieldViolation
+from ordinal.gateway.fix.codec.framing import Framing
+from ordinal.gateway.fix.codec.layouts import Layout, Layouts
+from ordinal.gateway.fix.codec.parser import split_fields
+from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 
 ORDER_BYTES = 171
 MESSAGE_BYTES_LIMIT = 4096

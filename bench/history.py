@@ -16,7 +16,7 @@ from bench.recovery import kill_under_load, restart_seconds
 from bench.tables import table
 from bench.venue_config import COMP_IDS, WINDOW
 from bench.venue_process import VenueProcess, running_venue
-from exchange.decoding.limits import CheckpointLimits
+from ordinal.exchange.decoding.limits import CheckpointLimits
 
 HISTORY_SIZES = (200_000, 2_000_000)
 BATCH_ORDERS, LAST_ORDERS = 100_000, 5_000

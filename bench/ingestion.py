@@ -20,12 +20,6 @@ from typing import Any, NamedTuple
 from rich.table import Table
 from sqlalchemy import func, select
 
-from backoffice.config.loader import load_config
-from backoffice.consumers.loop import PAGE_ROWS
-from backoffice.database.bulk import insert_rows
-from backoffice.database.log import LogRow
-from backoffice.database.schema import consumer_watermarks, dropcopy_log, fill_journal, net_positions
-from backoffice.database.store import Database
 from bench.fix_text import VENUE, frame, utc_timestamp
 from bench.ingestion_queries import measure_queries
 from bench.latency.options import Options
@@ -33,7 +27,13 @@ from bench.latency.targets import check_out
 from bench.postgres import PostgresServer
 from bench.tables import table
 from bench.venue_process import ordinal_command
-from gateway.fix.codec.fields import timestamp_text
+from ordinal.dropcopy.config.loader import load_config
+from ordinal.dropcopy.consumers.loop import PAGE_ROWS
+from ordinal.dropcopy.database.bulk import insert_rows
+from ordinal.dropcopy.database.log import LogRow
+from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, fill_journal, net_positions
+from ordinal.dropcopy.database.store import Database
+from ordinal.gateway.fix.codec.fields import timestamp_text
 
 MESSAGES = 570_000
 HISTORY_ROWS = (10_000, 5_000_000)

@@ -28,9 +28,9 @@ from bench.subscribers import DEPTH, Books, RoundReport
 from bench.tables import as_range, spread, table
 from bench.venue_config import WARM_UP_ORDERS, WINDOW
 from bench.venue_process import VenueError, VenueProcess, running_venue
-from exchange.hosting.history import open_local_history
-from operations.config.loader import load_venue
-from operations.inspection.book import view_book
+from ordinal.config.loader import load_venue
+from ordinal.exchange.hosting.history import open_local_history
+from ordinal.history.book import view_book
 
 RATE = 2_000
 SUBSCRIBERS = 200

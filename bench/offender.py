@@ -17,7 +17,7 @@ import uvloop
 
 from bench.fix_text import frame, logon, utc_timestamp
 from bench.venue_config import DROP_COPY_OFFSET, MARKET_DATA_OFFSET, ORDER_ENTRY_OFFSET
-from exchange.symbol_partition.limits import MatcherLimits
+from ordinal.exchange.matching.limits import MatcherLimits
 
 PARTICIPANT, SESSIONS = "P001", 4
 SYMBOLS = {"YANK": "sym-1", "ZULU": "sym-2"}

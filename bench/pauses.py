@@ -14,10 +14,10 @@ from bench.order_program import BUY, DAY, IMMEDIATE_OR_CANCEL
 from bench.tables import table
 from bench.venue_config import CONFIG
 from bench.venue_process import VenueProcess, running_venue
-from exchange.records.codec import encode
-from exchange.records.trading import reference_data
-from operations.admin.operator_peer import operator_peer
-from operations.config.loader import load_venue
+from ordinal.admin.operator_peer import operator_peer
+from ordinal.config.loader import load_venue
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading import reference_data
 
 RESTING = 100_000
 PRICES = 1_000

@@ -20,7 +20,7 @@ from bench.report_check import RunReports
 from bench.tables import table
 from bench.venue_config import COMP_IDS, WINDOW
 from bench.venue_process import VenueError, VenueProcess, running_venue
-from exchange.hosting.process_config import CLOCK
+from ordinal.exchange.hosting.process_config import CLOCK
 
 RATE = 2_000.0
 SPACING_S = 3.0

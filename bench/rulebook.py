@@ -20,9 +20,10 @@ from bench.book import MIDDLE, book_program
 from bench.latency.options import Options
 from bench.latency.targets import ROOT, check_out
 from bench.tables import table
-from exchange.records.codec import Payload, encode
-from exchange.records.trading import operator_commands, reference_data
-from exchange.records.trading.order_entry import (
+from ordinal.exchange.matching.limits import MatcherLimits
+from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.trading import operator_commands, reference_data
+from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     NewOrder,
     OrderAttributes,
@@ -32,8 +33,7 @@ from exchange.records.trading.order_entry import (
     TimeInForce,
     order_stream,
 )
-from exchange.records.trading.trade_tape import TradingPhase
-from exchange.symbol_partition.limits import MatcherLimits
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
 
 REQUESTS = AUCTION_ORDERS = 100_000
 STOP_COUNTS = (10, 100_000)

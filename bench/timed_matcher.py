@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgpack
 
-from exchange.symbol_partition.matching.matcher import Matcher
+from ordinal.exchange.matching.matcher import Matcher
 
 
 def main(file: Path) -> None:

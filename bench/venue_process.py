@@ -26,8 +26,8 @@ from bench.venue_config import (
     ORDER_ENTRY_OFFSET,
     PORT_OFFSETS,
 )
-from exchange.telemetry.status import ChildStatus, NodeStatus, StatusDocument
-from exchange.telemetry.status_socket import fetch_status, read_status
+from ordinal.exchange.telemetry.status import ChildStatus, NodeStatus, StatusDocument
+from ordinal.exchange.telemetry.status_socket import fetch_status, read_status
 
 OPEN_DEADLINE_S = 60.0
 STOP_DEADLINE_S = 30.0

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from exchange.operating_system import alias_directory
+from ordinal.exchange.operating_system import alias_directory
 
 _MAX_ADDRESS_BYTES = 103
 

@@ -2,7 +2,7 @@
 
 import time
 
-from gateway.fix.instant import Instant
+from ordinal.gateway.fix.instant import Instant
 
 
 def instant() -> Instant:

@@ -6,12 +6,12 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
-from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.session.events import Event
-from gateway.fix.session.memory_store import STORED_MESSAGES, MemoryStore
-from gateway.fix.session.session import Session
-from gateway.fix.session.settings import SessionSettings
-from gateway.fix.session.state import SequenceState
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from ordinal.gateway.fix.session.events import Event
+from ordinal.gateway.fix.session.memory_store import STORED_MESSAGES, MemoryStore
+from ordinal.gateway.fix.session.session import Session
+from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.state import SequenceState
 
 _CONNECT_TIMEOUT_S = 30
 _READ_BYTES = 262_144

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from gateway.fix.limits import Limits
+from ordinal.gateway.fix.limits import Limits
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,12 +3,12 @@
 import asyncio
 from collections.abc import Callable, Mapping
 
-from exchange.records.platform import venue_time
-from exchange.records.platform.epochs import RecordsLost
-from exchange.records.positions import End, Position, StreamEnd
-from exchange.records.trading import operator_commands, reference_data
-from exchange.records.trading.listings import Listings
-from exchange.records.trading.reference_data import (
+from ordinal.exchange.records.platform import venue_time
+from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.records.positions import End, Position, StreamEnd
+from ordinal.exchange.records.trading import operator_commands, reference_data
+from ordinal.exchange.records.trading.listings import Listings
+from ordinal.exchange.records.trading.reference_data import (
     CalendarRecord,
     DropCopyScopeSet,
     LimitSet,
@@ -17,16 +17,16 @@ from exchange.records.trading.reference_data import (
     ResetScheduleSet,
     decode_reference_data,
 )
-from exchange.streams.api import ReadGapError, ReadRun, StreamClient
-from exchange.streams.levels import SETTLED
-from exchange.symbol_partition.drop_copy_scope import Scope
-from exchange.symbol_partition.session_directory import SessionDirectory
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
-from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.messages.trade_dates import TradeDates
-from gateway.sessions.journal import SCHEDULE, Resets
-from gateway.sessions.reset_schedule import ScheduledResets
+from ordinal.exchange.reference.drop_copy_scope import Scope
+from ordinal.exchange.reference.session_directory import SessionDirectory
+from ordinal.exchange.streams.api import ReadGapError, ReadRun, StreamClient
+from ordinal.exchange.streams.levels import SETTLED
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from ordinal.gateway.messages.trade_dates import TradeDates
+from ordinal.gateway.sessions.journal import SCHEDULE, Resets
+from ordinal.gateway.sessions.reset_schedule import ScheduledResets
 
 OnSession = Callable[[str], None]
 """A callback that receives a session name."""

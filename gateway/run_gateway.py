@@ -1,4 +1,4 @@
-"""The gateway process: `python -m gateway.run_gateway CONFIG.json`."""
+"""The gateway process: `python -m ordinal.gateway.run_gateway CONFIG.json`."""
 
 import asyncio
 from collections import Counter
@@ -7,8 +7,8 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
-from exchange.hosting.cpu_wake_ups import keep_awake_while_busy
-from exchange.hosting.process import (
+from ordinal.exchange.hosting.cpu_wake_ups import keep_awake_while_busy
+from ordinal.exchange.hosting.process import (
     Stop,
     add_partitions,
     freeze_memory,
@@ -17,42 +17,42 @@ from exchange.hosting.process import (
     serve,
     stream_clients,
 )
-from exchange.hosting.process_config import GatewayEntry, ProcessConfig, SessionEntry
-from exchange.market_data.feed import MarketDataFeed
-from exchange.market_data.limits import MarketDataLimits
-from exchange.records.partitions import SESSION
-from exchange.records.platform.epochs import RecordsLost
-from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
-from exchange.records.trading.reference_data import SessionAdded, SessionConfigured
-from exchange.streams.tls import server_context
-from exchange.symbol_partition.limits import MatcherLimits
-from exchange.telemetry.log import logger
-from exchange.telemetry.status import GatewayCounters, GatewayStatus, SessionStatus
-from gateway.clock import instant
-from gateway.drop_copy.application import DropCopyApplication
-from gateway.drop_copy.scope_history import ScopeHistory
-from gateway.echo.application import EchoApplication
-from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.limits import GatewayLimits
-from gateway.market_data.application import MarketDataApplication
-from gateway.message_log.limits import MessageLogLimits
-from gateway.message_log.writer import MessageLog
-from gateway.messages.trade_dates import TradeDates
-from gateway.operator_reader import OperatorReader, wait_for_reference_data
-from gateway.order_entry.application import OrderEntryApplication
-from gateway.order_entry.converter import RequestConverter
-from gateway.order_entry.stall_gate import STALL_CHECK_MS
-from gateway.ports.application import Application
-from gateway.ports.port import FixPort
-from gateway.ports.registry import SessionRegistry
-from gateway.reports.dispatcher import ReportDispatcher
-from gateway.reports.levels import Levels
-from gateway.reports.stall_detector import StallDetector
-from gateway.sessions.acquirer import SessionAcquirer
-from gateway.sessions.context import SessionContext
-from gateway.sessions.credentials import LogonLimits
-from gateway.sessions.journal import LOSS, Resets
-from gateway.sessions.passwords import Passwords, first_password
+from ordinal.exchange.hosting.process_config import GatewayEntry, ProcessConfig, SessionEntry
+from ordinal.exchange.market_data.feed import MarketDataFeed
+from ordinal.exchange.market_data.limits import MarketDataLimits
+from ordinal.exchange.matching.limits import MatcherLimits
+from ordinal.exchange.records.partitions import SESSION
+from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
+from ordinal.exchange.records.trading.reference_data import SessionAdded, SessionConfigured
+from ordinal.exchange.streams.tls import server_context
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import GatewayCounters, GatewayStatus, SessionStatus
+from ordinal.gateway.clock import instant
+from ordinal.gateway.drop_copy.application import DropCopyApplication
+from ordinal.gateway.drop_copy.scope_history import ScopeHistory
+from ordinal.gateway.echo.application import EchoApplication
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.market_data.application import MarketDataApplication
+from ordinal.gateway.message_log.limits import MessageLogLimits
+from ordinal.gateway.message_log.writer import MessageLog
+from ordinal.gateway.messages.trade_dates import TradeDates
+from ordinal.gateway.operator_reader import OperatorReader, wait_for_reference_data
+from ordinal.gateway.order_entry.application import OrderEntryApplication
+from ordinal.gateway.order_entry.converter import RequestConverter
+from ordinal.gateway.order_entry.stall_gate import STALL_CHECK_MS
+from ordinal.gateway.sessions.acquirer import SessionAcquirer
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.credentials import LogonLimits
+from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
+from ordinal.gateway.sessions.delivery.levels import Levels
+from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
+from ordinal.gateway.sessions.journal import LOSS, Resets
+from ordinal.gateway.sessions.passwords import Passwords, first_password
+from ordinal.gateway.sessions.ports.application import Application
+from ordinal.gateway.sessions.ports.port import FixPort
+from ordinal.gateway.sessions.ports.registry import SessionRegistry
 
 _FIRST_HEARTBEAT_POLL_S = 0.01
 log = logger()

@@ -9,11 +9,11 @@ from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 
-from exchange.streams.address import JetStreamAddress
-from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.log_config import build_log_config
-from exchange.streams.jetstream.log_reader import LogReader
-from operations.supervisor.nats_server import find_server
+from ordinal.exchange.streams.address import JetStreamAddress
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.log_config import build_log_config
+from ordinal.exchange.streams.jetstream.log_reader import LogReader
+from ordinal.supervisor.nats_server import find_server
 
 PASSWORD = "secret"
 ADMIN = "admin"

@@ -5,14 +5,14 @@ from typing import Any
 from msgspec import structs
 from msgspec.structs import replace
 
-from exchange.records.trading.order_entry import (
+from ordinal.exchange.records.trading.order_entry import (
     NewOrder,
     NewOrderInUnits,
     OrderAttributes,
     ReplaceOrder,
     ReplaceOrderInUnits,
 )
-from exchange.records.trading.reference_data import Units
+from ordinal.exchange.records.trading.reference_data import Units
 
 
 def new_order(sequence_index: int, msg_seq_num: int, cl_ord_id: str, *attributes: Any) -> NewOrder:

@@ -9,7 +9,7 @@ from typing import Any
 from bench.cluster.process import GATEWAY_OFFSETS, ClusterLayout, ClusterProcess, running_cluster
 from bench.load_client import LoadClient, LoadError
 from bench.order_program import BUY, DAY, MIDDLE_TICKS, SYMBOLS, OrderProgram
-from exchange.symbol_partition.limits import MatcherLimits
+from ordinal.exchange.matching.limits import MatcherLimits
 
 SERVER, NODE = "leader", "node"
 KILLS = (SERVER, NODE, SERVER, SERVER, NODE, SERVER)

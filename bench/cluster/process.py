@@ -8,8 +8,8 @@ from pathlib import Path
 from bench.loopback_ports import HOST, free_port_base
 from bench.network_config import PORT_BASE, VenueLayout
 from bench.venue_process import OPEN_DEADLINE_S, POLL_S, VenueError, VenueProcess, ordinal_command, start_supervisor
-from exchange.telemetry.status import ReplicationStatus
-from exchange.telemetry.status_socket import fetch_status
+from ordinal.exchange.telemetry.status import ReplicationStatus
+from ordinal.exchange.telemetry.status_socket import fetch_status
 
 NODES = ("n1", "n2", "n3")
 GATEWAY_OFFSETS = {"n1": 1, "n2": 11}

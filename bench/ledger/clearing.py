@@ -22,13 +22,13 @@ from bench.process_usage import cpu_of
 from bench.tables import as_range, spread, table
 from bench.venue_config import COMP_IDS, CONFIG, WARM_UP_ORDERS, WINDOW, extend_config, read_clearing_section
 from bench.venue_process import VenueError, VenueProcess, running_venue
-from exchange.hosting.history import open_local_history
-from exchange.records.clearing.statuses import Status
-from exchange.records.clearing.streams import TRANSACTIONS
-from exchange.records.clearing.trades import TradeExecuted
-from exchange.records.clearing.transactions import decode_transaction
-from exchange.records.partitions import CLEARING
-from exchange.records.positions import StreamPosition
+from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.streams import TRANSACTIONS
+from ordinal.exchange.records.ledger.trades import TradeExecuted
+from ordinal.exchange.records.ledger.transactions import decode_transaction
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.positions import StreamPosition
 
 RATE = 1_000
 ROUNDS, ROUND_ORDERS = 50, 1_000

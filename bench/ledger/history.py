@@ -22,8 +22,8 @@ from bench.process_usage import resident_mib
 from bench.recovery import restart_seconds
 from bench.tables import table
 from bench.venue_process import VenueError
-from exchange.decoding.limits import CheckpointLimits
-from operations.ledger.api.operations import OpenAccount
+from ordinal.exchange.decoding.limits import CheckpointLimits
+from ordinal.gateway.ledger_schemas.operations import OpenAccount
 
 HISTORY_SIZES = (500_000, 5_000_000)
 SETTINGS = "[limits]\ndeduplication_window = 100000\n"

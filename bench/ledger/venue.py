@@ -10,13 +10,20 @@ from tempfile import TemporaryDirectory
 from bench.ledger.workload import ASSET, BATCH, OPENING_CENTS, Payment
 from bench.venue_config import SHIPPED_CONFIGS, extend_config
 from bench.venue_process import VenueProcess, running_venue
-from exchange.clearing.service.limits import LedgerServiceLimits
-from exchange.clearing.service.queries import open_stored_queries
-from exchange.hosting.history import open_local_history
-from exchange.records.clearing.streams import TRANSACTOR
-from exchange.telemetry.status import DecoderStatus
-from operations.ledger.api.operations import CallFunction, Deposit, OpenAccount, RegisterFunction, Submission, Transfer
-from operations.ledger.client import LedgerClient, connect
+from ordinal.client.ledger import LedgerClient, connect
+from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
+from ordinal.exchange.ledger.service.queries import open_stored_queries
+from ordinal.exchange.records.ledger.streams import TRANSACTOR
+from ordinal.exchange.telemetry.status import DecoderStatus
+from ordinal.gateway.ledger_schemas.operations import (
+    CallFunction,
+    Deposit,
+    OpenAccount,
+    RegisterFunction,
+    Submission,
+    Transfer,
+)
 
 REPLICAS = ("clearing-a", "clearing-b")
 DEADLINE_S, POLL_S = 60.0, 0.005

@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from exchange.records.platform.checkpoints import Checkpoint
-from exchange.records.positions import End, Nanoseconds, Position
-from exchange.records.record import Destination
+from ordinal.exchange.records.platform.checkpoints import Checkpoint
+from ordinal.exchange.records.positions import End, Nanoseconds, Position
+from ordinal.exchange.records.record import Destination
 
 _SECOND_NS = 1_000_000_000
 

@@ -3,16 +3,16 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from exchange.records.partitions import COMMAND
-from exchange.records.platform.decoder_commands import (
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.platform.decoder_commands import (
     STREAM,
     Decision,
     DecoderSuspended,
     PositionQuarantined,
     decode_decision,
 )
-from exchange.records.positions import End
-from exchange.streams.api import History
+from ordinal.exchange.records.positions import End
+from ordinal.exchange.streams.api import History
 
 
 class VersionRange(NamedTuple):

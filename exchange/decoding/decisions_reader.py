@@ -3,10 +3,10 @@
 import asyncio
 from collections.abc import Callable
 
-from exchange.records.partitions import COMMAND
-from exchange.records.platform.decoder_commands import STREAM, Decision, decode_decision
-from exchange.records.positions import End, Position, StreamEnd
-from exchange.streams.api import ReadRun, StreamClient
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.platform.decoder_commands import STREAM, Decision, decode_decision
+from ordinal.exchange.records.positions import End, Position, StreamEnd
+from ordinal.exchange.streams.api import ReadRun, StreamClient
 
 
 class DecisionsReader:

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Mapping
 from typing import Protocol
 
-from exchange.decoding.snapshot import Part
-from exchange.records.record import Outputs
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.records.record import Outputs
 
 
 class Decoder(Protocol):

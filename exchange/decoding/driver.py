@@ -3,21 +3,21 @@
 import time
 from collections.abc import Callable, Mapping
 
-from exchange.decoding.checkpoints.checkpointer import Checkpointer, Encode, ResumePoint
-from exchange.decoding.checkpoints.forked_encoding import encode_in_child
-from exchange.decoding.checkpoints.stored_snapshot import decompress_parts
-from exchange.decoding.cut import CutSchedule
-from exchange.decoding.decisions import NO_DECISIONS, Decisions
-from exchange.decoding.decoder import Decoder
-from exchange.decoding.limits import CheckpointLimits
-from exchange.decoding.quarantine import under_quarantine
-from exchange.decoding.runner import DecoderCrashedError, Runner
-from exchange.records.platform.decoder_commands import Decision, PositionQuarantined
-from exchange.records.positions import End, Position, StreamEnd, StreamPosition
-from exchange.streams.api import Publication, ReadRun, StreamClient
-from exchange.streams.limits import StreamLimits
-from exchange.telemetry.log import logger
-from exchange.telemetry.status import DecoderStatus
+from ordinal.exchange.decoding.checkpoints.checkpointer import Checkpointer, Encode, ResumePoint
+from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress_parts
+from ordinal.exchange.decoding.cut import CutSchedule
+from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.decoding.limits import CheckpointLimits
+from ordinal.exchange.decoding.quarantine import under_quarantine
+from ordinal.exchange.decoding.runner import DecoderCrashedError, Runner
+from ordinal.exchange.records.platform.decoder_commands import Decision, PositionQuarantined
+from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
+from ordinal.exchange.streams.api import Publication, ReadRun, StreamClient
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import DecoderStatus
 
 log = logger()
 

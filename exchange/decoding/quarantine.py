@@ -6,9 +6,9 @@ sequencer. Otherwise they would derive different output from the record.
 
 from collections.abc import Collection, Iterator, Mapping
 
-from exchange.decoding.decoder import Decoder
-from exchange.decoding.snapshot import Part
-from exchange.records.record import Outputs
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.records.record import Outputs
 
 
 def under_quarantine(decoder: Decoder, positions: Collection[int]) -> Decoder:

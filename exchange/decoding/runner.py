@@ -8,12 +8,12 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from exchange.decoding.cut import Cut
-from exchange.decoding.decoder import Decoder
-from exchange.records.positions import End, Position, StreamPosition
-from exchange.records.record import Destination
-from exchange.streams.api import ReadRun
-from exchange.telemetry.reasons import kind_and_reason
+from ordinal.exchange.decoding.cut import Cut
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.records.positions import End, Position, StreamPosition
+from ordinal.exchange.records.record import Destination
+from ordinal.exchange.streams.api import ReadRun
+from ordinal.exchange.telemetry.reasons import kind_and_reason
 
 _NO_DESTINATION: Destination = ("", "")
 

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from fnmatch import fnmatchcase
 
-from exchange.decoding.decoder import Decoder
-from exchange.records.partitions import PartitionKind
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.records.partitions import PartitionKind
 
 ANY_SOURCE = "*"
 """Stands for every input partition of a decoder."""

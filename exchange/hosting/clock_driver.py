@@ -3,10 +3,10 @@
 import asyncio
 import time
 
-from exchange.records.trading.clock import STREAM, TICK_PAYLOAD
-from exchange.streams.api import StreamClient
-from exchange.symbol_partition.clock_pair import Clock
-from exchange.telemetry.status import DecoderStatus
+from ordinal.exchange.hosting.clock_pair import Clock
+from ordinal.exchange.records.trading.clock import STREAM, TICK_PAYLOAD
+from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.telemetry.status import DecoderStatus
 
 _MILLISECOND = 1_000_000
 _TIMER_ERROR_NS = 2 * _MILLISECOND

@@ -10,8 +10,8 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
 
 DEVICE = Path("/dev/cpu_dma_latency")
 _ZERO_LATENCY = bytes(4)

@@ -5,54 +5,54 @@ Each factory imports its decoder, so that a process loads only the decoders that
 
 from collections.abc import Mapping
 
-from exchange.decoding.decoder import Decoder
-from exchange.decoding.spec import DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
-from exchange.records.clearing.credit import BUDGETS, CREDIT, RISK
-from exchange.records.clearing.streams import TRANSACTIONS, TRANSACTOR, trades_stream
-from exchange.records.partitions import PartitionKind
-from exchange.records.platform.projection import projected_user_stream, projection_stream
-from exchange.records.trading import heartbeat, market_data, trade_tape
-from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry, kind_of_projection
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.decoding.spec import DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
+from ordinal.exchange.partitioners.projection_entry import SCOPE, ProjectionEntry, kind_of_projection
+from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
+from ordinal.exchange.records.ledger.streams import TRANSACTIONS, TRANSACTOR, trades_stream
+from ordinal.exchange.records.partitions import PartitionKind
+from ordinal.exchange.records.platform.projection import projected_user_stream, projection_stream
+from ordinal.exchange.records.trading import heartbeat, market_data, trade_tape
 
 
 def _create_matcher(partition: str) -> Decoder:
-    from exchange.symbol_partition.matching.matcher import Matcher
+    from ordinal.exchange.matching.matcher import Matcher
 
     return Matcher(partition)
 
 
 def _create_user_partitioner(partition: str) -> Decoder:
-    from exchange.symbol_partition.user_partitioner import UserPartitioner
+    from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 
     return UserPartitioner(partition)
 
 
 def _create_transactor(partition: str) -> Decoder:
-    from exchange.clearing.transactor.transactor import Transactor
+    from ordinal.exchange.ledger.transactor.transactor import Transactor
 
     return Transactor(partition)
 
 
 def _create_clearing_partitioner(partition: str) -> Decoder:
-    from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
+    from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
 
     return ClearingPartitioner(partition)
 
 
 def _create_risk_decoder(partition: str) -> Decoder:
-    from exchange.clearing.risk.decoder import RiskDecoder
+    from ordinal.exchange.ledger.risk.decoder import RiskDecoder
 
     return RiskDecoder(partition)
 
 
 def _create_market_data_decoder(partition: str) -> Decoder:
-    from exchange.market_data.decoder import MarketDataDecoder
+    from ordinal.exchange.market_data.decoder import MarketDataDecoder
 
     return MarketDataDecoder(partition)
 
 
 def _create_projection(name: str, entry: ProjectionEntry) -> Decoder:
-    from exchange.symbol_partition.projection import make_projection
+    from ordinal.exchange.partitioners.projection import make_projection
 
     return make_projection(name, entry)
 

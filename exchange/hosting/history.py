@@ -2,17 +2,17 @@
 
 from pathlib import Path
 
-from exchange.hosting.local_storage import find_log_directories
-from exchange.hosting.process_config import ProcessConfig
-from exchange.streams.api import History
-from exchange.streams.local.history import LocalHistory
+from ordinal.exchange.hosting.local_storage import find_log_directories
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.streams.api import History
+from ordinal.exchange.streams.local.history import LocalHistory
 
 
 def open_history(config: ProcessConfig) -> History:
     """Open the history of a running or stopped venue. Raises LogNotFoundError, another LogError, or OSError."""
     if config.jetstream is None:
         return open_local_history(Path(config.data_dir))
-    from exchange.streams.jetstream.history import JetStreamHistory
+    from ordinal.exchange.streams.jetstream.history import JetStreamHistory
 
     readable = {row.partition for row in config.access if row.reads}
     return JetStreamHistory(config.jetstream, config.name, (it.name for it in config.partitions if it.name in readable))

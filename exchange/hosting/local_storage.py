@@ -5,14 +5,14 @@ from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 
-from exchange.records.positions import Nanoseconds
-from exchange.streams.api import LogError, LogNotFoundError
-from exchange.streams.local.replication.accepted_loss import AcceptedLoss, save_accepted_loss
-from exchange.streams.local.replication.repair import load_log_state
-from exchange.streams.local.storage.damage import Damage, verify_segment
-from exchange.streams.local.storage.disk import DISK
-from exchange.streams.local.storage.log_reader import log_directory
-from exchange.streams.local.storage.segment import list_segments, load_index
+from ordinal.exchange.records.positions import Nanoseconds
+from ordinal.exchange.streams.api import LogError, LogNotFoundError
+from ordinal.exchange.streams.local.replication.accepted_loss import AcceptedLoss, save_accepted_loss
+from ordinal.exchange.streams.local.replication.repair import load_log_state
+from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
+from ordinal.exchange.streams.local.storage.disk import DISK
+from ordinal.exchange.streams.local.storage.log_reader import log_directory
+from ordinal.exchange.streams.local.storage.segment import list_segments, load_index
 
 SEQUENCERS = "sequencers"
 """The subdirectory of the data directory for sequencers that do not host the command partition."""

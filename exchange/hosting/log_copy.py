@@ -8,16 +8,16 @@ from itertools import pairwise
 from pathlib import Path
 from typing import BinaryIO
 
-from exchange.hosting.local_storage import find_log_directories
-from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
-from exchange.records.positions import Nanoseconds
-from exchange.streams.api import HistoryRemovedError, LogError
-from exchange.streams.local.storage.archive import Archive
-from exchange.streams.local.storage.damage import Damage, verify_segment
-from exchange.streams.local.storage.disk import DISK
-from exchange.streams.local.storage.log import RESTORING_MARKER
-from exchange.streams.local.storage.log_reader import LoadedLog, load_log, load_more
-from exchange.streams.local.storage.segment import (
+from ordinal.exchange.hosting.local_storage import find_log_directories
+from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
+from ordinal.exchange.records.positions import Nanoseconds
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError
+from ordinal.exchange.streams.local.storage.archive import Archive
+from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
+from ordinal.exchange.streams.local.storage.disk import DISK
+from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER
+from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, load_log, load_more
+from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     Segment,
     SegmentBytes,

@@ -3,8 +3,8 @@
 import os
 import sys
 
-from exchange.operating_system import die_with_parent
-from exchange.telemetry.log import hide_routine_events
+from ordinal.exchange.operating_system import die_with_parent
+from ordinal.exchange.telemetry.log import hide_routine_events
 
 SUPERVISOR_PID = "ORDINAL_SUPERVISOR_PID"
 """The environment variable in which a supervisor passes its process ID to a child."""

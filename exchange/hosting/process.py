@@ -16,17 +16,17 @@ import msgspec
 import uvloop
 from msgspec.structs import replace
 
-from exchange.hosting.hangup import handle_hangup
-from exchange.hosting.parent_death import exit_with_supervisor
-from exchange.hosting.process_config import ProcessConfig, load_process_config
-from exchange.streams.api import LogError, StreamClient
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import LocalClient
-from exchange.streams.local.storage.disk import Disk
-from exchange.telemetry.log import last_error, logger, set_up_logging
-from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import LinkStatus, ProcessStatus
-from exchange.telemetry.status_socket import serve_status
+from ordinal.exchange.hosting.hangup import handle_hangup
+from ordinal.exchange.hosting.parent_death import exit_with_supervisor
+from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
+from ordinal.exchange.streams.api import LogError, StreamClient
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.client import LocalClient
+from ordinal.exchange.streams.local.storage.disk import Disk
+from ordinal.exchange.telemetry.log import last_error, logger, set_up_logging
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import LinkStatus, ProcessStatus
+from ordinal.exchange.telemetry.status_socket import serve_status
 
 log = logger()
 _libc = ctypes.CDLL(None)
@@ -186,7 +186,7 @@ def stream_clients(config: ProcessConfig) -> dict[str, StreamClient]:
     """Create a client for each partition. Partitions on the same sequencer share one client and connection."""
     limits = config.limits.select(StreamLimits)
     if config.jetstream is not None:
-        from exchange.streams.jetstream.client import JetStreamClient
+        from ordinal.exchange.streams.jetstream.client import JetStreamClient
 
         client = JetStreamClient(config.jetstream, config.name, config.access, limits)
         return {home.name: client for home in config.partitions}

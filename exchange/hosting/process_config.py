@@ -12,12 +12,12 @@ from typing import Literal
 
 import msgspec
 
-from exchange.hosting.limits import LimitTable
-from exchange.records.trading.reference_data import NO_OPTIONS, SessionOptions
-from exchange.streams.access import Access
-from exchange.streams.address import JetStreamAddress, SequencerAddress
-from exchange.streams.tls import TlsEntry
-from exchange.symbol_partition.projection_entry import ProjectionEntry
+from ordinal.exchange.hosting.limits import LimitTable
+from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
+from ordinal.exchange.records.trading.reference_data import NO_OPTIONS, SessionOptions
+from ordinal.exchange.streams.access import Access
+from ordinal.exchange.streams.address import JetStreamAddress, SequencerAddress
+from ordinal.exchange.streams.tls import TlsEntry
 
 CLOCK = "clock"
 """The role kind that publishes clock ticks. It runs as a replica pair beside decoders, but has no input."""

@@ -9,10 +9,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
-from exchange.streams.address import JetStreamAddress
+from ordinal.exchange.streams.address import JetStreamAddress
 
 if TYPE_CHECKING:  # a process on the local engine does not load the NATS client
-    from exchange.streams.jetstream.connection import Connection
+    from ordinal.exchange.streams.jetstream.connection import Connection
 
 _POLL_S = 0.005
 _CONNECT_TIMEOUT_S = 10
@@ -67,7 +67,7 @@ class Relay:
 @asynccontextmanager
 async def open_relay(address: JetStreamAddress, user: str, wait_s: float = _CONNECT_TIMEOUT_S) -> AsyncIterator[Relay]:
     """Yield a relay once it is connected, has tried every server or has waited `wait_s`. It keeps reconnecting."""
-    from exchange.streams.jetstream.connection import Connection
+    from ordinal.exchange.streams.jetstream.connection import Connection
 
     connection = Connection(address, user)
     connection.start()

@@ -1,12 +1,12 @@
 """Derives the retention policy from the config of a sequencer or an indexer."""
 
-from exchange.hosting.process_config import ProcessConfig
-from exchange.records.partitions import COMMAND
-from exchange.records.platform import venue_time
-from exchange.records.platform.checkpoints import STREAMS
-from exchange.records.trading import operator_commands, reference_data
-from exchange.streams.limits import StreamLimits
-from exchange.streams.retention import Retention
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.platform import venue_time
+from ordinal.exchange.records.platform.checkpoints import STREAMS
+from ordinal.exchange.records.trading import operator_commands, reference_data
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.retention import Retention
 
 
 def build_retention(config: ProcessConfig) -> Retention:

@@ -1,19 +1,19 @@
-"""An extra committer's process: `python -m exchange.hosting.run_committer CONFIG.json`."""
+"""An extra committer's process: `python -m ordinal.exchange.hosting.run_committer CONFIG.json`."""
 
 import asyncio
 from errno import ENOSPC
 from pathlib import Path
 
-from exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve
-from exchange.hosting.process_config import ProcessConfig
-from exchange.streams.api import LogError
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
-from exchange.streams.local.storage.disk import DISK, Disk
-from exchange.streams.local.storage.scrubber import Scrubber
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
-from exchange.unix_sockets import listen_unix
+from ordinal.exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
+from ordinal.exchange.streams.local.storage.disk import DISK, Disk
+from ordinal.exchange.streams.local.storage.scrubber import Scrubber
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.unix_sockets import listen_unix
 
 log = logger()
 

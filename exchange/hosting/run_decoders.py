@@ -1,20 +1,20 @@
-"""A process of decoders and clocks: `python -m exchange.hosting.run_decoders CONFIG.json`."""
+"""A process of decoders and clocks: `python -m ordinal.exchange.hosting.run_decoders CONFIG.json`."""
 
 import asyncio
 from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, TypeGuard, cast
 
-from exchange.decoding.checkpoints.forked_encoding import encode_in_child, encode_in_process
-from exchange.decoding.decisions import decisions_about
-from exchange.decoding.decisions_reader import DecisionsReader
-from exchange.decoding.driver import DecoderDriver
-from exchange.decoding.limits import CheckpointLimits
-from exchange.decoding.spec import ReadLevel, SnapshotMode
-from exchange.hosting.clock_driver import ClockDriver
-from exchange.hosting.decoders import decoder_specs
-from exchange.hosting.limits import SupervisionLimits
-from exchange.hosting.process import (
+from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child, encode_in_process
+from ordinal.exchange.decoding.decisions import decisions_about
+from ordinal.exchange.decoding.decisions_reader import DecisionsReader
+from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.decoding.limits import CheckpointLimits
+from ordinal.exchange.decoding.spec import ReadLevel, SnapshotMode
+from ordinal.exchange.hosting.clock_driver import ClockDriver
+from ordinal.exchange.hosting.decoders import decoder_specs
+from ordinal.exchange.hosting.limits import SupervisionLimits
+from ordinal.exchange.hosting.process import (
     EXIT_RESTART,
     Stop,
     add_partitions,
@@ -24,26 +24,26 @@ from exchange.hosting.process import (
     serve,
     stream_clients,
 )
-from exchange.hosting.process_config import CLOCK, ProcessConfig, Role
-from exchange.records.partitions import COMMAND
-from exchange.records.platform.decoder_commands import Decision
-from exchange.records.trading import clock, trade_tape, user_feed
-from exchange.streams.api import StreamClient
-from exchange.streams.levels import SEQUENCED
-from exchange.streams.limits import StreamLimits
-from exchange.symbol_partition.limits import MatcherLimits
-from exchange.telemetry.log import logger
-from exchange.telemetry.status import (
+from ordinal.exchange.hosting.process_config import CLOCK, ProcessConfig, Role
+from ordinal.exchange.matching.limits import MatcherLimits
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.platform.decoder_commands import Decision
+from ordinal.exchange.records.trading import clock, trade_tape, user_feed
+from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import (
     DecoderHostStatus,
     DecoderStatus,
     HaltedInstrument,
     KillSwitchStatus,
     TradingStatus,
 )
-from exchange.telemetry.status_socket import mark_progress
+from ordinal.exchange.telemetry.status_socket import mark_progress
 
 if TYPE_CHECKING:
-    from exchange.symbol_partition.matching.matcher import Matcher
+    from ordinal.exchange.matching.matcher import Matcher
 
 log = logger()
 

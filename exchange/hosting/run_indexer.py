@@ -1,15 +1,15 @@
-"""The indexer process of a JetStream venue's node: `python -m exchange.hosting.run_indexer CONFIG.json`."""
+"""The indexer process of a JetStream venue's node: `python -m ordinal.exchange.hosting.run_indexer CONFIG.json`."""
 
 from pathlib import Path
 
-from exchange.hosting.process import EXIT_NO_RESTART, Stop, exit_code_for, freeze_memory, run_process, serve
-from exchange.hosting.process_config import ProcessConfig
-from exchange.hosting.retention import build_retention
-from exchange.streams.api import HistoryRemovedError, LogError, StreamClientError
-from exchange.streams.jetstream.indexer import Indexer
-from exchange.streams.limits import StreamLimits
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.hosting.process import EXIT_NO_RESTART, Stop, exit_code_for, freeze_memory, run_process, serve
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.retention import build_retention
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClientError
+from ordinal.exchange.streams.jetstream.indexer import Indexer
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
 
 log = logger()
 

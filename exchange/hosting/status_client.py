@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator, Container, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from exchange.hosting.process_config import NodeEntry, ProcessConfig
-from exchange.hosting.relay import Relay, open_relay
-from exchange.telemetry.status import StatusDocument
-from exchange.telemetry.status_socket import decode_status, read_status
+from ordinal.exchange.hosting.process_config import NodeEntry, ProcessConfig
+from ordinal.exchange.hosting.relay import Relay, open_relay
+from ordinal.exchange.telemetry.status import StatusDocument
+from ordinal.exchange.telemetry.status_socket import decode_status, read_status
 
 NODE = "node"
 """The name of a supervisor's status socket."""

@@ -10,16 +10,24 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from exchange.decoding.snapshot import Part
-from exchange.market_data.standing_trades import StandingTrades
-from exchange.market_data.state import STATE_PART, InstrumentState, Level, MarketState, decode_state, encode_state
-from exchange.records.codec import DECODE_ERRORS, encode, try_decode
-from exchange.records.platform import venue_time
-from exchange.records.record import Destination, Outputs
-from exchange.records.trading import heartbeat, market_data, reference_data, trade_tape
-from exchange.records.trading.cancel_reasons import CancelReason
-from exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
-from exchange.records.trading.market_data import (
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.market_data.standing_trades import StandingTrades
+from ordinal.exchange.market_data.state import (
+    STATE_PART,
+    InstrumentState,
+    Level,
+    MarketState,
+    decode_state,
+    encode_state,
+)
+from ordinal.exchange.matching.trading_day import TradingDay
+from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
+from ordinal.exchange.records.platform import venue_time
+from ordinal.exchange.records.record import Destination, Outputs
+from ordinal.exchange.records.trading import heartbeat, market_data, reference_data, trade_tape
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
+from ordinal.exchange.records.trading.market_data import (
     BookChanged,
     IndicationChanged,
     InputSkipped,
@@ -32,8 +40,8 @@ from exchange.records.trading.market_data import (
     PublicTrade,
     TradingDayStarted,
 )
-from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, Side, TimeInForce
-from exchange.records.trading.reference_data import (
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, Side, TimeInForce
+from ordinal.exchange.records.trading.reference_data import (
     REMEMBERED_TRADES,
     TICK_INTERVAL_MS,
     CalendarRecord,
@@ -42,7 +50,7 @@ from exchange.records.trading.reference_data import (
     LimitSet,
     decode_reference_data,
 )
-from exchange.records.trading.trade_tape import (
+from ordinal.exchange.records.trading.trade_tape import (
     AuctionIndicated,
     AuctionTrade,
     InstrumentStateChanged,
@@ -62,7 +70,6 @@ from exchange.records.trading.trade_tape import (
     decode_tape,
     pack_notional,
 )
-from exchange.symbol_partition.matching.trading_day import TradingDay
 
 VERSION = 5
 """Increment when the output or snapshot bytes of the decoder change (docs/internals/decoder-versions.md)."""
@@ -123,7 +130,7 @@ _decode_private_state = msgspec.msgpack.Decoder(_PrivateState).decode
 
 
 class MarketDataDecoder:
-    """The decoder of kind `marketdata` for one symbol partition; see exchange.decoding.decoder.Decoder."""
+    """The decoder of kind `marketdata` for one symbol partition; see ordinal.exchange.decoding.decoder.Decoder."""
 
     kind = market_data.DECODER
     version = str(VERSION)
@@ -146,7 +153,7 @@ class MarketDataDecoder:
     def apply(
         self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
     ) -> Outputs:
-        """Return the output of one record; see exchange.decoding.decoder.Decoder."""
+        """Return the output of one record; see ordinal.exchange.decoding.decoder.Decoder."""
         self._outputs, self._now = [], sequencing_time
         if stream == trade_tape.STREAM:
             try:

@@ -9,13 +9,13 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 
-from exchange.decoding.checkpoints.snapshot_reader import restore_latest_part
-from exchange.market_data.limits import MarketDataLimits
-from exchange.market_data.state import STATE_PART, InstrumentState, MarketState, decode_state
-from exchange.market_data.updates import InstrumentUpdate, apply_records
-from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
-from exchange.records.positions import End, Position, StreamEnd
-from exchange.records.trading.market_data import (
+from ordinal.exchange.decoding.checkpoints.snapshot_reader import restore_latest_part
+from ordinal.exchange.market_data.limits import MarketDataLimits
+from ordinal.exchange.market_data.state import STATE_PART, InstrumentState, MarketState, decode_state
+from ordinal.exchange.market_data.updates import InstrumentUpdate, apply_records
+from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
+from ordinal.exchange.records.positions import End, Position, StreamEnd
+from ordinal.exchange.records.trading.market_data import (
     DECODER,
     STREAM,
     BookChanged,
@@ -25,10 +25,10 @@ from exchange.records.trading.market_data import (
     MarketHeartbeat,
     decode_market_data,
 )
-from exchange.records.trading.trade_tape import TradingPhase
-from exchange.streams.api import ReadGapError, ReadRun, StreamClient, retry_until_connected
-from exchange.streams.levels import SETTLED
-from exchange.telemetry.log import logger
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.streams.api import ReadGapError, ReadRun, StreamClient, retry_until_connected
+from ordinal.exchange.streams.levels import SETTLED
+from ordinal.exchange.telemetry.log import logger
 
 log = logger()
 

@@ -8,11 +8,11 @@ from operator import attrgetter, itemgetter
 
 import msgspec
 
-from exchange.decoding.snapshot import Part
-from exchange.decoding.trade_window import REMEMBERED_TRADES, Page, TradeKey, TradeWindow, WindowSnapshot
-from exchange.market_data.summary import CANDLES_KEPT, Candle, TradeSummary, find_period
-from exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended, TimeSetBack
-from exchange.records.trading.reference_data import Units
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.trade_window import REMEMBERED_TRADES, Page, TradeKey, TradeWindow, WindowSnapshot
+from ordinal.exchange.market_data.summary import CANDLES_KEPT, Candle, TradeSummary, find_period
+from ordinal.exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended, TimeSetBack
+from ordinal.exchange.records.trading.reference_data import Units
 
 _WINDOW_PART = "trades"
 _FINAL_PART = "final-trades"

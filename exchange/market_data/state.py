@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from exchange.market_data.summary import Candle, TradeSummary
-from exchange.records.trading.market_data import (
+from ordinal.exchange.market_data.summary import Candle, TradeSummary
+from ordinal.exchange.records.trading.market_data import (
     BookChanged,
     IndicationChanged,
     InstrumentDefined,
@@ -23,8 +23,8 @@ from exchange.records.trading.market_data import (
     TimeSetBack,
     TradingDayStarted,
 )
-from exchange.records.trading.order_entry import Side
-from exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
 
 FULL_DEPTH = 0
 """The depth that selects every price level, as in MarketDepth(264)."""

@@ -10,9 +10,9 @@ from operator import attrgetter
 
 import msgspec
 
-from exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended
-from exchange.records.trading.reference_data import Units
-from exchange.records.trading.trade_tape import pack_notional
+from ordinal.exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended
+from ordinal.exchange.records.trading.reference_data import Units
+from ordinal.exchange.records.trading.trade_tape import pack_notional
 
 RECENT_TRADES = 500
 """The number of trades kept per instrument."""

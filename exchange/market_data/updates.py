@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from typing import NamedTuple
 
-from exchange.market_data.state import FULL_DEPTH, InstrumentState, Level, MarketState, PriceLadder
-from exchange.records.trading.market_data import (
+from ordinal.exchange.market_data.state import FULL_DEPTH, InstrumentState, Level, MarketState, PriceLadder
+from ordinal.exchange.records.trading.market_data import (
     BookChanged,
     IndicationChanged,
     InstrumentDefined,
@@ -17,8 +17,8 @@ from exchange.records.trading.market_data import (
     TimeSetBack,
     TradingDayStarted,
 )
-from exchange.records.trading.order_entry import Side
-from exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
 
 
 class UpdateAction(IntEnum):

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from exchange.records.positions import Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
 
 
 class Record(NamedTuple):

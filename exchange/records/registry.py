@@ -8,28 +8,28 @@ from typing import get_args
 
 import msgspec
 
-from exchange.records.clearing.credit import BudgetInstruction
-from exchange.records.clearing.operations import Submission
-from exchange.records.clearing.transactions import AnyOperation, Effect, Transaction
-from exchange.records.codec import Payload
-from exchange.records.kinds import Kind
-from exchange.records.platform.bindings import Binding
-from exchange.records.platform.checkpoints import Checkpoint, SnapshotPart
-from exchange.records.platform.damage import DamageAccepted
-from exchange.records.platform.decoder_commands import Decision
-from exchange.records.platform.epochs import EpochRecord
-from exchange.records.platform.passwords import PasswordSet
-from exchange.records.platform.projection import Projected
-from exchange.records.platform.session_journal import JournalRecord
-from exchange.records.trading.connection_state import GatewayAlive
-from exchange.records.trading.heartbeat import MatcherHeartbeat
-from exchange.records.trading.market_data import MarketDataRecord
-from exchange.records.trading.moved_orders import ClOrdIdsMoved
-from exchange.records.trading.operator_commands import OperatorCommand
-from exchange.records.trading.order_stream import OrderStreamPayload
-from exchange.records.trading.reference_data import RefdataRecord
-from exchange.records.trading.trade_tape import TapePayload
-from exchange.records.trading.user_feed import UserFeedPayload
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.ledger.credit import BudgetInstruction
+from ordinal.exchange.records.ledger.operations import Submission
+from ordinal.exchange.records.ledger.transactions import AnyOperation, Effect, Transaction
+from ordinal.exchange.records.platform.bindings import Binding
+from ordinal.exchange.records.platform.checkpoints import Checkpoint, SnapshotPart
+from ordinal.exchange.records.platform.damage import DamageAccepted
+from ordinal.exchange.records.platform.decoder_commands import Decision
+from ordinal.exchange.records.platform.epochs import EpochRecord
+from ordinal.exchange.records.platform.passwords import PasswordSet
+from ordinal.exchange.records.platform.projection import Projected
+from ordinal.exchange.records.platform.session_journal import JournalRecord
+from ordinal.exchange.records.trading.connection_state import GatewayAlive
+from ordinal.exchange.records.trading.heartbeat import MatcherHeartbeat
+from ordinal.exchange.records.trading.market_data import MarketDataRecord
+from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
+from ordinal.exchange.records.trading.operator_commands import OperatorCommand
+from ordinal.exchange.records.trading.order_stream import OrderStreamPayload
+from ordinal.exchange.records.trading.reference_data import RefdataRecord
+from ordinal.exchange.records.trading.trade_tape import TapePayload
+from ordinal.exchange.records.trading.user_feed import UserFeedPayload
 
 _PlatformRecord = (
     Binding | Checkpoint | SnapshotPart | DamageAccepted | Decision | EpochRecord | JournalRecord | PasswordSet

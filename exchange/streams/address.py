@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from exchange.streams.tls import TlsEntry
+from ordinal.exchange.streams.tls import TlsEntry
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """The interface between a stream engine and the rest of the venue (decision 43).
 
 An engine merges the streams of a partition into one sequence by the positional rule, and stores it. Processes get a
-`StreamClient`, and tools a `History`, from `exchange.hosting`. `tests/exchange/streams/contract` specifies both.
+`StreamClient`, and tools a `History`, from `ordinal.exchange.hosting`. `tests/exchange/streams/contract` specifies both.
 
 Unsettled records can be lost when an epoch ends. An engine that delivers only settled records keeps one epoch, even
 across a leader election, and treats all levels alike. An engine may add streams of its own to a partition, so readers
@@ -15,8 +15,8 @@ from typing import NamedTuple, Protocol, TypeVar
 
 import msgspec
 
-from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition, skip_lost
-from exchange.records.record import Record
+from ordinal.exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition, skip_lost
+from ordinal.exchange.records.record import Record
 
 NEXT_TOKEN = 0
 """Passed to `StreamClient.claim` instead of a fencing token, to have the engine issue the next one."""

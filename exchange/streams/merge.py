@@ -8,8 +8,8 @@ from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from exchange.records.positions import End, Nanoseconds
-from exchange.streams.api import ReadRun
+from ordinal.exchange.records.positions import End, Nanoseconds
+from ordinal.exchange.streams.api import ReadRun
 
 
 @dataclass(slots=True)

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.reasons import reason_of
 
 
 @dataclass(frozen=True, slots=True)

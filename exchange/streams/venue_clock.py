@@ -4,8 +4,8 @@ from datetime import UTC, datetime, timedelta
 
 import msgspec
 
-from exchange.records.platform.venue_time import MAX_CLOCK_STEP_DAYS, MAX_CLOCK_STEP_NS
-from exchange.records.positions import Nanoseconds
+from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_DAYS, MAX_CLOCK_STEP_NS
+from ordinal.exchange.records.positions import Nanoseconds
 
 _SECOND = 1_000_000_000
 TOLERANCE_NS = 2 * _SECOND

@@ -9,8 +9,8 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from exchange.telemetry.health import Health
-from exchange.telemetry.histogram import Histogram
+from ordinal.exchange.telemetry.health import Health
+from ordinal.exchange.telemetry.histogram import Histogram
 
 
 class LinkStatus(Struct):

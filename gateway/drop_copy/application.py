@@ -7,48 +7,48 @@ from typing import NamedTuple
 
 from msgspec import structs
 
-from exchange.hosting.process_config import SessionEntry
-from exchange.records.codec import encode
-from exchange.records.positions import Nanoseconds
-from exchange.records.trading.order_entry import MassRequest, MassStatusRequest, StatusRequest, order_stream
-from exchange.records.trading.order_stream import decode_order_stream, unwrap
-from exchange.streams.api import ClaimRejectedError, ExclusivePublication, LogError, StreamClient
-from gateway.clock import instant
-from gateway.drop_copy.application_replay import create_application_replay
-from gateway.drop_copy.backlog import DropCopyBacklog
-from gateway.drop_copy.dispatcher import AnyReplay, DropCopyDispatcher
-from gateway.drop_copy.encoder import (
+from ordinal.exchange.hosting.process_config import SessionEntry
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.positions import Nanoseconds
+from ordinal.exchange.records.trading.order_entry import MassRequest, MassStatusRequest, StatusRequest, order_stream
+from ordinal.exchange.records.trading.order_stream import decode_order_stream, unwrap
+from ordinal.exchange.streams.api import ClaimRejectedError, ExclusivePublication, LogError, StreamClient
+from ordinal.gateway.clock import instant
+from ordinal.gateway.drop_copy.application_replay import create_application_replay
+from ordinal.gateway.drop_copy.backlog import DropCopyBacklog
+from ordinal.gateway.drop_copy.dispatcher import AnyReplay, DropCopyDispatcher
+from ordinal.gateway.drop_copy.encoder import (
     DROP_COPY_REQUEST_TYPES,
     build_business_reject,
     resolve_participant,
     restrict_to_scope,
 )
-from gateway.drop_copy.scope_history import ScopeHistory
-from gateway.drop_copy.trade_replay import Replay, create_trade_replay
-from gateway.fix.codec.messages import ApplicationMessage, Message
-from gateway.fix.dictionary.tags import (
+from ordinal.gateway.drop_copy.scope_history import ScopeHistory
+from ordinal.gateway.drop_copy.trade_replay import Replay, create_trade_replay
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
+from ordinal.gateway.fix.dictionary.tags import (
     APPLICATION_MESSAGE_REQUEST,
     APPLICATION_MSG_TYPES,
     BUSINESS_MESSAGE_REJECT,
     ORDER_MASS_STATUS_REQUEST,
     TRADE_CAPTURE_REPORT_REQUEST,
 )
-from gateway.fix.dictionary.version import Version
-from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.reject_reasons import SessionRejectReason
-from gateway.fix.session.events import LoggedOn
-from gateway.limits import GatewayLimits
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.order_entry.converter import RequestConverter, SessionReject
-from gateway.reports.dispatcher import ReportDispatcher
-from gateway.reports.levels import Levels
-from gateway.sessions.acquirer import SessionProfile
-from gateway.sessions.context import SessionContext
-from gateway.sessions.handler import ConnectionEnd, SessionHandler
-from gateway.sessions.journal_reader import read_records
-from gateway.sessions.owned_session import OwnedSession
-from gateway.transport.allowance import BULK_COST
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.fix.session.events import LoggedOn
+from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject
+from ordinal.gateway.sessions.acquirer import SessionProfile
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
+from ordinal.gateway.sessions.delivery.levels import Levels
+from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
+from ordinal.gateway.sessions.journal_reader import read_records
+from ordinal.gateway.sessions.owned_session import OwnedSession
+from ordinal.gateway.transport.allowance import BULK_COST
 
 RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
 """Types passed up by the session layer. Most then get a drop-copy reject instead of a generic "unsupported"."""

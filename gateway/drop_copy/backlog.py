@@ -1,18 +1,18 @@
 """Serves a drop-copy session that is not live: its backlog, status responses and requested replays."""
 
-from exchange.records.platform.session_journal import ReportRun
-from exchange.records.positions import StreamPosition
-from exchange.records.trading.trade_tape import Report
-from exchange.records.trading.user_feed import decode_user_feed
-from exchange.streams.api import HistoryRemovedError
-from gateway.clock import instant
-from gateway.drop_copy.dispatcher import DropCopyDispatcher
-from gateway.fix.codec.messages import Message
-from gateway.reports.dispatcher import Feed, ReportDispatcher
-from gateway.reports.feed_reader import FeedReader, wait_for_progress
-from gateway.reports.levels import Levels
-from gateway.sessions.context import SessionContext
-from gateway.sessions.owned_session import OwnedSession
+from ordinal.exchange.records.platform.session_journal import ReportRun
+from ordinal.exchange.records.positions import StreamPosition
+from ordinal.exchange.records.trading.trade_tape import Report
+from ordinal.exchange.records.trading.user_feed import decode_user_feed
+from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.gateway.clock import instant
+from ordinal.gateway.drop_copy.dispatcher import DropCopyDispatcher
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.delivery.dispatcher import Feed, ReportDispatcher
+from ordinal.gateway.sessions.delivery.feed_reader import FeedReader, wait_for_progress
+from ordinal.gateway.sessions.delivery.levels import Levels
+from ordinal.gateway.sessions.owned_session import OwnedSession
 
 
 class DropCopyBacklog:

@@ -6,20 +6,20 @@ defines the order of messages across streams (architecture, sessions: drop copy)
 
 from collections.abc import Callable, Iterator, Sequence
 
-from exchange.records.positions import StreamEnd
-from exchange.records.trading.user_feed import cause_of, feed_heartbeat_stream
-from gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies
-from gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
-from gateway.drop_copy.pending_requests import PendingStatusRequests
-from gateway.drop_copy.scope_history import ScopeHistory
-from gateway.drop_copy.trade_replay import TradeReplay
-from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.tags import POSS_RESEND
-from gateway.fix.instant import Instant
-from gateway.messages.trade_dates import TradeDates
-from gateway.reports.dispatcher import Batch, Feed, Records, ReportDispatcher, send_reports
-from gateway.sessions.context import SessionContext
-from gateway.sessions.owned_session import OwnedSession
+from ordinal.exchange.records.positions import StreamEnd
+from ordinal.exchange.records.trading.user_feed import cause_of, feed_heartbeat_stream
+from ordinal.gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies
+from ordinal.gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
+from ordinal.gateway.drop_copy.pending_requests import PendingStatusRequests
+from ordinal.gateway.drop_copy.scope_history import ScopeHistory
+from ordinal.gateway.drop_copy.trade_replay import TradeReplay
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.messages.trade_dates import TradeDates
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.delivery.dispatcher import Batch, Feed, Records, ReportDispatcher, send_reports
+from ordinal.gateway.sessions.owned_session import OwnedSession
 
 AnyReplay = TradeReplay | ApplicationReplay
 

@@ -11,13 +11,18 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from exchange.records.trading.order_entry import MassScope, MassStatusRequest, ScopedStatusRequest, StatusRequest
-from exchange.records.trading.order_stream import OrderStreamPayload
-from exchange.records.trading.trade_tape import MassCanceled, Report
-from exchange.symbol_partition.drop_copy_scope import Scope
-from gateway.fix.codec.fields import Fields
-from gateway.fix.codec.messages import ApplicationMessage, Message
-from gateway.fix.dictionary.tags import (
+from ordinal.exchange.records.trading.order_entry import (
+    MassScope,
+    MassStatusRequest,
+    ScopedStatusRequest,
+    StatusRequest,
+)
+from ordinal.exchange.records.trading.order_stream import OrderStreamPayload
+from ordinal.exchange.records.trading.trade_tape import MassCanceled, Report
+from ordinal.exchange.reference.drop_copy_scope import Scope
+from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
+from ordinal.gateway.fix.dictionary.tags import (
     APPLICATION_MESSAGE_REQUEST,
     BUSINESS_MESSAGE_REJECT,
     EXECUTION_REPORT,
@@ -28,12 +33,12 @@ from gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT,
     TRADE_CAPTURE_REPORT_REQUEST,
 )
-from gateway.fix.session.writer import encode_business_reject, encode_text
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.execution_report import render
-from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.messages.trade_dates import UTC_DATES, TradeDates
-from gateway.reports.mass_requests import MAX_STATE_BYTES, MassRequests
+from ordinal.gateway.fix.session.writer import encode_business_reject, encode_text
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
+from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES, MassRequests
 
 DROP_COPY_REQUEST_TYPES: Final = frozenset(
     (TRADE_CAPTURE_REPORT_REQUEST, APPLICATION_MESSAGE_REQUEST, ORDER_STATUS_REQUEST, ORDER_MASS_STATUS_REQUEST)

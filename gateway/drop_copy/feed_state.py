@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from exchange.records.platform.projection import NotProjected
-from exchange.records.trading.trade_tape import (
+from ordinal.exchange.records.platform.projection import NotProjected
+from ordinal.exchange.records.trading.trade_tape import (
     MassCanceled,
     MassResponse,
     MassStatusReported,
@@ -16,15 +16,15 @@ from exchange.records.trading.trade_tape import (
     StatusReport,
     StatusUnknown,
 )
-from exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, cause_of
-from exchange.symbol_partition.drop_copy_scope import OrderEvent, Scope
-from gateway.drop_copy.application_replay import replayed_copy
-from gateway.drop_copy.encoder import DropCopyEncoder, MassCancelCopies
-from gateway.drop_copy.scope_history import ScopeHistory
-from gateway.fix.codec.messages import Message
-from gateway.messages.news import FEED_HEARTBEAT_BUILDERS, RunningTotals, TotalsState, not_delivered_news
-from gateway.messages.trade_dates import UTC_DATES, TradeDates
-from gateway.reports.mass_requests import MassRequests
+from ordinal.exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, cause_of
+from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope
+from ordinal.gateway.drop_copy.application_replay import replayed_copy
+from ordinal.gateway.drop_copy.encoder import DropCopyEncoder, MassCancelCopies
+from ordinal.gateway.drop_copy.scope_history import ScopeHistory
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.messages.news import FEED_HEARTBEAT_BUILDERS, RunningTotals, TotalsState, not_delivered_news
+from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
+from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
 
 _StatusResponse = StatusReport | StatusUnknown
 """The records that respond to a session's own status requests."""

@@ -6,11 +6,11 @@ the request until all responses have arrived. Like replays, pending requests are
 
 from collections.abc import Mapping, Sequence
 
-from exchange.records.trading.trade_tape import MassStatusReported, OrderListed, StatusReport, StatusUnknown
-from exchange.records.trading.user_feed import UserFeedPayload
-from gateway.drop_copy.encoder import DropCopyEncoder
-from gateway.fix.codec.messages import Message
-from gateway.reports.mass_requests import MassRequests
+from ordinal.exchange.records.trading.trade_tape import MassStatusReported, OrderListed, StatusReport, StatusUnknown
+from ordinal.exchange.records.trading.user_feed import UserFeedPayload
+from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
 
 _StatusResponse = StatusReport | StatusUnknown | MassStatusReported
 

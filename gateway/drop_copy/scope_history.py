@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import TypeGuard, get_args
 
-from exchange.records.trading.trade_tape import OrderReport
-from exchange.records.trading.user_feed import UserFeedPayload
-from exchange.symbol_partition.drop_copy_scope import NO_SCOPE, OrderEvent, Scope
+from ordinal.exchange.records.trading.trade_tape import OrderReport
+from ordinal.exchange.records.trading.user_feed import UserFeedPayload
+from ordinal.exchange.reference.drop_copy_scope import NO_SCOPE, OrderEvent, Scope
 
 _ALWAYS_COPIED = frozenset(schema for schema in get_args(OrderEvent) if issubclass(schema, OrderReport))
 """The order events other than rejects, whose drop copy depends on the reject reason."""

@@ -14,18 +14,18 @@ from abc import ABC, abstractmethod
 from collections.abc import Generator, Mapping, Sequence
 from typing import Generic, NamedTuple, TypeVar
 
-from exchange.records.platform.projection import NotProjected
-from exchange.records.positions import StreamEnd, StreamPosition
-from exchange.records.trading.trade_tape import Report
-from exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, cause_of, decode_user_feed
-from exchange.symbol_partition.drop_copy_scope import Scope
-from gateway.drop_copy.encoder import DropCopyEncoder
-from gateway.drop_copy.scope_history import ScopeHistory
-from gateway.fix.codec.fields import Fields
-from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.tags import POSS_RESEND
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.trade_capture import (
+from ordinal.exchange.records.platform.projection import NotProjected
+from ordinal.exchange.records.positions import StreamEnd, StreamPosition
+from ordinal.exchange.records.trading.trade_tape import Report
+from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, cause_of, decode_user_feed
+from ordinal.exchange.reference.drop_copy_scope import Scope
+from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
+from ordinal.gateway.drop_copy.scope_history import ScopeHistory
+from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.trade_capture import (
     TradeRejectReason,
     TradeRequest,
     build_request_ack,
@@ -33,7 +33,7 @@ from gateway.messages.trade_capture import (
     parse_trade_request,
     trade_capture_report,
 )
-from gateway.messages.trade_dates import UTC_DATES, TradeDates
+from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
 
 RECORDS_PER_READ = 500
 """Maximum records per read, so that a replay does not starve other sessions."""

@@ -5,14 +5,14 @@ It is for testing FIX engines and requires no password (docs/members/certificati
 
 from collections.abc import Collection, Sequence
 
-from gateway.echo.replies import ECHOED_TYPES, SeenOrders, echo_reply
-from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.instant import Instant
-from gateway.fix.session.session import Session
-from gateway.sessions.acquirer import SessionProfile
-from gateway.sessions.context import SessionContext
-from gateway.sessions.handler import SessionHandler
-from gateway.sessions.owned_session import OwnedSession
+from ordinal.gateway.echo.replies import ECHOED_TYPES, SeenOrders, echo_reply
+from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.fix.session.session import Session
+from ordinal.gateway.sessions.acquirer import SessionProfile
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.handler import SessionHandler
+from ordinal.gateway.sessions.owned_session import OwnedSession
 
 
 class EchoApplication:

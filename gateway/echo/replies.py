@@ -1,9 +1,9 @@
 """Replies of the echo venue, which returns the orders and security definitions that it receives. Sans-I/O."""
 
-from gateway.fix.codec.fields import SOH, Fields
-from gateway.fix.codec.groups import Group
-from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.dictionary.tags import HEADER_TAGS, NEW_ORDER_SINGLE, POSS_RESEND
+from ordinal.gateway.fix.codec.fields import SOH, Fields
+from ordinal.gateway.fix.codec.groups import Group
+from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.dictionary.tags import HEADER_TAGS, NEW_ORDER_SINGLE, POSS_RESEND
 
 SECURITY_DEFINITION = b"d"
 ECHOED_TYPES = frozenset((NEW_ORDER_SINGLE, SECURITY_DEFINITION))

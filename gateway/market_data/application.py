@@ -3,28 +3,28 @@
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 
-from exchange.market_data.feed import MarketDataFeed
-from exchange.market_data.updates import InstrumentUpdate
-from exchange.records.platform.session_journal import ReportRun
-from exchange.telemetry.log import logger
-from gateway.clock import instant
-from gateway.fix.codec.messages import ApplicationMessage, Message
-from gateway.fix.codec.routing import ROUTING_TAGS
-from gateway.fix.instant import Instant
-from gateway.fix.reject_reasons import SessionRejectReason
-from gateway.fix.session.events import LoggedOn
-from gateway.limits import GatewayLimits
-from gateway.market_data.encoder import MarketDataEncoder
-from gateway.market_data.requests import REQUEST_ID_TAGS, RequestRejectedError
-from gateway.market_data.subscriber import FixSubscriber, Market, render_reject
-from gateway.messages.dictionary.wire_format import WireFormat
-from gateway.messages.venue_session import wire_format_of
-from gateway.operator_reader import OperatorReader
-from gateway.sessions.acquirer import SessionProfile
-from gateway.sessions.context import SessionContext
-from gateway.sessions.handler import ConnectionEnd, SessionHandler
-from gateway.sessions.owned_session import OwnedSession
-from gateway.transport.allowance import BYTES_PER_MESSAGE
+from ordinal.exchange.market_data.feed import MarketDataFeed
+from ordinal.exchange.market_data.updates import InstrumentUpdate
+from ordinal.exchange.records.platform.session_journal import ReportRun
+from ordinal.exchange.telemetry.log import logger
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
+from ordinal.gateway.fix.codec.routing import ROUTING_TAGS
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.fix.session.events import LoggedOn
+from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.market_data.encoder import MarketDataEncoder
+from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS, RequestRejectedError
+from ordinal.gateway.market_data.subscriber import FixSubscriber, Market, render_reject
+from ordinal.gateway.messages.dictionary.wire_format import WireFormat
+from ordinal.gateway.messages.venue_session import wire_format_of
+from ordinal.gateway.operator_reader import OperatorReader
+from ordinal.gateway.sessions.acquirer import SessionProfile
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
+from ordinal.gateway.sessions.owned_session import OwnedSession
+from ordinal.gateway.transport.allowance import BYTES_PER_MESSAGE
 
 _LOAD_WAIT_S = 2.0
 """How long a gateway waits for the feed before it continues. Until a partition is loaded, it is reported as stale."""

@@ -11,23 +11,23 @@ from typing import Final
 
 from msgspec import UNSET
 
-from exchange.market_data.state import InstrumentState, Level
-from exchange.market_data.updates import InstrumentUpdate, UpdateAction
-from exchange.records.decimal_text import decimal_text
-from exchange.records.trading.market_data import PublicTrade
-from exchange.records.trading.order_entry import Side
-from exchange.records.trading.trade_tape import TradingPhase
-from gateway.fix.codec.fields import timestamp_text
-from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.tags import INCREMENTAL_REFRESH, SECURITY_LIST, SNAPSHOT_FULL_REFRESH
-from gateway.fix.dictionary.version import BY_BEGIN_STRING
-from gateway.fix.instant import MICROSECONDS
-from gateway.market_data.requests import EntryType, View
-from gateway.market_data.status import render_security_status
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.dictionary.message_table import fields, messages, walk_tags
-from gateway.messages.dictionary.wire_format import WireFormat
-from gateway.messages.value_texts import UNIT_TEXTS, UnitTexts
+from ordinal.exchange.market_data.state import InstrumentState, Level
+from ordinal.exchange.market_data.updates import InstrumentUpdate, UpdateAction
+from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.trading.market_data import PublicTrade
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.gateway.fix.codec.fields import timestamp_text
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import INCREMENTAL_REFRESH, SECURITY_LIST, SNAPSHOT_FULL_REFRESH
+from ordinal.gateway.fix.dictionary.version import BY_BEGIN_STRING
+from ordinal.gateway.fix.instant import MICROSECONDS
+from ordinal.gateway.market_data.requests import EntryType, View
+from ordinal.gateway.market_data.status import render_security_status
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.message_table import fields, messages, walk_tags
+from ordinal.gateway.messages.dictionary.wire_format import WireFormat
+from ordinal.gateway.messages.value_texts import UNIT_TEXTS, UnitTexts
 
 _ENTRY_TYPE_OF_SIDE: Final = {Side.BUY: EntryType.BID, Side.SELL: EntryType.OFFER}
 _STATISTICS: Final = (EntryType.OPEN, EntryType.HIGH, EntryType.LOW, EntryType.VOLUME)

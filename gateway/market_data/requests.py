@@ -4,18 +4,18 @@ from collections.abc import Collection, Mapping
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from gateway.fix.codec.fields import Fields, parse_unsigned, printable_value
-from gateway.fix.codec.groups import group_entries
-from gateway.fix.dictionary.tags import (
+from ordinal.gateway.fix.codec.fields import Fields, parse_unsigned, printable_value
+from ordinal.gateway.fix.codec.groups import group_entries
+from ordinal.gateway.fix.dictionary.tags import (
     MARKET_DATA_REQUEST,
     SECURITY_LIST_REQUEST,
     SECURITY_STATUS_REQUEST,
     TRADING_SESSION_STATUS_REQUEST,
     Tag,
 )
-from gateway.fix.reject_reasons import Reason
-from gateway.messages.dictionary.order_tags import ZERO
-from gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.fix.reject_reasons import Reason
+from ordinal.gateway.messages.dictionary.order_tags import ZERO
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
 
 REQUEST_ID_TAGS: Final = {
     MARKET_DATA_REQUEST: b"262",

@@ -6,13 +6,13 @@ from typing import Final
 
 from msgspec import UNSET
 
-from exchange.market_data.state import InstrumentState
-from exchange.records.trading.order_entry import Side
-from exchange.records.trading.trade_tape import TradingPhase
-from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.tags import SECURITY_STATUS, TRADING_SESSION_STATUS
-from gateway.market_data.requests import TRADING_SESSION_ID
-from gateway.messages.value_texts import UNIT_TEXTS
+from ordinal.exchange.market_data.state import InstrumentState
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import SECURITY_STATUS, TRADING_SESSION_STATUS
+from ordinal.gateway.market_data.requests import TRADING_SESSION_ID
+from ordinal.gateway.messages.value_texts import UNIT_TEXTS
 
 
 class SessionStatus(IntEnum):

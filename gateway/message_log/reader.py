@@ -7,8 +7,8 @@ from operator import attrgetter
 from pathlib import Path
 from typing import NamedTuple
 
-from gateway.fix.codec.framing import TRAILERS, checksum
-from gateway.message_log.files import UNIDENTIFIED, ChunkKind, list_files, log_directory, read_chunks
+from ordinal.gateway.fix.codec.framing import TRAILERS, checksum
+from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind, list_files, log_directory, read_chunks
 
 _BEGIN = b"8=FIX"
 _FRAME_START = re.compile(rb"8=FIX[^\x01]{0,13}\x019=(\d{1,20})\x01")

@@ -7,12 +7,19 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 from pathlib import Path
 
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
-from gateway.clock import instant, wall_time
-from gateway.message_log.files import HEADER, UNIDENTIFIED, ChunkKind, RotatingLog, log_directory, logs_directory
-from gateway.message_log.limits import MessageLogLimits
-from gateway.message_log.redaction import Redactor
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.clock import instant, wall_time
+from ordinal.gateway.message_log.files import (
+    HEADER,
+    UNIDENTIFIED,
+    ChunkKind,
+    RotatingLog,
+    log_directory,
+    logs_directory,
+)
+from ordinal.gateway.message_log.limits import MessageLogLimits
+from ordinal.gateway.message_log.redaction import Redactor
 
 _WRITE_INTERVAL_S = 0.1
 _CLOSE_TIMEOUT_S = 2.0

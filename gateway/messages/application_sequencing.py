@@ -7,10 +7,15 @@ from collections.abc import Iterable
 from enum import Enum, IntEnum, unique
 from typing import Final, NamedTuple
 
-from gateway.fix.codec.fields import Fields, parse_unsigned
-from gateway.fix.codec.groups import group_entries
-from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REPORT, APPLICATION_MESSAGE_REQUEST_ACK, HEADER_TAGS, Tag
+from ordinal.gateway.fix.codec.fields import Fields, parse_unsigned
+from ordinal.gateway.fix.codec.groups import group_entries
+from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.dictionary.tags import (
+    APPLICATION_MESSAGE_REPORT,
+    APPLICATION_MESSAGE_REQUEST_ACK,
+    HEADER_TAGS,
+    Tag,
+)
 
 RETRANSMISSION: Final = b"0"
 """The ApplReqType(1347) for a replay. The other supported types request the last sequence numbers."""

@@ -12,10 +12,10 @@ A body is built as text and encoded as Latin-1, which restores the bytes that th
 
 from typing import Final
 
-from exchange.records.trading.cancel_reasons import CancelReason
-from exchange.records.trading.order_entry import SIDE_CODES, OrderAttributes
-from exchange.records.trading.reject_reasons import ADMISSION_REJECTS
-from exchange.records.trading.trade_tape import (
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.order_entry import SIDE_CODES, OrderAttributes
+from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS
+from ordinal.exchange.records.trading.trade_tape import (
     CancelRejected,
     OrderAccepted,
     OrderCanceled,
@@ -34,9 +34,9 @@ from exchange.records.trading.trade_tape import (
     StatusReport,
     StatusUnknown,
 )
-from exchange.records.trading.user_feed import Fill, FillAmended, Liquidity
-from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.tags import (
+from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, Liquidity
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     EXECUTION_REPORT,
     NEW_ORDER_SINGLE,
@@ -44,10 +44,10 @@ from gateway.fix.dictionary.tags import (
     ORDER_CANCEL_REPLACE_REQUEST,
     ORDER_CANCEL_REQUEST,
 )
-from gateway.fix.reject_reasons import OTHER
-from gateway.messages.order_rejects import REJECT_MAPPINGS, UNKNOWN_ORDER, format_request_reject
-from gateway.messages.trade_dates import UTC_DATES, TradeDates
-from gateway.messages.value_texts import TIME_TEXTS, UNIT_TEXTS, UnitTexts, average_price, format_optional
+from ordinal.gateway.fix.reject_reasons import OTHER
+from ordinal.gateway.messages.order_rejects import REJECT_MAPPINGS, UNKNOWN_ORDER, format_request_reject
+from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
+from ordinal.gateway.messages.value_texts import TIME_TEXTS, UNIT_TEXTS, UnitTexts, average_price, format_optional
 
 # ExecRestatementReason(378): 8 is Market Option. Only 99, Other, fits an unfilled remainder (FIX 4.4 vol. 2).
 _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {

@@ -2,8 +2,8 @@
 
 from enum import unique
 
-from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT
-from gateway.fix.reject_reasons import NO_REASON, NO_REPLY, RejectCode
+from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT
+from ordinal.gateway.fix.reject_reasons import NO_REASON, NO_REPLY, RejectCode
 
 
 @unique

@@ -8,15 +8,15 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 from zlib import crc32
 
-from exchange.records.platform.epochs import RecordsLost
-from exchange.records.trading.trade_tape import CancelRejected, ReplaceRejected, Report
-from exchange.records.trading.user_feed import Fill
-from gateway.fix.codec.fields import timestamp_text
-from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.tags import NEWS
-from gateway.fix.instant import NANOSECONDS_PER_SECOND
-from gateway.messages.application_sequencing import build_heartbeat_report
-from gateway.messages.dictionary.dialect import Dialect
+from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.records.trading.trade_tape import CancelRejected, ReplaceRejected, Report
+from ordinal.exchange.records.trading.user_feed import Fill
+from ordinal.gateway.fix.codec.fields import timestamp_text
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import NEWS
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
+from ordinal.gateway.messages.application_sequencing import build_heartbeat_report
+from ordinal.gateway.messages.dictionary.dialect import Dialect
 
 _DAY = 86_400 * NANOSECONDS_PER_SECOND
 _MILLISECOND = 1_000_000

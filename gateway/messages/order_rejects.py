@@ -2,9 +2,9 @@
 
 from typing import Final, NamedTuple
 
-from exchange.records.trading.reject_reasons import RejectReason
-from gateway.fix.reject_reasons import OTHER, SessionRejectReason, format_reject_text
-from gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.gateway.fix.reject_reasons import OTHER, SessionRejectReason, format_reject_text
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
 
 UNKNOWN_ORDER: Final = 5
 """OrdRejReason(103) for a status request that finds no order, regardless of the reject code."""

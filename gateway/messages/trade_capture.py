@@ -5,15 +5,21 @@ from collections.abc import Sequence
 from enum import Enum, unique
 from typing import Final, NamedTuple
 
-from exchange.records.trading.user_feed import Fill, FillAmended
-from gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, parse_timestamp
-from gateway.fix.codec.groups import group_entries
-from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.tags import HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE_CAPTURE_REPORT_REQUEST_ACK, Tag
-from gateway.fix.reject_reasons import OTHER
-from gateway.messages.execution_report import derive_ord_status
-from gateway.messages.trade_dates import UTC_DATES, TradeDates
-from gateway.messages.value_texts import ORDER_TYPE_CODES, TIME_TEXTS, UNIT_TEXTS, average_price, format_optional
+from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
+from ordinal.gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, parse_timestamp
+from ordinal.gateway.fix.codec.groups import group_entries
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE_CAPTURE_REPORT_REQUEST_ACK, Tag
+from ordinal.gateway.fix.reject_reasons import OTHER
+from ordinal.gateway.messages.execution_report import derive_ord_status
+from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
+from ordinal.gateway.messages.value_texts import (
+    ORDER_TYPE_CODES,
+    TIME_TEXTS,
+    UNIT_TEXTS,
+    average_price,
+    format_optional,
+)
 
 FOREVER: Final = 2**63
 """A time later than that of any record, in nanoseconds UTC."""

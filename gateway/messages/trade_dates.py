@@ -3,9 +3,9 @@
 A calendar change never affects earlier times, so a resend has the TradeDate of the original (decision 82).
 """
 
-from exchange.records.trading.reference_data import CalendarRecord
-from exchange.symbol_partition.trading_calendar import DAY, TradingCalendar
-from gateway.fix.codec.fields import timestamp_text
+from ordinal.exchange.records.trading.reference_data import CalendarRecord
+from ordinal.exchange.reference.trading_calendar import DAY, TradingCalendar
+from ordinal.gateway.fix.codec.fields import timestamp_text
 
 
 class TradeDates:

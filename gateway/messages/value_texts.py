@@ -3,11 +3,11 @@
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from exchange.records.decimal_text import decimal_text
-from exchange.records.trading.order_entry import OrderOptions, OrderType
-from exchange.records.trading.reference_data import Units
-from exchange.records.trading.trade_tape import Notional
-from gateway.fix.codec.fields import timestamp_text
+from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType
+from ordinal.exchange.records.trading.reference_data import Units
+from ordinal.exchange.records.trading.trade_tape import Notional
+from ordinal.gateway.fix.codec.fields import timestamp_text
 
 AVG_PX_DECIMALS: Final = 8
 """AvgPx(6) is rounded once, half up, to this many decimals, or to those of the tick size if it has more."""

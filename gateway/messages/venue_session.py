@@ -2,22 +2,22 @@
 
 from collections.abc import Iterable
 
-from gateway.fix.codec.fields import Fields
-from gateway.fix.dictionary.data_dictionary import DataDictionary
-from gateway.fix.dictionary.tags import Tag
-from gateway.fix.limits import DEFAULT_LIMITS, Limits
-from gateway.fix.reject_reasons import Reason, SessionRejectReason
-from gateway.fix.session.handshake import describe_invalid_option
-from gateway.fix.session.session import Session
-from gateway.fix.session.settings import SessionSettings
-from gateway.fix.session.state import SequenceState
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.dictionary.field_table import CANCEL_ON_DISCONNECT
-from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from gateway.messages.dictionary.order_tags import VALUE_DEPENDENT_TAGS, application_message, validate_extra_tag
-from gateway.messages.dictionary.translation import translation_to
-from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
-from gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
+from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.fix.limits import DEFAULT_LIMITS, Limits
+from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
+from ordinal.gateway.fix.session.handshake import describe_invalid_option
+from ordinal.gateway.fix.session.session import Session
+from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.state import SequenceState
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.field_table import CANCEL_ON_DISCONNECT
+from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from ordinal.gateway.messages.dictionary.order_tags import VALUE_DEPENDENT_TAGS, application_message, validate_extra_tag
+from ordinal.gateway.messages.dictionary.translation import translation_to
+from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
 
 
 def create_session(

@@ -6,14 +6,14 @@ it (architecture, rejections). The session sends a Reject(3) only for a FIX prot
 
 from collections.abc import Collection
 
-from exchange.hosting.process_config import SessionEntry
-from exchange.records.trading.order_stream import OrderStreamPayload
-from exchange.records.trading.reject_reasons import RejectReason
-from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.codec.routing import encode_reply_routing
-from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
-from gateway.order_entry.converter import MASS_REQUEST_TYPES, RequestConverter, SessionReject
-from gateway.order_entry.throttle import Throttle, Verdict
+from ordinal.exchange.hosting.process_config import SessionEntry
+from ordinal.exchange.records.trading.order_stream import OrderStreamPayload
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.codec.routing import encode_reply_routing
+from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
+from ordinal.gateway.order_entry.converter import MASS_REQUEST_TYPES, RequestConverter, SessionReject
+from ordinal.gateway.order_entry.throttle import Throttle, Verdict
 
 RoutedRequest = tuple[tuple[str, ...], OrderStreamPayload]
 """(target symbol partitions, record)."""

@@ -4,37 +4,42 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from weakref import WeakKeyDictionary
 
-from exchange.records.codec import encode
-from exchange.records.positions import Nanoseconds
-from exchange.records.trading.order_entry import MassCancel, MassStatusRequest
-from exchange.records.trading.order_stream import OrderStreamPayload
-from exchange.streams.api import ClaimRejectedError, StreamClient
-from exchange.telemetry.histogram import Histogram
-from exchange.telemetry.log import logger
-from gateway.fix.codec.fields import parse_timestamp
-from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, Tag
-from gateway.fix.instant import Instant
-from gateway.fix.reject_reasons import Reason
-from gateway.fix.session.events import LoggedOn, LogonReceived
-from gateway.limits import GatewayLimits
-from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.order_entry.admission import RoutedRequest, admit
-from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
-from gateway.order_entry.converter import MASS_REQUEST_TYPES, SINGLE_REQUEST_TYPES, RequestConverter, SessionReject
-from gateway.order_entry.order_options import list_default_fields
-from gateway.order_entry.order_reports import OrderReports
-from gateway.order_entry.order_streams import OrderStreams
-from gateway.order_entry.stall_gate import StallGate
-from gateway.order_entry.throttle import Throttle
-from gateway.reports.dispatcher import ReportDispatcher
-from gateway.reports.levels import Levels
-from gateway.sessions.acquirer import SessionProfile
-from gateway.sessions.context import SessionContext
-from gateway.sessions.handler import ConnectionEnd, SessionHandler
-from gateway.sessions.order_latency import LatencyTracker
-from gateway.sessions.owned_session import OwnedSession
-from gateway.transport.allowance import BULK_COST
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.positions import Nanoseconds
+from ordinal.exchange.records.trading.order_entry import MassCancel, MassStatusRequest
+from ordinal.exchange.records.trading.order_stream import OrderStreamPayload
+from ordinal.exchange.streams.api import ClaimRejectedError, StreamClient
+from ordinal.exchange.telemetry.histogram import Histogram
+from ordinal.exchange.telemetry.log import logger
+from ordinal.gateway.fix.codec.fields import parse_timestamp
+from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, Tag
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.fix.reject_reasons import Reason
+from ordinal.gateway.fix.session.events import LoggedOn, LogonReceived
+from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.order_entry.admission import RoutedRequest, admit
+from ordinal.gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
+from ordinal.gateway.order_entry.converter import (
+    MASS_REQUEST_TYPES,
+    SINGLE_REQUEST_TYPES,
+    RequestConverter,
+    SessionReject,
+)
+from ordinal.gateway.order_entry.order_options import list_default_fields
+from ordinal.gateway.order_entry.order_reports import OrderReports
+from ordinal.gateway.order_entry.order_streams import OrderStreams
+from ordinal.gateway.order_entry.stall_gate import StallGate
+from ordinal.gateway.order_entry.throttle import Throttle
+from ordinal.gateway.sessions.acquirer import SessionProfile
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
+from ordinal.gateway.sessions.delivery.levels import Levels
+from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
+from ordinal.gateway.sessions.order_latency import LatencyTracker
+from ordinal.gateway.sessions.owned_session import OwnedSession
+from ordinal.gateway.transport.allowance import BULK_COST
 
 log = logger()
 

@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from exchange.records.trading.listings import Listings
-from exchange.records.trading.order_entry import (
+from ordinal.exchange.records.trading.listings import Listings
+from ordinal.exchange.records.trading.order_entry import (
     NO_ORDER,
     SIDE_CODES,
     CancelOrder,
@@ -33,9 +33,9 @@ from exchange.records.trading.order_entry import (
     StatusRequest,
     TimeInForce,
 )
-from exchange.records.trading.reference_data import InstrumentAdded
-from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, RejectReason
-from gateway.fix.codec.fields import (
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded
+from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, RejectReason
+from ordinal.gateway.fix.codec.fields import (
     DECIMAL_DIGITS,
     MAX_ECHO_BYTES,
     Fields,
@@ -43,9 +43,9 @@ from gateway.fix.codec.fields import (
     parse_timestamp,
     parse_unsigned,
 )
-from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from gateway.fix.codec.routing import ROUTING_TAGS
-from gateway.fix.dictionary.tags import (
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from ordinal.gateway.fix.codec.routing import ROUTING_TAGS
+from ordinal.gateway.fix.dictionary.tags import (
     NEW_ORDER_SINGLE,
     ORDER_CANCEL_REPLACE_REQUEST,
     ORDER_CANCEL_REQUEST,
@@ -53,19 +53,19 @@ from gateway.fix.dictionary.tags import (
     ORDER_MASS_STATUS_REQUEST,
     ORDER_STATUS_REQUEST,
 )
-from gateway.fix.instant import NANOSECONDS_PER_SECOND
-from gateway.fix.reject_reasons import SessionRejectReason
-from gateway.limits import DEFAULT_GATEWAY_LIMITS
-from gateway.messages.dictionary.order_tags import ZERO, describe_unsupported_field
-from gateway.messages.value_texts import ORDER_TYPE_CODES
-from gateway.order_entry.field_parsers import (
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
+from ordinal.gateway.messages.dictionary.order_tags import ZERO, describe_unsupported_field
+from ordinal.gateway.messages.value_texts import ORDER_TYPE_CODES
+from ordinal.gateway.order_entry.field_parsers import (
     PRICE_REJECTIONS,
     QUANTITY_REJECTIONS,
     InvalidRequestError,
     SupportedValues,
     UnitParser,
 )
-from gateway.order_entry.order_options import ValueParser, lacks_options, parse_instructions
+from ordinal.gateway.order_entry.order_options import ValueParser, lacks_options, parse_instructions
 
 SINGLE_REQUEST_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)

@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 from typing import NamedTuple, TypeVar
 
-from exchange.records.decimal_text import decimal_text
-from exchange.records.trading.reject_reasons import RejectReason
-from gateway.fix.codec.fields import DECIMAL_DIGITS, MAX_ECHO_BYTES, NotANumberError, OffUnitError, parse_units
+from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.gateway.fix.codec.fields import DECIMAL_DIGITS, MAX_ECHO_BYTES, NotANumberError, OffUnitError, parse_units
 
 _ALLOWED_NUMBERS_TEXT = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
 _MAX_CACHED_VALUES = 16_384

@@ -10,13 +10,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from exchange.records.codec import MAX_INT
-from exchange.records.trading.order_entry import OrderOptions, SelfTradeMode
-from exchange.records.trading.reference_data import SessionOptions, Units
-from exchange.records.trading.reject_reasons import RejectReason
-from gateway.fix.codec.fields import MAX_ECHO_BYTES, Fields, parse_timestamp
-from gateway.messages.dictionary.order_tags import ZERO
-from gateway.order_entry.field_parsers import (
+from ordinal.exchange.records.codec import MAX_INT
+from ordinal.exchange.records.trading.order_entry import OrderOptions, SelfTradeMode
+from ordinal.exchange.records.trading.reference_data import SessionOptions, Units
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.gateway.fix.codec.fields import MAX_ECHO_BYTES, Fields, parse_timestamp
+from ordinal.gateway.messages.dictionary.order_tags import ZERO
+from ordinal.gateway.order_entry.field_parsers import (
     MAX_FLOOR_REJECTIONS,
     STOP_PRICE_REJECTIONS,
     InvalidRequestError,

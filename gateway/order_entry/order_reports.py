@@ -7,19 +7,20 @@ sessions).
 import asyncio
 from collections.abc import Sequence
 
-from exchange.records.codec import encode
-from exchange.records.platform.session_journal import ReportRun
-from exchange.records.trading.order_entry import MassScope, MassStatusRequest
-from exchange.records.trading.trade_tape import ConnectionStateReported, MassStatusReported, Report
-from exchange.records.trading.user_feed import decode_user_feed
-from exchange.streams.api import HistoryRemovedError
-from gateway.clock import instant
-from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.tags import POSS_RESEND
-from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.messages.execution_report import render
-from gateway.order_entry.order_streams import OrderStreams
-from gateway.reports.dispatcher import (
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.platform.session_journal import ReportRun
+from ordinal.exchange.records.trading.order_entry import MassScope, MassStatusRequest
+from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, MassStatusReported, Report
+from ordinal.exchange.records.trading.user_feed import decode_user_feed
+from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.order_entry.order_streams import OrderStreams
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.delivery.dispatcher import (
     Batch,
     ControlRecord,
     Feed,
@@ -28,9 +29,8 @@ from gateway.reports.dispatcher import (
     render_reports,
     send_reports,
 )
-from gateway.reports.feed_reader import FeedReader, wait_for_progress
-from gateway.reports.levels import Levels
-from gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.delivery.feed_reader import FeedReader, wait_for_progress
+from ordinal.gateway.sessions.delivery.levels import Levels
 
 _ORDER_LIST_INTERVAL_NS = NANOSECONDS_PER_SECOND
 """The least time between the lists of two Logons. The matcher never throttles these, so this bounds their records."""

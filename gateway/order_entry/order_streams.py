@@ -3,19 +3,19 @@
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from exchange.hosting.process_config import SessionEntry
-from exchange.records.codec import encode
-from exchange.records.trading.order_entry import MassCancel, MassStatusRequest, SessionRecord, order_stream
-from exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
-from exchange.records.trading.trade_tape import ConnectionStateReported
-from exchange.streams.api import ExclusivePublication, HistoryRemovedError, StreamClient
-from gateway.clock import instant
-from gateway.order_entry.connection_state import SessionConnectionState
-from gateway.order_entry.saved_state import SavedState
-from gateway.reports.mass_requests import MassRequests
-from gateway.sessions.journal import JournalState
-from gateway.sessions.journal_reader import read_records
-from gateway.sessions.owned_session import OwnedSession
+from ordinal.exchange.hosting.process_config import SessionEntry
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.order_entry import MassCancel, MassStatusRequest, SessionRecord, order_stream
+from ordinal.exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
+from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported
+from ordinal.exchange.streams.api import ExclusivePublication, HistoryRemovedError, StreamClient
+from ordinal.gateway.clock import instant
+from ordinal.gateway.order_entry.connection_state import SessionConnectionState
+from ordinal.gateway.order_entry.saved_state import SavedState
+from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
+from ordinal.gateway.sessions.journal import JournalState
+from ordinal.gateway.sessions.journal_reader import read_records
+from ordinal.gateway.sessions.owned_session import OwnedSession
 
 _FIRST_READ_COUNT = 1
 

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from gateway.sessions.journal import JournalState
+from ordinal.gateway.sessions.journal import JournalState
 
 
 class SavedState(msgspec.Struct, array_like=True):

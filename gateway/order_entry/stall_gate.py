@@ -1,7 +1,7 @@
 """Decides how stalled partitions affect one connection (docs/decisions/0038-stall-detection.md). Sans-I/O."""
 
-from gateway.fix.codec.messages import Message
-from gateway.reports.stall_detector import StallDetector
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
 
 STALL_CHECK_MS = 250
 """The interval between two checks of a connection."""

@@ -6,8 +6,8 @@ exempt because they were already counted.
 
 from enum import Enum, auto
 
-from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
-from gateway.limits import DEFAULT_GATEWAY_LIMITS, GatewayLimits
+from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
+from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS, GatewayLimits
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
 _MILLISECOND = 1_000_000

@@ -4,15 +4,15 @@ import asyncio
 from collections import Counter
 from dataclasses import dataclass, field, replace
 
-from exchange.hosting.process_config import SessionEntry
-from exchange.records.trading.reject_reasons import RejectReason
-from gateway.clock import instant
-from gateway.fix.reject_reasons import Reason
-from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.sessions.handler import ConnectionEnd
-from gateway.sessions.owned_session import OwnedSession
-from gateway.transport.allowance import QUEUED_COST, QUEUED_REQUESTS, REJECT_COST
-from gateway.transport.fix_connection import FixConnection
+from ordinal.exchange.hosting.process_config import SessionEntry
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.reject_reasons import Reason
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.sessions.handler import ConnectionEnd
+from ordinal.gateway.sessions.owned_session import OwnedSession
+from ordinal.gateway.transport.allowance import QUEUED_COST, QUEUED_REQUESTS, REJECT_COST
+from ordinal.gateway.transport.fix_connection import FixConnection
 
 
 @dataclass(slots=True, weakref_slot=True, eq=False)

@@ -6,18 +6,18 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from exchange.records.partitions import SESSION
-from exchange.records.platform.session_journal import (
+from ordinal.exchange.records.partitions import SESSION
+from ordinal.exchange.records.platform.session_journal import (
     STATE_EVERY,
     MessagesSent,
     Run,
     SessionState,
     decode_journal_record,
 )
-from exchange.records.positions import StreamPosition
-from exchange.streams.api import HistoryRemovedError, RecordsLostError, StreamClient, retry_until_connected
-from gateway.clock import instant
-from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
+from ordinal.exchange.records.positions import StreamPosition
+from ordinal.exchange.streams.api import HistoryRemovedError, RecordsLostError, StreamClient, retry_until_connected
+from ordinal.gateway.clock import instant
+from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 
 _RETRY_S = 0.02
 """Retry interval for records that must first be republished by their owner or recovered by the sequencer."""

@@ -4,7 +4,7 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Sequence
 
-from exchange.telemetry.histogram import Histogram
+from ordinal.exchange.telemetry.histogram import Histogram
 
 MessageKey = tuple[int, int]
 """The sequence index and MsgSeqNum of an inbound message."""

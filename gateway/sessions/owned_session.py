@@ -5,14 +5,14 @@ The sans-I/O session makes all protocol decisions.
 
 import asyncio
 
-from exchange.telemetry.log import logger
-from gateway.clock import instant
-from gateway.fix.codec.fields import printable_value
-from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.dictionary.tags import Tag
-from gateway.fix.instant import Instant
-from gateway.fix.reject_reasons import SessionRejectReason
-from gateway.fix.session.events import (
+from ordinal.exchange.telemetry.log import logger
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.codec.fields import printable_value
+from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.fix.session.events import (
     Event,
     ExpectedSeqNumAdvanced,
     LoggedOn,
@@ -22,15 +22,15 @@ from gateway.fix.session.events import (
     ResendRequested,
     ResetReceived,
 )
-from gateway.fix.session.session import Session
-from gateway.limits import GatewayLimits
-from gateway.sessions.handler import ConnectionEnd, SessionHandler
-from gateway.sessions.message_store import MessageStore
-from gateway.sessions.order_latency import LatencyTracker
-from gateway.sessions.replay_pacer import ReplayPacer
-from gateway.sessions.replayer import Replayer, batch_size
-from gateway.transport.allowance import BULK_COST, REJECT_COST
-from gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.fix.session.session import Session
+from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
+from ordinal.gateway.sessions.message_store import MessageStore
+from ordinal.gateway.sessions.order_latency import LatencyTracker
+from ordinal.gateway.sessions.replay_pacer import ReplayPacer
+from ordinal.gateway.sessions.replayer import Replayer, batch_size
+from ordinal.gateway.transport.allowance import BULK_COST, REJECT_COST
+from ordinal.gateway.transport.fix_connection import FixConnection
 
 _JOURNAL_WINDOW_BYTES = 512 * 1024
 """Output that a replay may queue ahead of the journal. Without a window, every batch would wait for a round trip."""

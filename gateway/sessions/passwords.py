@@ -4,12 +4,12 @@ import asyncio
 from dataclasses import replace
 from hashlib import sha256
 
-from exchange.hosting.process_config import SessionEntry
-from exchange.records.codec import encode
-from exchange.records.partitions import SESSION
-from exchange.records.platform.passwords import PasswordSet, decode_password, password_stream
-from exchange.streams.api import ClaimRejectedError, ExclusivePublication, StreamClient, retry_until_connected
-from gateway.sessions.journal_reader import read_records
+from ordinal.exchange.hosting.process_config import SessionEntry
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.partitions import SESSION
+from ordinal.exchange.records.platform.passwords import PasswordSet, decode_password, password_stream
+from ordinal.exchange.streams.api import ClaimRejectedError, ExclusivePublication, StreamClient, retry_until_connected
+from ordinal.gateway.sessions.journal_reader import read_records
 
 _CLAIM_RETRY_S = 0.02
 _AT_LOGON = "NewPassword(925)"

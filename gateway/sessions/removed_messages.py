@@ -1,6 +1,6 @@
 """Builds the News that replaces, in a resend, messages removed by retention. Sans-I/O."""
 
-from gateway.messages.news import LostRange, history_removed_news
+from ordinal.gateway.messages.news import LostRange, history_removed_news
 
 
 class RemovedMessages:

@@ -5,7 +5,7 @@ import types
 from collections.abc import Callable, Coroutine, Generator
 from typing import Any
 
-from gateway.fix.instant import NANOSECONDS_PER_SECOND
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 
 _BURST_NS = 5_000_000
 """Maximum accumulated credit. It lets a replay get its share when a busy loop wakes it late."""

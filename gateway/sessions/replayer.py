@@ -8,30 +8,30 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from typing import Protocol
 
-from exchange.records.platform.session_journal import (
+from ordinal.exchange.records.platform.session_journal import (
     AdministrativeRun,
     JournalRange,
     ReportRun,
     StateChangeReason,
     StoredRun,
 )
-from exchange.streams.api import LogError
-from exchange.telemetry.log import logger
-from gateway.clock import instant
-from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, POSS_RESEND, REJECT
-from gateway.fix.session.events import ResendRange
-from gateway.fix.session.session import Session
-from gateway.messages.application_sequencing import NOT_RESENT_AFTER_RESET
-from gateway.messages.dictionary.translation import translate_message
-from gateway.messages.dictionary.wire_format import WireFormat
-from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.messages.news import journal_lost_news
-from gateway.messages.venue_session import wire_format_of
-from gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
-from gateway.sessions.message_store import MessageStore
-from gateway.sessions.removed_messages import RemovedMessages
-from gateway.sessions.replay_pacer import ReplayPacer
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.telemetry.log import logger
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, POSS_RESEND, REJECT
+from ordinal.gateway.fix.session.events import ResendRange
+from ordinal.gateway.fix.session.session import Session
+from ordinal.gateway.messages.application_sequencing import NOT_RESENT_AFTER_RESET
+from ordinal.gateway.messages.dictionary.translation import translate_message
+from ordinal.gateway.messages.dictionary.wire_format import WireFormat
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.news import journal_lost_news
+from ordinal.gateway.messages.venue_session import wire_format_of
+from ordinal.gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
+from ordinal.gateway.sessions.message_store import MessageStore
+from ordinal.gateway.sessions.removed_messages import RemovedMessages
+from ordinal.gateway.sessions.replay_pacer import ReplayPacer
 
 log = logger()
 

@@ -9,15 +9,15 @@ import ssl
 from collections import Counter
 from collections.abc import Callable
 
-from gateway.clock import instant
-from gateway.fix.instant import NANOSECONDS_PER_SECOND
-from gateway.limits import GatewayLimits
-from gateway.message_log.writer import MessageLog
-from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.transport.fix_connection import ConnectionHandler, FixConnection
-from gateway.transport.pending_connections import PendingConnections
-from gateway.transport.rejected_logons import RejectedLogons
-from gateway.transport.tls_handshake import TlsHandshake
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
+from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.message_log.writer import MessageLog
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.transport.fix_connection import ConnectionHandler, FixConnection
+from ordinal.gateway.transport.pending_connections import PendingConnections
+from ordinal.gateway.transport.rejected_logons import RejectedLogons
+from ordinal.gateway.transport.tls_handshake import TlsHandshake
 
 _BACKLOG = 1_024
 """The listen backlog. All members connect at once when a venue opens."""

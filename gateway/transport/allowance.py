@@ -3,7 +3,7 @@
 Every message costs CPU time, and most cause records, even if they are rejected. Only slower reading bounds those.
 """
 
-from gateway.fix.instant import NANOSECONDS_PER_SECOND
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 
 REJECT_COST = 10
 """The number of messages that a reject by the gateway, or a THROTTLED reject, counts as."""

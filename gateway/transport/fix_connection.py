@@ -7,13 +7,13 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Protocol, cast
 
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import kind_and_reason, location_of, reason_of
-from gateway.clock import instant
-from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.limits import GatewayLimits
-from gateway.message_log.writer import ConnectionLog, MessageLog
-from gateway.transport.allowance import Allowance
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import kind_and_reason, location_of, reason_of
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.message_log.writer import ConnectionLog, MessageLog
+from ordinal.gateway.transport.allowance import Allowance
 
 LINGER_S = 2.0
 """How long a peer has to read the remaining output after the connection starts to close."""

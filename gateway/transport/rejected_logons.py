@@ -4,11 +4,11 @@ from collections import Counter, deque
 
 from msgspec.structs import asdict
 
-from exchange.telemetry.log import logger
-from exchange.telemetry.status import RejectedLogon
-from gateway.clock import instant
-from gateway.fix.reject_reasons import Reason
-from gateway.fix.session.events import LogonReceived
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import RejectedLogon
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.reject_reasons import Reason
+from ordinal.gateway.fix.session.events import LogonReceived
 
 _MAX_RECENT = 100
 log = logger()

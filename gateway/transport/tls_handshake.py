@@ -9,10 +9,10 @@ import socket
 import ssl
 from typing import cast
 
-from exchange.telemetry.reasons import reason_of
-from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.transport.fix_connection import LINGER_S, ConnectionOwner, FixConnection
-from gateway.transport.rejected_logons import RejectedLogons
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.transport.fix_connection import LINGER_S, ConnectionOwner, FixConnection
+from ordinal.gateway.transport.rejected_logons import RejectedLogons
 
 _handshakes: set[asyncio.Task[None]] = set()
 """The loop holds tasks only weakly. `FixConnection.run` could cancel one before a transport has taken its socket."""

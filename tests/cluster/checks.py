@@ -4,11 +4,11 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
 
-from exchange.records.record import Record
-from exchange.records.trading import trade_tape
-from exchange.records.trading.order_entry import Side
-from exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
-from operations.ledger.client import connect
+from ordinal.client.ledger import connect
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.trading import trade_tape
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
 from tests.cluster.members import FailoverClient
 from tests.cluster.nodes import wait_for
 from tests.processes.members import ReportBody

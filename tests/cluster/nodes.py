@@ -11,17 +11,17 @@ from typing import Any
 
 import aiohttp
 
-from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.log_reader import LogReader
-from exchange.telemetry.status_socket import read_status
-from operations.config.loader import load_venue
-from operations.config.process_plan import peer_config
-from operations.config.venue import Venue
-from operations.supervisor.data_directory import prepare_data_dir
-from operations.supervisor.nats_server import find_server, write_server_config
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import peer_config
+from ordinal.config.venue import Venue
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.log_reader import LogReader
+from ordinal.exchange.telemetry.status_socket import read_status
+from ordinal.supervisor.data_directory import prepare_data_dir
+from ordinal.supervisor.nats_server import find_server, write_server_config
 from tests.cluster.network import Host, bridged_hosts
-from tests.operations.running_demo import ORDINAL
-from tests.operations.venues import CONFIGS
+from tests.ordinal.running_demo import ORDINAL
+from tests.ordinal.venues import CONFIGS
 
 DEADLINE_S = 90
 NODES = ("n1", "n2", "n3")

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from exchange.hosting.history import open_history
-from exchange.records.record import Record
+from ordinal.exchange.hosting.history import open_history
+from ordinal.exchange.records.record import Record
 from tests.cluster import checks
 from tests.cluster.members import FailoverClient, OrderFlow
 from tests.cluster.network import find_missing_feature

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from tests.gateway.fix_client import FixClient, values
-from tests.operations.members import logged_on, logged_on_again
-from tests.operations.running_demo import RunningVenue, ordinal, running_demo, wait_until_healthy
-from tests.operations.venues import write_cluster
+from tests.ordinal.members import logged_on, logged_on_again
+from tests.ordinal.running_demo import RunningVenue, ordinal, running_demo, wait_until_healthy
+from tests.ordinal.venues import write_cluster
 
 SETTINGS = '[durability]\nhistory = "remove"\n[limits]\nhistory_s = 1\ncheckpoint_s = 1\n'
 

@@ -14,9 +14,9 @@ import pytest
 
 from tests.gateway.fix_client import values
 from tests.nats_cluster import flip_bit
-from tests.operations.members import logged_on
-from tests.operations.running_demo import RunningVenue, http, ordinal, running_demo, wait_for, wait_until_healthy
-from tests.operations.venues import write_cluster
+from tests.ordinal.members import logged_on
+from tests.ordinal.running_demo import RunningVenue, http, ordinal, running_demo, wait_for, wait_until_healthy
+from tests.ordinal.venues import write_cluster
 
 NODES = ("n1", "n2", "n3")
 MIB = 1024 * 1024

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from exchange import operating_system
-from exchange.operating_system import ProcessActivity
+from ordinal.exchange import operating_system
+from ordinal.exchange.operating_system import ProcessActivity
 from tests.tidy.sources import PACKAGES, ROOT
 
 LINUX_ONLY = re.compile(

@@ -16,34 +16,39 @@ from traceback import format_exc
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Final
 
-from exchange.hosting.process_config import SessionEntry
-from exchange.symbol_partition.drop_copy_scope import Scope
-from gateway.drop_copy.application import RECEIVED_TYPES
-from gateway.drop_copy.application_replay import create_application_replay
-from gateway.drop_copy.dispatcher import AnyReplay
-from gateway.drop_copy.encoder import build_business_reject
-from gateway.drop_copy.trade_replay import Replay, create_trade_replay
-from gateway.fix.codec.fields import FieldViolation
-from gateway.fix.codec.messages import ApplicationMessage, Message
-from gateway.fix.codec.parser import split_fields
-from gateway.fix.dictionary.data_dictionary import DataDictionary
-from gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST
-from gateway.fix.dictionary.version import Version
-from gateway.fix.instant import Instant
-from gateway.fix.session.events import Event, ResetReceived
-from gateway.fix.session.state import SequenceState
-from gateway.fix.session.unidentified_connection import UnidentifiedConnection
-from gateway.limits import GatewayLimits
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from gateway.messages.dictionary.translation import translate_message
-from gateway.messages.dictionary.wire_format import select_wire_format
-from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.messages.order_rejects import CODES
-from gateway.messages.venue_session import create_session, wire_format_of
-from gateway.order_entry.admission import admit
-from gateway.order_entry.converter import MASS_REQUEST_TYPES, SINGLE_REQUEST_TYPES, RequestConverter, SessionReject
-from gateway.order_entry.throttle import Throttle
+from ordinal.exchange.hosting.process_config import SessionEntry
+from ordinal.exchange.reference.drop_copy_scope import Scope
+from ordinal.gateway.drop_copy.application import RECEIVED_TYPES
+from ordinal.gateway.drop_copy.application_replay import create_application_replay
+from ordinal.gateway.drop_copy.dispatcher import AnyReplay
+from ordinal.gateway.drop_copy.encoder import build_business_reject
+from ordinal.gateway.drop_copy.trade_replay import Replay, create_trade_replay
+from ordinal.gateway.fix.codec.fields import FieldViolation
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
+from ordinal.gateway.fix.codec.parser import split_fields
+from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
+from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.fix.session.events import Event, ResetReceived
+from ordinal.gateway.fix.session.state import SequenceState
+from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from ordinal.gateway.messages.dictionary.translation import translate_message
+from ordinal.gateway.messages.dictionary.wire_format import select_wire_format
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.order_rejects import CODES
+from ordinal.gateway.messages.venue_session import create_session, wire_format_of
+from ordinal.gateway.order_entry.admission import admit
+from ordinal.gateway.order_entry.converter import (
+    MASS_REQUEST_TYPES,
+    SINGLE_REQUEST_TYPES,
+    RequestConverter,
+    SessionReject,
+)
+from ordinal.gateway.order_entry.throttle import Throttle
 from tests.fuzzing.frames import Member
 from tests.gateway.fix.wire import FIX44, ORDER, Venue, at, code_of, from_client, from_venue, stamp, text
 from tests.gateway.order_entry.test_converter import Reference

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 import quickfix
 
-from gateway.fix.dictionary.version import Version
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.dictionary.message_table import Port
-from operations.fix_tools.quickfix_dictionary import quickfix_dictionaries
+from ordinal.fix_tools.quickfix_dictionary import quickfix_dictionaries
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.message_table import Port
 
 Dictionaries = tuple[quickfix.DataDictionary, quickfix.DataDictionary]
 """(transport, application). They are the same dictionary before FIX 5.0."""

@@ -21,46 +21,46 @@ from typing import Any
 import argon2
 import uvloop
 
-from exchange.decoding.driver import DecoderDriver
-from exchange.decoding.limits import CheckpointLimits
-from exchange.hosting.limits import LimitTable
-from exchange.hosting.process_config import GatewayEntry, PartitionHome, ProcessConfig, SessionEntry
-from exchange.market_data.decoder import MarketDataDecoder
-from exchange.records.codec import encode
-from exchange.records.partitions import SESSION, VENUE_PARTITIONS
-from exchange.records.record import Record
-from exchange.records.trading import reference_data
-from exchange.records.trading.reference_data import (
+from ordinal.config.limits import DEFAULTS
+from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.decoding.limits import CheckpointLimits
+from ordinal.exchange.hosting.limits import LimitTable
+from ordinal.exchange.hosting.process_config import GatewayEntry, PartitionHome, ProcessConfig, SessionEntry
+from ordinal.exchange.market_data.decoder import MarketDataDecoder
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.partitioners.projection import make_projection
+from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
+from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.partitions import SESSION, VENUE_PARTITIONS
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.trading import reference_data
+from ordinal.exchange.records.trading.reference_data import (
     CONFIG,
     DropCopyScopeSet,
     InstrumentAdded,
     ParticipantAdded,
     SessionOptions,
 )
-from exchange.streams.access import Access, AccessTable
-from exchange.streams.address import SequencerAddress
-from exchange.streams.api import StreamClient
-from exchange.streams.levels import COMMITTED_1, SEQUENCED
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import LocalClient
-from exchange.streams.local.replication.repair import open_own_log
-from exchange.streams.local.sequencer import Sequencer
-from exchange.streams.local.sequencer_peer import Peer
-from exchange.streams.local.storage.disk import Disk
-from exchange.streams.local.storage.log_reader import log_directory
-from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, list_segments
-from exchange.streams.tls import TlsEntry
-from exchange.symbol_partition.matching.matcher import Matcher
-from exchange.symbol_partition.projection import make_projection
-from exchange.symbol_partition.projection_entry import ProjectionEntry
-from exchange.symbol_partition.user_partitioner import UserPartitioner
-from gateway.fix.session.session import Session
-from gateway.order_entry.order_streams import OrderStreams
-from gateway.ports.port import FixPort
-from gateway.run_gateway import Gateway
-from gateway.sessions.context import SessionContext
-from gateway.transport.fix_connection import FixConnection
-from operations.config.limits import DEFAULTS
+from ordinal.exchange.streams.access import Access, AccessTable
+from ordinal.exchange.streams.address import SequencerAddress
+from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.levels import COMMITTED_1, SEQUENCED
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.client import LocalClient
+from ordinal.exchange.streams.local.replication.repair import open_own_log
+from ordinal.exchange.streams.local.sequencer import Sequencer
+from ordinal.exchange.streams.local.sequencer_peer import Peer
+from ordinal.exchange.streams.local.storage.disk import Disk
+from ordinal.exchange.streams.local.storage.log_reader import log_directory
+from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, list_segments
+from ordinal.exchange.streams.tls import TlsEntry
+from ordinal.gateway.fix.session.session import Session
+from ordinal.gateway.order_entry.order_streams import OrderStreams
+from ordinal.gateway.run_gateway import Gateway
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.ports.port import FixPort
+from ordinal.gateway.transport.fix_connection import FixConnection
 from tests.gateway.fix_client import FixClient
 
 SYMBOL_PARTITIONS = ("sym-1", "sym-2")

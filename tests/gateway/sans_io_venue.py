@@ -8,12 +8,14 @@ import re
 from collections.abc import Collection
 from typing import NamedTuple
 
-from exchange.decoding.quarantine import under_quarantine
-from exchange.records.codec import Payload, encode
-from exchange.records.trading import clock, moved_orders, operator_commands, reference_data
-from exchange.records.trading.listings import Listings
-from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
-from exchange.records.trading.reference_data import (
+from ordinal.exchange.decoding.quarantine import under_quarantine
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
+from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.trading import clock, moved_orders, operator_commands, reference_data
+from ordinal.exchange.records.trading.listings import Listings
+from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
+from ordinal.exchange.records.trading.reference_data import (
     DayEndSet,
     InstrumentAdded,
     InstrumentDelisted,
@@ -23,21 +25,24 @@ from exchange.records.trading.reference_data import (
     Units,
     decode_reference_data,
 )
-from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.trade_tape import MassResponse
-from exchange.records.trading.user_feed import decode_user_feed
-from exchange.symbol_partition.matching.matcher import Matcher
-from exchange.symbol_partition.user_partitioner import UserPartitioner
-from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.session.session import Session
-from gateway.fix.session.unidentified_connection import UnidentifiedConnection
-from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from gateway.messages.dictionary.wire_format import WireFormat
-from gateway.messages.execution_report import render
-from gateway.messages.venue_session import create_session
-from gateway.order_entry.converter import MASS_REQUEST_TYPES, SINGLE_REQUEST_TYPES, RequestConverter, SessionReject
-from gateway.reports.mass_requests import MassRequests
-from gateway.reports.recipients import recipients
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import MassResponse
+from ordinal.exchange.records.trading.user_feed import decode_user_feed
+from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.session.session import Session
+from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from ordinal.gateway.messages.dictionary.wire_format import WireFormat
+from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.messages.venue_session import create_session
+from ordinal.gateway.order_entry.converter import (
+    MASS_REQUEST_TYPES,
+    SINGLE_REQUEST_TYPES,
+    RequestConverter,
+    SessionReject,
+)
+from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
+from ordinal.gateway.sessions.delivery.recipients import recipients
 from tests.gateway.fix.wire import NINE_O_CLOCK, at, framed, frames, stamp
 
 CENT: Units = (1, 2, 1, 0)
@@ -159,7 +164,7 @@ class SansIoVenue:
         self._unread = [unread for unread in self._unread if unread[0] in self.lags_on]
 
     def move(self, symbol: str, source: str, target: str, units: Units = CENT) -> None:
-        """Publish the records of a move, as `operations.admin.instrument_move` does, and resume trading."""
+        """Publish the records of a move, as `ordinal.admin.instrument_move` does, and resume trading."""
         self.sequence(source, reference_data.STREAM, encode(InstrumentDelisted(symbol, moved_to=target)))
         for record in self._plain_matchers[source].export_cl_ord_ids(symbol):
             self.sequence(target, moved_orders.STREAM, encode(record))

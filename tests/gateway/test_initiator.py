@@ -12,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from gateway.fix.codec.fields import timestamp_text
-from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.dictionary.data_dictionary import DataDictionary
-from gateway.fix.limits import Limits
-from gateway.fix.session.events import Event, LoggedOn, MessageReceived
-from gateway.fix.session.settings import SessionSettings
-from gateway.fix.session.state import SequenceState
-from gateway.initiator import Initiator
+from ordinal.gateway.fix.codec.fields import timestamp_text
+from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
+from ordinal.gateway.fix.limits import Limits
+from ordinal.gateway.fix.session.events import Event, LoggedOn, MessageReceived
+from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.state import SequenceState
+from ordinal.gateway.initiator import Initiator
 from tests.gateway.fix.test_counterparty_dictionaries import SPECS
 from tests.gateway.fix.wire import ORDER, framed, frames, soh, text
 from tests.tidy.sources import ROOT

@@ -1,7 +1,7 @@
 """The gateway's measurements: order latency and drop-copy lag."""
 
-from exchange.telemetry.histogram import BOUNDS_NS, Histogram
-from gateway.sessions.order_latency import LatencyTracker
+from ordinal.exchange.telemetry.histogram import BOUNDS_NS, Histogram
+from ordinal.gateway.sessions.order_latency import LatencyTracker
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
 

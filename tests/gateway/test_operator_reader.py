@@ -4,9 +4,9 @@ from typing import Any
 
 import argon2
 
-from exchange.records.codec import Payload, encode
-from exchange.records.trading.operator_commands import SessionReset
-from exchange.records.trading.reference_data import (
+from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.trading.operator_commands import SessionReset
+from ordinal.exchange.records.trading.reference_data import (
     InstrumentAdded,
     ParticipantAdded,
     SessionAdded,

@@ -4,16 +4,16 @@ from pathlib import Path
 
 import pytest
 
-from exchange.records.codec import encode
-from exchange.records.trading import reference_data
-from exchange.records.trading.reference_data import AccountAdded
-from exchange.records.trading.reject_reasons import RejectReason
-from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT, REJECT
-from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import NO_REPLY, SessionRejectReason
-from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.messages.order_rejects import CODES, REJECT_MAPPINGS
-from operations.fix_tools.rejects_page import render_rejects_page
+from docs.generators.rejects_page import render_rejects_page
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading import reference_data
+from ordinal.exchange.records.trading.reference_data import AccountAdded
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT, REJECT
+from ordinal.gateway.fix.limits import Limits
+from ordinal.gateway.fix.reject_reasons import NO_REPLY, SessionRejectReason
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.order_rejects import CODES, REJECT_MAPPINGS
 from tests.gateway.fix.wire import ORDER, Venue, at, code_of, framed, from_client, from_venue, soh, text
 from tests.gateway.order_entry.test_order_types import ORDER_TYPE_REJECTS
 from tests.gateway.sans_io_venue import SansIoVenue
@@ -454,5 +454,5 @@ def test_reject_tables_are_complete_and_codes_are_unique() -> None:
 def test_rejects_page_is_up_to_date() -> None:
     page = Path(__file__).parents[2] / "docs" / "reference" / "rejects.md"
     assert page.read_text() == render_rejects_page(), (
-        "python -m operations.fix_tools.rejects_page > docs/reference/rejects.md"
+        "python -m docs.generators.rejects_page > docs/reference/rejects.md"
     )

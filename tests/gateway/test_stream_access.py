@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable
 
-from exchange.streams.access import Access
-from operations.config.process_plan import access_table
+from ordinal.config.process_plan import access_table
+from ordinal.exchange.streams.access import Access
 from tests.gateway.in_process_venue import access, on_uvloop, venue
-from tests.operations.venues import demo_venue
+from tests.ordinal.venues import demo_venue
 
 
 @on_uvloop

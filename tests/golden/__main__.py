@@ -3,10 +3,10 @@
 import argparse
 import sys
 
-from exchange.records.codec import encode
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes
-from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
-from exchange.symbol_partition.matching.cl_ord_ids import PAGE
+from ordinal.exchange.matching.cl_ord_ids import PAGE
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, load_inputs, path_of, replay, save
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program

@@ -9,16 +9,16 @@ from typing import Any
 
 import msgpack
 
-from exchange.clearing.risk.decoder import RiskDecoder
-from exchange.clearing.transactor.transactor import Transactor
-from exchange.decoding.decoder import Decoder
-from exchange.hosting.decoders import DECODERS
-from exchange.market_data.decoder import MarketDataDecoder
-from exchange.records.record import Record
-from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
-from exchange.symbol_partition.matching.matcher import Matcher
-from exchange.symbol_partition.projection import make_projection
-from exchange.symbol_partition.projection_entry import ProjectionEntry
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.hosting.decoders import DECODERS
+from ordinal.exchange.ledger.risk.decoder import RiskDecoder
+from ordinal.exchange.ledger.transactor.transactor import Transactor
+from ordinal.exchange.market_data.decoder import MarketDataDecoder
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
+from ordinal.exchange.partitioners.projection import make_projection
+from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
+from ordinal.exchange.records.record import Record
 from tests.laws.programs import DESK
 
 DIRECTORY = Path(__file__).parent

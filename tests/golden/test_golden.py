@@ -2,8 +2,8 @@
 
 import pytest
 
-from exchange.records.kinds import Kind
-from exchange.records.registry import decode_record
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.registry import decode_record
 from tests.golden.recordings import CASES, DIRECTORY, find_unversioned_change, load, load_inputs, replay
 
 

@@ -4,8 +4,9 @@ import random
 
 from msgspec.structs import replace
 
-from exchange.records.clearing.amounts import MAX_AMOUNT, pack_amount
-from exchange.records.clearing.operations import (
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.ledger.amounts import MAX_AMOUNT, pack_amount
+from ordinal.exchange.records.ledger.operations import (
     Chain,
     DefineAsset,
     Deposit,
@@ -18,10 +19,9 @@ from exchange.records.clearing.operations import (
     Transfer,
     Withdrawal,
 )
-from exchange.records.clearing.trades import InstrumentListed, ParticipantListed, TradeNotCleared
-from exchange.records.codec import Payload
-from exchange.records.record import Record
-from tests.exchange.clearing.partition import OPERATIONS, TRADE, TRADES, funded
+from ordinal.exchange.records.ledger.trades import InstrumentListed, ParticipantListed, TradeNotCleared
+from ordinal.exchange.records.record import Record
+from tests.exchange.ledger.partition import OPERATIONS, TRADE, TRADES, funded
 
 ACCOUNTS = ("ACME", "BOLT") * 4 + ("CRUX", "@fees", "@external")
 

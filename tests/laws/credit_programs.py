@@ -3,8 +3,8 @@
 import random
 from functools import cache
 
-from exchange.records.record import Record
-from tests.exchange.clearing.risk.credit_venue import CreditVenue, put_random_input
+from ordinal.exchange.records.record import Record
+from tests.exchange.ledger.risk.credit_venue import CreditVenue, put_random_input
 
 
 def credit_program(partition: str, seed: int, length: int) -> list[Record]:

@@ -10,23 +10,29 @@ from unittest.mock import patch
 
 from msgspec import structs
 
-from exchange.clearing.risk.decoder import RiskDecoder
-from exchange.clearing.transactor.transactor import Transactor
-from exchange.decoding.decoder import Decoder
-from exchange.market_data.decoder import MarketDataDecoder
-from exchange.records.codec import Payload, encode
-from exchange.records.platform.epochs import EpochBegan
-from exchange.records.positions import Nanoseconds, Position, StreamPosition
-from exchange.records.record import Outputs, Record
-from exchange.records.registry import decode_record
-from exchange.records.trading.connection_state import (
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.ledger.risk.decoder import RiskDecoder
+from ordinal.exchange.ledger.transactor.transactor import Transactor
+from ordinal.exchange.market_data.decoder import MarketDataDecoder
+from ordinal.exchange.matching import cl_ord_ids
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
+from ordinal.exchange.partitioners.projection import Projection, ScopeProjection
+from ordinal.exchange.partitioners.projection_entry import SCOPE, ProjectionEntry
+from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
+from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.platform.epochs import EpochBegan
+from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.record import Outputs, Record
+from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.connection_state import (
     DisconnectCompleted,
     GatewayAlive,
     SessionConnected,
     SessionDisconnected,
 )
-from exchange.records.trading.moved_orders import ClOrdIdsMoved
-from exchange.records.trading.operator_commands import (
+from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
+from ordinal.exchange.records.trading.operator_commands import (
     AmendTrade,
     CancelOnBehalf,
     InstrumentHalted,
@@ -35,7 +41,7 @@ from exchange.records.trading.operator_commands import (
     KillSwitchSet,
     PhaseSet,
 )
-from exchange.records.trading.order_entry import (
+from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidCancel,
     InvalidOrder,
@@ -51,8 +57,8 @@ from exchange.records.trading.order_entry import (
     SelfTradeMode,
     StatusRequest,
 )
-from exchange.records.trading.phases import Schedule, TradingPhase
-from exchange.records.trading.reference_data import (
+from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
+from ordinal.exchange.records.trading.reference_data import (
     CalendarSet,
     DayEndSet,
     InstrumentAdded,
@@ -66,17 +72,11 @@ from exchange.records.trading.reference_data import (
     ScheduleSet,
     SessionAdded,
 )
-from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.trade_tape import OrderAccepted, Trade, decode_tape
-from exchange.records.trading.zone_offsets import ZoneOffsets
-from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
-from exchange.symbol_partition.drop_copy_scope import Scope
-from exchange.symbol_partition.matching import cl_ord_ids
-from exchange.symbol_partition.matching.matcher import Matcher
-from exchange.symbol_partition.projection import Projection, ScopeProjection
-from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry
-from exchange.symbol_partition.user_partitioner import UserPartitioner
-from tests.exchange.clearing.partition import TRADES, funded
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import OrderAccepted, Trade, decode_tape
+from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
+from ordinal.exchange.reference.drop_copy_scope import Scope
+from tests.exchange.ledger.partition import TRADES, funded
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program

@@ -16,20 +16,20 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from exchange.records.codec import encode, try_decode
-from exchange.records.kinds import Kind
-from exchange.records.positions import Nanoseconds, Position, StreamPosition
-from exchange.records.record import Record
-from exchange.records.registry import decode_record
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes
-from exchange.records.trading.trade_tape import MassResponse, decode_tape
-from exchange.records.trading.user_feed import decode_user_feed
-from exchange.symbol_partition.user_partitioner import UserPartitioner
-from gateway.messages.execution_report import render
-from gateway.reports.mass_requests import MassRequests
-from gateway.reports.recipients import recipients
-from tests.exchange.clearing.partition import funded
+from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
+from ordinal.exchange.records.codec import encode, try_decode
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from ordinal.exchange.records.trading.trade_tape import MassResponse, decode_tape
+from ordinal.exchange.records.trading.user_feed import decode_user_feed
+from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
+from ordinal.gateway.sessions.delivery.recipients import recipients
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
+from tests.exchange.ledger.partition import funded
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.programs import (

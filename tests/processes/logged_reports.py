@@ -4,13 +4,13 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from exchange.records.record import Record
-from exchange.records.trading.trade_tape import MassResponse
-from exchange.records.trading.user_feed import decode_user_feed
-from exchange.streams.local.storage.log_reader import open_log
-from gateway.messages.execution_report import render
-from gateway.reports.mass_requests import MassRequests
-from gateway.reports.recipients import ControlReport, recipients
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.trading.trade_tape import MassResponse
+from ordinal.exchange.records.trading.user_feed import decode_user_feed
+from ordinal.exchange.streams.local.storage.log_reader import open_log
+from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
+from ordinal.gateway.sessions.delivery.recipients import ControlReport, recipients
 from tests.processes.members import HEADER, ReportBody
 
 MASS_SUMMARIES = "mass answers"

@@ -12,12 +12,12 @@ from collections.abc import Mapping, Sequence
 from typing import cast
 
 from bench.fix_text import PASSWORD, VENUE
-from gateway.clock import instant
-from gateway.fix.codec.fields import timestamp_text
-from gateway.fix.codec.messages import ApplicationMessage
-from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived, ResendRequested
-from gateway.fix.session.memory_store import MemoryStore
-from gateway.fix.session.session import Session
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.codec.fields import timestamp_text
+from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived, ResendRequested
+from ordinal.gateway.fix.session.memory_store import MemoryStore
+from ordinal.gateway.fix.session.session import Session
 from tests.gateway.fix.wire import member_settings
 
 HEART_BT_INT_S = 5

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from bench.load_client import LoadClient, LoadSession
 from bench.order_program import OrderProgram
-from exchange.records.trading.trade_tape import STREAM, OrderAccepted, decode_tape
-from exchange.streams.local.storage.log_reader import open_log
+from ordinal.exchange.records.trading.trade_tape import STREAM, OrderAccepted, decode_tape
+from ordinal.exchange.streams.local.storage.log_reader import open_log
 
 CL_ORD_ID = re.compile(r"(?:^|\x01)11=([^\x01]+)\x01")
 ANSWERED = re.compile(rb"\x0111=([^\x01]+)\x01")

@@ -18,16 +18,16 @@ from pathlib import Path
 
 import pytest
 
-from exchange.telemetry.status_socket import read_status
-from operations.ledger.api import operations as op
-from operations.ledger.api.responses import Outcome
-from operations.ledger.client import LedgerClient, connect
-from tests.backoffice.rig import CONFIG
-from tests.backoffice.system.deployment import Deployment
-from tests.exchange.clearing.functions.modules import load_example
-from tests.operations.members import logged_on
-from tests.operations.running_demo import DEADLINE_S, RunningVenue, running_demo
-from tests.operations.venues import write_demo
+from ordinal.client.ledger import LedgerClient, connect
+from ordinal.exchange.telemetry.status_socket import read_status
+from ordinal.gateway.ledger_schemas import operations as op
+from ordinal.gateway.ledger_schemas.responses import Outcome
+from tests.exchange.ledger.functions.modules import load_example
+from tests.ordinal.dropcopy.rig import CONFIG
+from tests.ordinal.dropcopy.system.deployment import Deployment
+from tests.ordinal.members import logged_on
+from tests.ordinal.running_demo import DEADLINE_S, RunningVenue, running_demo
+from tests.ordinal.venues import write_demo
 from tests.processes.audits import assert_audit_passes
 
 VICTIMS = (("clearing-a",), ("clearing-b",), ("clearing-a", "clearing-b"), ("ledger",), ("sequencer",))

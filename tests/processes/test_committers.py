@@ -14,9 +14,9 @@ from bench.load_client import LoadClient
 from bench.order_program import seeded_program
 from bench.venue_config import COMP_IDS, CONFIG
 from bench.venue_process import VenueError, VenueProcess, venue_on
-from exchange.records.platform import epochs
-from exchange.records.record import Record
-from exchange.streams.local.storage.log_reader import open_log
+from ordinal.exchange.records.platform import epochs
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.streams.local.storage.log_reader import open_log
 from tests.gateway.fix_client import FixClient, values
 from tests.processes.audits import assert_audit_passes
 from tests.processes.test_kills import DEADLINE_S, RATE, load_with_kills

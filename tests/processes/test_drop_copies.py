@@ -8,7 +8,7 @@ from pathlib import Path
 
 from bench.venue_process import VenueProcess, running_venue, venue_on
 from tests.gateway.fix_client import FixClient, numbers, values
-from tests.operations.venues import NO_FEED_HEARTBEATS, write_demo
+from tests.ordinal.venues import NO_FEED_HEARTBEATS, write_demo
 from tests.processes.stock_quickfix import StockClient
 
 ORDERS = 2_000

@@ -18,8 +18,8 @@ import pytest
 from bench.fix_text import PASSWORD
 from bench.network_config import VenueLayout
 from bench.venue_process import VenueProcess, venue_on
-from gateway.fix.dictionary.version import Version
-from tests.operations.running_demo import ordinal
+from ordinal.gateway.fix.dictionary.version import Version
+from tests.ordinal.running_demo import ordinal
 from tests.processes.cut_line import Proxy
 from tests.processes.engines import AsyncFix, Engine, FixCore, QuickFix, Report
 from tests.processes.logged_reports import expected_reports, reports_in

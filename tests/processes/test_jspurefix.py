@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from tests.operations.running_demo import DEADLINE_S, ROOT, ordinal, running_demo
-from tests.operations.venues import write_demo
+from tests.ordinal.running_demo import DEADLINE_S, ROOT, ordinal, running_demo
+from tests.ordinal.venues import write_demo
 
 Json = dict[str, Any]
 INSTALLED = ROOT / "build" / "jspurefix"

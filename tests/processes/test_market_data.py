@@ -14,12 +14,12 @@ from pathlib import Path
 import pytest
 import quickfix
 
-from gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.dictionary.version import Version
 from tests.gateway.fix_client import FixClient
 from tests.gateway.market_data.books import BID, OFFER, RebuiltBook, parse_refresh
-from tests.operations.members import logged_on
-from tests.operations.running_demo import DEADLINE_S, RunningVenue, checkout, http, ordinal, running_demo
-from tests.operations.venues import write_demo
+from tests.ordinal.members import logged_on
+from tests.ordinal.running_demo import DEADLINE_S, RunningVenue, checkout, http, ordinal, running_demo
+from tests.ordinal.venues import write_demo
 from tests.processes.members import Trader
 from tests.processes.stock_quickfix import StockClient
 from tests.processes.test_clearing_kills import is_ready

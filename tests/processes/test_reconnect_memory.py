@@ -17,10 +17,10 @@ from urllib.request import urlopen
 import pytest
 import trustme
 
-from exchange.streams.tls import client_context
+from ordinal.exchange.streams.tls import client_context
 from tests.gateway.fix_client import framed, utc_now
-from tests.operations.running_demo import DEADLINE_S, RunningVenue, running_demo
-from tests.operations.venues import write_demo
+from tests.ordinal.running_demo import DEADLINE_S, RunningVenue, running_demo
+from tests.ordinal.venues import write_demo
 
 ROUNDS = 30
 MAX_GROWTH, MAX_SAMPLES = 10 * ROUNDS, 20

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from exchange.symbol_partition.matching.cl_ord_ids import PAGE
-from tests.operations.members import logged_on
-from tests.operations.running_demo import RunningVenue, ordinal, running_demo, wait_for
-from tests.operations.venues import write_demo
+from ordinal.exchange.matching.cl_ord_ids import PAGE
+from tests.ordinal.members import logged_on
+from tests.ordinal.running_demo import RunningVenue, ordinal, running_demo, wait_for
+from tests.ordinal.venues import write_demo
 
 SETTINGS = """
 [partition.user-3]

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from bench.venue_process import VenueProcess, running_venue
-from tests.operations.running_demo import ordinal
-from tests.operations.venues import NO_FEED_HEARTBEATS, write_demo
+from tests.ordinal.running_demo import ordinal
+from tests.ordinal.venues import NO_FEED_HEARTBEATS, write_demo
 from tests.processes.stock_quickfix import StockClient
 
 SESSIONS = ("ACME-1", "ACME-DC")

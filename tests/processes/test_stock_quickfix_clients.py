@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 from bench.venue_process import running_venue
-from tests.operations.venues import DEMO
+from tests.ordinal.venues import DEMO
 from tests.processes.stock_quickfix import StockClient
 
 BUY, SELL, LIMIT, DAY, GTC = "1", "2", "2", "0", "1"

@@ -5,10 +5,10 @@ import select
 import signal
 from pathlib import Path
 
-from exchange.operating_system import open_pidfd
+from ordinal.exchange.operating_system import open_pidfd
 from tests.gateway.fix_client import FixClient, framed, numbers, values
-from tests.operations.running_demo import DEADLINE_S, RunningVenue, running_demo
-from tests.operations.venues import write_demo
+from tests.ordinal.running_demo import DEADLINE_S, RunningVenue, running_demo
+from tests.ordinal.venues import write_demo
 
 SECOND_GATEWAY = """
 [process.gateway-2]

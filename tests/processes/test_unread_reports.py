@@ -11,8 +11,8 @@ import pytest
 
 from bench.network_config import VenueLayout
 from bench.venue_process import VenueProcess, venue_on
-from gateway.clock import instant
-from gateway.fix.codec.fields import timestamp_text
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.codec.fields import timestamp_text
 from tests.processes.members import Member
 from tests.processes.test_kills import DEADLINE_S
 

@@ -11,7 +11,7 @@ import pytest
 
 from tests.gateway import fix_client
 from tests.gateway.fix_client import FixClient, values
-from tests.operations.running_demo import RunningVenue, http, ordinal, running_demo, wait_for, wait_until_healthy
+from tests.ordinal.running_demo import RunningVenue, http, ordinal, running_demo, wait_for, wait_until_healthy
 
 LIBRARY = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 pytestmark = [pytest.mark.long, pytest.mark.skipif(LIBRARY is None, reason="needs the Debian package libfaketime")]

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from operations.fix_tools.certify import Certification, play_all
+from ordinal.fix_tools.certify import Certification, play_all
 from tests.gateway.in_process_venue import on_uvloop, venue
 
 SCENARIOS = Path(__file__).parent

@@ -5,16 +5,16 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from exchange.clearing.service import view
-from exchange.clearing.service.pipeline import Pipeline, WaitLevel
-from exchange.clearing.transactor import transactor
-from exchange.clearing.transactor.deduplication import DeduplicationWindow
-from exchange.decoding.driver import DecoderDriver
-from exchange.records.clearing.trades import TradeExecuted
-from exchange.streams.levels import SEQUENCED
-from exchange.symbol_partition import clearing_partitioner
-from exchange.symbol_partition.clearing_partitioner import ClearingPartitioner
-from exchange.symbol_partition.matching.handlers.credit import CreditHandler
+from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.ledger.service import view
+from ordinal.exchange.ledger.service.pipeline import Pipeline, WaitLevel
+from ordinal.exchange.ledger.transactor import transactor
+from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
+from ordinal.exchange.matching.handlers.credit import CreditHandler
+from ordinal.exchange.partitioners import clearing_partitioner
+from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
+from ordinal.exchange.records.ledger.trades import TradeExecuted
+from ordinal.exchange.streams.levels import SEQUENCED
 from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
 

@@ -14,38 +14,38 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, cast
 
-import gateway.clock
-import gateway.drop_copy.application
-import gateway.order_entry.cancel_on_disconnect
-import gateway.reports.dispatcher
-import gateway.run_gateway
-import gateway.sessions.credentials
-import gateway.transport.fix_connection
-from exchange.clearing.functions import sandbox
-from exchange.clearing.service.service import LedgerService
-from exchange.clearing.transactor import deduplication
-from exchange.decoding import driver
-from exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
-from exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
-from exchange.decoding.driver import DecoderDriver
-from exchange.decoding.snapshot import Part
-from exchange.hosting import clock_driver, process, run_committer, run_decoders, run_sequencer
-from exchange.hosting.limits import LimitTable
-from exchange.hosting.process import Stop
-from exchange.hosting.process_config import ProcessConfig, Role
-from exchange.market_data import feed
-from exchange.streams.address import SequencerAddress
-from exchange.streams.api import StreamClient
-from exchange.streams.local.client import LocalClient
-from exchange.streams.local.storage.disk import Disk
-from exchange.symbol_partition.matching import connection_tracker
-from operations.admin import operator_peer
-from operations.config.process_plan import OBSERVER, peer_config, plan_processes
-from operations.config.tables import AccountTable
-from operations.config.venue import Process, Venue
-from operations.ledger import run_ledger
-from tests.exchange.symbol_partition.matching import oracle
-from tests.operations.venues import demo_venue
+import ordinal.gateway.clock
+import ordinal.gateway.drop_copy.application
+import ordinal.gateway.order_entry.cancel_on_disconnect
+import ordinal.gateway.run_gateway
+import ordinal.gateway.sessions.credentials
+import ordinal.gateway.sessions.delivery.dispatcher
+import ordinal.gateway.transport.fix_connection
+from ordinal.admin import operator_peer
+from ordinal.config.process_plan import OBSERVER, peer_config, plan_processes
+from ordinal.config.tables import AccountTable
+from ordinal.config.venue import Process, Venue
+from ordinal.exchange.decoding import driver
+from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
+from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.hosting import clock_driver, process, run_committer, run_decoders, run_sequencer
+from ordinal.exchange.hosting.limits import LimitTable
+from ordinal.exchange.hosting.process import Stop
+from ordinal.exchange.hosting.process_config import ProcessConfig, Role
+from ordinal.exchange.ledger.functions import sandbox
+from ordinal.exchange.ledger.service.service import LedgerService
+from ordinal.exchange.ledger.transactor import deduplication
+from ordinal.exchange.market_data import feed
+from ordinal.exchange.matching import connection_tracker
+from ordinal.exchange.streams.address import SequencerAddress
+from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.local.client import LocalClient
+from ordinal.exchange.streams.local.storage.disk import Disk
+from ordinal.gateway.ledger_api import run_ledger
+from tests.exchange.matching import oracle
+from tests.ordinal.venues import demo_venue
 from tests.simulation.machines import Machine
 from tests.simulation.network import Listener
 from tests.simulation.world import MILLISECOND, SECOND, Loop, SimulatedProcess, World
@@ -138,7 +138,7 @@ ENTRY_POINTS: Mapping[str, EntryPoint] = {
     "sequencer": _run_sequencer,
     "committer": _run_committer,
     "decoders": run_decoders.run_decoders,
-    "gateway": gateway.run_gateway.run_gateway,
+    "gateway": ordinal.gateway.run_gateway.run_gateway,
     "ledger": run_ledger.run_ledger,
 }
 """The entry point of each process family."""
@@ -192,7 +192,7 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
             super().__init__(*others, encoder, interval_ms, lambda: None, **options)
             running().drivers.append(self)
 
-    class SimulatedGateway(gateway.run_gateway.Gateway):
+    class SimulatedGateway(ordinal.gateway.run_gateway.Gateway):
         def __init__(self, *arguments: Any) -> None:
             super().__init__(*arguments)
             running().gateway = self
@@ -205,14 +205,14 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         return password == PASSWORD
 
     timed = (
-        driver, clock_driver, gateway.clock, gateway.reports.dispatcher, run_ledger, feed,
-        gateway.transport.fix_connection, gateway.order_entry.cancel_on_disconnect,
+        driver, clock_driver, ordinal.gateway.clock, ordinal.gateway.sessions.delivery.dispatcher, run_ledger, feed,
+        ordinal.gateway.transport.fix_connection, ordinal.gateway.order_entry.cancel_on_disconnect,
     )  # fmt: skip
-    hosts = (run_sequencer, run_committer, run_decoders, gateway.run_gateway)
+    hosts = (run_sequencer, run_committer, run_decoders, ordinal.gateway.run_gateway)
     return [
         *((module, "GATEWAY_TIMEOUT_TICKS", GATEWAY_TIMEOUT_TICKS) for module in (connection_tracker, oracle)),
-        (gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
-        (gateway.drop_copy.application, "NANOSECONDS_PER_SECOND", FEED_HEARTBEAT_NS),
+        (ordinal.gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
+        (ordinal.gateway.drop_copy.application, "NANOSECONDS_PER_SECOND", FEED_HEARTBEAT_NS),
         (deduplication, "PAGE_TRANSACTIONS", PAGE_TRANSACTIONS),
         (sandbox, "Sandbox", _compile_once),
         (run_ledger, "ApiServer", _LedgerPort),
@@ -220,8 +220,8 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         (process, "LocalClient", client),
         (process, "handle_hangup", lambda _: None),
         (run_decoders, "DecoderDriver", Driver),
-        (gateway.run_gateway, "Gateway", SimulatedGateway),
-        (gateway.sessions.credentials, "_verify", verify),
+        (ordinal.gateway.run_gateway, "Gateway", SimulatedGateway),
+        (ordinal.gateway.sessions.credentials, "_verify", verify),
         (
             operator_peer,
             "peer_config",

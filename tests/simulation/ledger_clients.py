@@ -10,14 +10,14 @@ from contextlib import suppress
 from functools import cache, partial
 from typing import Any, NamedTuple
 
-from exchange.clearing.service.errors import OutcomeUnknownError, OverloadedError, UnavailableError
-from exchange.clearing.service.pipeline import WaitLevel
-from exchange.clearing.service.service import LedgerService, Receipt
-from exchange.records.clearing import operations as op
-from exchange.records.clearing.credit import SetAside
-from exchange.records.clearing.functions import CallFunction, RegisterFunction, RemoveFunction
-from exchange.records.clearing.transactions import Transaction
-from tests.exchange.clearing.functions.modules import load_example
+from ordinal.exchange.ledger.service.errors import OutcomeUnknownError, OverloadedError, UnavailableError
+from ordinal.exchange.ledger.service.pipeline import WaitLevel
+from ordinal.exchange.ledger.service.service import LedgerService, Receipt
+from ordinal.exchange.records.ledger import operations as op
+from ordinal.exchange.records.ledger.credit import SetAside
+from ordinal.exchange.records.ledger.functions import CallFunction, RegisterFunction, RemoveFunction
+from ordinal.exchange.records.ledger.transactions import Transaction
+from tests.exchange.ledger.functions.modules import load_example
 from tests.simulation.hosting import CREDIT_CHECKED, QUOTE, resolve
 from tests.simulation.world import SimulatedProcess, start
 

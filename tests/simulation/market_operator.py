@@ -3,17 +3,17 @@
 import random
 from collections.abc import Sequence
 
-from exchange.records.codec import Payload
-from exchange.records.trading import trade_tape
-from exchange.records.trading.operator_commands import (
+from ordinal.config.tables import WEEKDAYS, ScheduleTable
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.trading import trade_tape
+from ordinal.exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
     AmendTrade,
     InstrumentHalted,
     InstrumentResumed,
     PhaseSet,
 )
-from exchange.records.trading.phases import TradingPhase
-from operations.config.tables import WEEKDAYS, ScheduleTable
+from ordinal.exchange.records.trading.phases import TradingPhase
 from tests.simulation.checkers.evidence import ObservedRecord
 
 _SCHEDULES = (

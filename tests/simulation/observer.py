@@ -3,10 +3,10 @@
 It asserts that a settled record never changes, whichever processes have failed in between.
 """
 
-from exchange.hosting.process import Stop, stream_clients
-from exchange.hosting.process_config import ProcessConfig
-from exchange.records.positions import End, Position, StreamEnd
-from exchange.streams.api import ReadRun
+from ordinal.exchange.hosting.process import Stop, stream_clients
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.records.positions import End, Position, StreamEnd
+from ordinal.exchange.streams.api import ReadRun
 from tests.simulation.checkers.evidence import ObservedRecord
 
 Settled = dict[str, dict[int, ObservedRecord]]

@@ -3,21 +3,21 @@
 from collections.abc import AsyncGenerator, Callable, Iterator
 from typing import Any
 
-from exchange.hosting.process_config import SessionEntry
-from exchange.records.partitions import SESSION
-from exchange.records.platform.session_journal import StateChangeReason
-from exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
-from exchange.streams.local import client
-from exchange.streams.local.appender import Appender
-from exchange.streams.local.stream_writer import OwnedWriter
-from gateway.order_entry.connection_state import SessionConnectionState
-from gateway.order_entry.order_streams import OrderStreams
-from gateway.reports.dispatcher import ReportDispatcher
-from gateway.reports.history_reader import HistoryReader
-from gateway.sessions.acquirer import SessionAcquirer
-from gateway.sessions.journal import JournalState, SessionJournal
-from gateway.sessions.owned_session import OwnedSession
-from gateway.sessions.replayer import Replayer
+from ordinal.exchange.hosting.process_config import SessionEntry
+from ordinal.exchange.records.partitions import SESSION
+from ordinal.exchange.records.platform.session_journal import StateChangeReason
+from ordinal.exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
+from ordinal.exchange.streams.local import client
+from ordinal.exchange.streams.local.appender import Appender
+from ordinal.exchange.streams.local.stream_writer import OwnedWriter
+from ordinal.gateway.order_entry.connection_state import SessionConnectionState
+from ordinal.gateway.order_entry.order_streams import OrderStreams
+from ordinal.gateway.sessions.acquirer import SessionAcquirer
+from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
+from ordinal.gateway.sessions.delivery.history_reader import HistoryReader
+from ordinal.gateway.sessions.journal import JournalState, SessionJournal
+from ordinal.gateway.sessions.owned_session import OwnedSession
+from ordinal.gateway.sessions.replayer import Replayer
 from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
 

@@ -12,17 +12,17 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-from exchange.records.trading.trade_tape import (
+from ordinal.exchange.records.trading.trade_tape import (
     AuctionTrade,
     InstrumentStateChanged,
     OrderExpired,
     OrderTriggered,
     Trade,
 )
-from exchange.streams.api import LogError
-from exchange.streams.local.protocol.block import DamagedBlockError
-from exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
-from exchange.telemetry.log import structlog
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.local.protocol.block import DamagedBlockError
+from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
+from ordinal.exchange.telemetry.log import structlog
 from tests.simulation.checkers import (
     balances,
     books,

@@ -3,11 +3,11 @@
 import asyncio
 from collections.abc import Mapping
 
-from exchange.hosting.process import Stop, stream_clients
-from exchange.hosting.process_config import ProcessConfig
-from exchange.market_data.feed import MarketDataFeed
-from exchange.market_data.limits import MarketDataLimits
-from exchange.market_data.updates import InstrumentUpdate
+from ordinal.exchange.hosting.process import Stop, stream_clients
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.market_data.feed import MarketDataFeed
+from ordinal.exchange.market_data.limits import MarketDataLimits
+from ordinal.exchange.market_data.updates import InstrumentUpdate
 from tests.exchange.market_data.subscriber import Book, SubscriberBook
 
 DEPTHS = (0, 2)

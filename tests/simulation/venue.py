@@ -11,22 +11,22 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from exchange.decoding.driver import DecoderDriver
-from exchange.hosting.process import Stop
-from exchange.hosting.process_config import ProcessConfig
-from exchange.market_data.decoder import MarketDataDecoder
-from exchange.records.codec import Payload, encode
-from exchange.records.partitions import CLEARING, COMMAND
-from exchange.records.platform import decoder_commands
-from exchange.records.positions import End
-from exchange.records.trading import operator_commands
-from exchange.records.trading.operator_commands import SessionReset
-from exchange.records.trading.reference_data import CONFIG
-from exchange.streams.local.storage.disk import Disk
-from operations.admin.operator_peer import operator_peer
-from operations.admin.reference_data import publish_reference_data
-from operations.config.tables import ScheduleTable
-from operations.errors import CheckFailedError, UnreachableError
+from ordinal.admin.operator_peer import operator_peer
+from ordinal.admin.reference_data import publish_reference_data
+from ordinal.config.tables import ScheduleTable
+from ordinal.errors import CheckFailedError, UnreachableError
+from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.hosting.process import Stop
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.market_data.decoder import MarketDataDecoder
+from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.partitions import CLEARING, COMMAND
+from ordinal.exchange.records.platform import decoder_commands
+from ordinal.exchange.records.positions import End
+from ordinal.exchange.records.trading import operator_commands
+from ordinal.exchange.records.trading.operator_commands import SessionReset
+from ordinal.exchange.records.trading.reference_data import CONFIG
+from ordinal.exchange.streams.local.storage.disk import Disk
 from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import FixClient
 from tests.simulation.hosting import DATA, plan_simulation, simulated_venue

@@ -14,7 +14,7 @@ from heapq import heappop, heappush
 from random import Random
 from typing import TYPE_CHECKING, Any, Protocol
 
-from exchange.telemetry.status import ProcessStatus
+from ordinal.exchange.telemetry.status import ProcessStatus
 
 if TYPE_CHECKING:
     from tests.simulation.network import Endpoint, Network

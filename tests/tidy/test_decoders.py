@@ -21,22 +21,22 @@ BANNED_CALLS = ("eval", "exec", "float", "hash", "id", "input", "open", "print")
 
 def decoder_files() -> list[Path]:
     packages = (
-        "exchange.symbol_partition",
-        "exchange.records",
-        "exchange.clearing.transactor",
-        "exchange.clearing.state",
-        "exchange.clearing.risk",
-        "exchange.market_data.decoder",
-        "exchange.market_data.standing_trades",
-        "exchange.market_data.state",
-        "exchange.market_data.summary",
+        "ordinal.exchange.matching",
+        "ordinal.exchange.records",
+        "ordinal.exchange.ledger.transactor",
+        "ordinal.exchange.ledger.state",
+        "ordinal.exchange.ledger.risk",
+        "ordinal.exchange.market_data.decoder",
+        "ordinal.exchange.market_data.standing_trades",
+        "ordinal.exchange.market_data.state",
+        "ordinal.exchange.market_data.summary",
     )
     return [path for name, path in modules().items() if within(name, *packages)]
 
 
 def test_decoder_files_are_found() -> None:
     names = {path.relative_to(ROOT).as_posix() for path in decoder_files()}
-    assert {"exchange/symbol_partition/matching/matcher.py", "exchange/symbol_partition/user_partitioner.py"} <= names
+    assert {"exchange/matching/matcher.py", "exchange/partitioners/user_partitioner.py"} <= names
 
 
 @pytest.mark.parametrize("path", decoder_files(), ids=lambda path: path.stem)

@@ -5,9 +5,9 @@ from dataclasses import fields
 
 import pytest
 
-from operations.cli.app import app
-from operations.config.limits import DEFAULTS, GROUPS
-from operations.config.tables import (
+from ordinal.cli.app import app
+from ordinal.config.limits import DEFAULTS, GROUPS
+from ordinal.config.tables import (
     BotInstrumentTable,
     BotsTable,
     CredentialsTables,
@@ -107,8 +107,8 @@ def test_the_architecture_has_the_chapters_that_the_code_cites() -> None:
 
 
 def test_stream_and_fix_limits_have_distinct_keys() -> None:
-    from exchange.streams.limits import StreamLimits
-    from gateway.limits import GatewayLimits
+    from ordinal.exchange.streams.limits import StreamLimits
+    from ordinal.gateway.limits import GatewayLimits
 
     assert not {field.name for field in fields(StreamLimits)} & {field.name for field in fields(GatewayLimits)}
 

@@ -8,27 +8,27 @@ import pytest
 from tests.tidy.sources import imports, modules, within
 
 SANS_IO_MODULES = (
-    "exchange.records",
-    "exchange.symbol_partition",
-    "exchange.decoding.decoder",
-    "exchange.decoding.runner",
-    "exchange.streams.positional_rule",
-    "exchange.streams.local.protocol.block",
-    "exchange.streams.local.protocol.block_reader",
-    "exchange.streams.local.stream_writer",
-    "exchange.streams.local.appender",
-    "gateway.fix",
-    "operations.monitoring.events",
-    "operations.monitoring.health",
-    "operations.monitoring.metrics",
-    "operations.order_flow.bots.market",
-    "operations.order_flow.bots.strategies",
-    "operations.order_flow.bots.trader",
-    "operations.monitoring.pipeline",
-    "operations.monitoring.trading",
-    "operations.order_flow.replay.player",
-    "operations.supervisor.restarts",
-    "operations.testing.faults",
+    "ordinal.exchange.records",
+    "ordinal.exchange.matching",
+    "ordinal.exchange.decoding.decoder",
+    "ordinal.exchange.decoding.runner",
+    "ordinal.exchange.streams.positional_rule",
+    "ordinal.exchange.streams.local.protocol.block",
+    "ordinal.exchange.streams.local.protocol.block_reader",
+    "ordinal.exchange.streams.local.stream_writer",
+    "ordinal.exchange.streams.local.appender",
+    "ordinal.gateway.fix",
+    "ordinal.monitor.events",
+    "ordinal.monitor.health",
+    "ordinal.monitor.metrics",
+    "ordinal.fix_tools.bots.market",
+    "ordinal.fix_tools.bots.strategies",
+    "ordinal.fix_tools.bots.trader",
+    "ordinal.monitor.pipeline",
+    "ordinal.monitor.trading",
+    "ordinal.fix_tools.replay.player",
+    "ordinal.supervisor.restarts",
+    "ordinal.testing.faults",
 )
 
 
@@ -51,60 +51,64 @@ def packages_loaded_by(entry: str) -> set[str]:
 CLI_AND_CONFIG_LIBRARIES = {"typer", "click", "rich", "pydantic", "tomllib"}
 
 
-@pytest.mark.parametrize("entry", [f"exchange.hosting.run_{kind}" for kind in ("decoders", "sequencer", "committer")])
+@pytest.mark.parametrize(
+    "entry", [f"ordinal.exchange.hosting.run_{kind}" for kind in ("decoders", "sequencer", "committer")]
+)
 def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> None:
     banned = CLI_AND_CONFIG_LIBRARIES | {"aiohttp", "prometheus_client", "argon2", "gateway", "operations"}
     assert banned & packages_loaded_by(entry) == set()
 
 
 @pytest.mark.parametrize(
-    "entry", ["gateway.run_gateway", "operations.console.run_monitor", "operations.audit.run_auditor"]
+    "entry", ["ordinal.gateway.run_gateway", "ordinal.monitor.run_monitor", "ordinal.history.audit.run_auditor"]
 )
 def test_process_imports_no_cli_or_config_library(entry: str) -> None:
     assert CLI_AND_CONFIG_LIBRARIES & packages_loaded_by(entry) == set()
 
 
 def test_supervisor_imports_no_other_command() -> None:
-    assert {"rich", "backoffice", "xml"} & packages_loaded_by("operations.cli.venue_command") == set()
+    assert {"rich", "backoffice", "xml"} & packages_loaded_by("ordinal.cli.venue_command") == set()
 
 
 def test_healthcheck_imports_no_config_or_other_command() -> None:
-    assert {"rich", "pydantic", "backoffice", "aiohttp"} & packages_loaded_by("operations.cli.health_command") == set()
+    assert {"rich", "pydantic", "backoffice", "aiohttp"} & packages_loaded_by("ordinal.cli.health_command") == set()
 
 
-@pytest.mark.parametrize("entry", ["operations.cli.app", "exchange.hosting.run_decoders", "gateway.run_gateway"])
+@pytest.mark.parametrize(
+    "entry", ["ordinal.cli.app", "ordinal.exchange.hosting.run_decoders", "ordinal.gateway.run_gateway"]
+)
 def test_nats_is_imported_only_when_a_venue_uses_it(entry: str) -> None:
     assert "nats" not in packages_loaded_by(entry)
 
 
 @pytest.mark.parametrize("module", ["client", "history", "indexer"])
 def test_jetstream_engine_does_not_import_aiohttp(module: str) -> None:
-    assert "aiohttp" not in packages_loaded_by(f"exchange.streams.jetstream.{module}")
+    assert "aiohttp" not in packages_loaded_by(f"ordinal.exchange.streams.jetstream.{module}")
 
 
 def test_only_the_log_module_imports_structlog() -> None:
     users = [name for name, path in modules().items() if any(within(i, "structlog") for i in imports(path))]
-    assert users == ["exchange.telemetry.log"]
+    assert users == ["ordinal.exchange.telemetry.log"]
 
 
 ENTRY_MODULES = {
-    "exchange.hosting.run_indexer",
-    "exchange.hosting.run_sequencer",
-    "exchange.hosting.run_decoders",
-    "gateway.run_gateway",
+    "ordinal.exchange.hosting.run_indexer",
+    "ordinal.exchange.hosting.run_sequencer",
+    "ordinal.exchange.hosting.run_decoders",
+    "ordinal.gateway.run_gateway",
 } | {
-    "gateway.fix.dictionary.quickfix_xml",  # for users of the FIX engine as a library
-    "operations.fix_tools.messages_page",
-    "operations.fix_tools.rejects_page",
-    "operations.audit.run_auditor",
-    "operations.ledger.run_ledger",
-    "operations.console.run_log_query",
-    "operations.console.run_monitor",
-    "operations.order_flow.bots.run_bots",
-    "operations.cli.console_script",
-    "operations.testing.pytest_plugin",
-    "operations.supervisor.run_program",
-    "exchange.hosting.run_committer",
+    "ordinal.gateway.fix.dictionary.quickfix_xml",  # for users of the FIX engine as a library
+    "docs.generators.messages_page",
+    "docs.generators.rejects_page",
+    "ordinal.history.audit.run_auditor",
+    "ordinal.gateway.ledger_api.run_ledger",
+    "ordinal.monitor.console.run_log_query",
+    "ordinal.monitor.run_monitor",
+    "ordinal.fix_tools.bots.run_bots",
+    "ordinal.cli.console_script",
+    "ordinal.pytest_plugin",
+    "ordinal.supervisor.run_program",
+    "ordinal.exchange.hosting.run_committer",
 }
 
 

@@ -9,21 +9,21 @@ WORLD = ("world", "network", "disk", "machines")
 """The modules that simulate the environment: time, connections, disks and clocks."""
 CLOCK_READERS = {
     # tests/simulation/hosting.py replaces `time` in these modules.
-    "exchange.decoding.driver",
-    "exchange.hosting.clock_driver",
-    "exchange.market_data.feed",
-    "gateway.clock",
-    "gateway.reports.dispatcher",
-    "gateway.transport.fix_connection",
-    "gateway.order_entry.cancel_on_disconnect",
+    "ordinal.exchange.decoding.driver",
+    "ordinal.exchange.hosting.clock_driver",
+    "ordinal.exchange.market_data.feed",
+    "ordinal.gateway.clock",
+    "ordinal.gateway.sessions.delivery.dispatcher",
+    "ordinal.gateway.transport.fix_connection",
+    "ordinal.gateway.order_entry.cancel_on_disconnect",
     # Take their clock as an argument.
-    "exchange.hosting.run_sequencer",
-    "exchange.streams.local.client",
-    "exchange.streams.local.storage.disk",
-    "exchange.streams.local.sequencer",
+    "ordinal.exchange.hosting.run_sequencer",
+    "ordinal.exchange.streams.local.client",
+    "ordinal.exchange.streams.local.storage.disk",
+    "ordinal.exchange.streams.local.sequencer",
     # Not run in the simulator.
-    "exchange.hosting.process",  # only in `serve`, which the simulator replaces
-    "exchange.telemetry.status_socket",
+    "ordinal.exchange.hosting.process",  # only in `serve`, which the simulator replaces
+    "ordinal.exchange.telemetry.status_socket",
 }
 
 
@@ -36,9 +36,9 @@ def test_simulated_environment_imports_no_data_format() -> None:
         "msgpack",
         "struct",
         "zlib",
-        "exchange.records",
-        "exchange.streams.local.protocol.block",
-        "exchange.streams.local.protocol.wire",
+        "ordinal.exchange.records",
+        "ordinal.exchange.streams.local.protocol.block",
+        "ordinal.exchange.streams.local.protocol.wire",
     )
     wrong = [
         f"{name} imports {imported}"
@@ -61,5 +61,5 @@ def test_every_module_that_reads_a_clock_is_given_the_simulated_one() -> None:
     }
     # No venue process runs the initiator, and the simulator runs the local engine.
     assert {
-        name for name in found if not within(name, "gateway.initiator", "exchange.streams.jetstream")
+        name for name in found if not within(name, "ordinal.gateway.initiator", "ordinal.exchange.streams.jetstream")
     } == CLOCK_READERS

@@ -10,34 +10,34 @@ import asyncio
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
-from exchange.decoding.checkpoints.snapshot_reader import SnapshotReader, read_recent_checkpoints
-from exchange.decoding.checkpoints.stored_snapshot import (
+from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
+from ordinal.exchange.decoding.checkpoints.snapshot_reader import SnapshotReader, read_recent_checkpoints
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
     EncodedPart,
     StoredPart,
     contents_records,
     digest_of,
     split_into_records,
 )
-from exchange.decoding.cut import Cut, cut_of
-from exchange.decoding.decoder import Decoder
-from exchange.decoding.snapshot import Part
-from exchange.decoding.source_digest import SOURCE_DIGEST
-from exchange.records.codec import encode
-from exchange.records.partitions import COMMAND, STATE
-from exchange.records.platform.checkpoints import (
+from ordinal.exchange.decoding.cut import Cut, cut_of
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.source_digest import SOURCE_DIGEST
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.partitions import COMMAND, STATE
+from ordinal.exchange.records.platform.checkpoints import (
     CHECKPOINTS_KEPT,
     Checkpoint,
     OutputEnd,
     checkpoint_stream,
     snapshot_stream,
 )
-from exchange.records.positions import End, StreamEnd
-from exchange.records.record import Destination
-from exchange.streams.api import StreamClient
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import CheckpointStatus
+from ordinal.exchange.records.positions import End, StreamEnd
+from ordinal.exchange.records.record import Destination
+from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import CheckpointStatus
 
 _MAX_UNSETTLED_BYTES = 512 * 1024
 """Publishing waits when more snapshot bytes than this are unsettled, because orders share the disk."""

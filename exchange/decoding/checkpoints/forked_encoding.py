@@ -10,8 +10,8 @@ from collections.abc import Container, Iterable
 
 import msgpack
 
-from exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
-from exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
+from ordinal.exchange.decoding.snapshot import Part
 
 _READ_BYTES = 256 * 1024
 _NICENESS = 3

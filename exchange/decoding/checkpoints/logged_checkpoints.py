@@ -6,19 +6,19 @@ from heapq import merge
 from itertools import islice
 from typing import NamedTuple, Protocol, TypeVar
 
-from exchange.decoding.checkpoints.stored_snapshot import decompress_parts, read_contents, read_part
-from exchange.decoding.cut import Cut, cut_of
-from exchange.records.partitions import COMMAND, STATE
-from exchange.records.platform.checkpoints import (
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress_parts, read_contents, read_part
+from ordinal.exchange.decoding.cut import Cut, cut_of
+from ordinal.exchange.records.partitions import COMMAND, STATE
+from ordinal.exchange.records.platform.checkpoints import (
     CHECKPOINTS_KEPT,
     Checkpoint,
     checkpoint_stream,
     decode_checkpoint,
     snapshot_stream,
 )
-from exchange.records.positions import End, StreamPosition
-from exchange.records.record import Record
-from exchange.streams.api import History, LogError
+from ordinal.exchange.records.positions import End, StreamPosition
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.streams.api import History, LogError
 
 
 class Restorable(Protocol):

@@ -3,26 +3,26 @@
 from collections.abc import Callable, Container, Mapping
 from typing import TypeVar
 
-from exchange.decoding.checkpoints.stored_snapshot import (
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
     StoredPart,
     UnusableSnapshotError,
     decompress_parts,
     read_contents,
     read_part,
 )
-from exchange.decoding.cut import Cut, cut_of
-from exchange.records.partitions import COMMAND, STATE
-from exchange.records.platform.checkpoints import (
+from ordinal.exchange.decoding.cut import Cut, cut_of
+from ordinal.exchange.records.partitions import COMMAND, STATE
+from ordinal.exchange.records.platform.checkpoints import (
     CHECKPOINTS_KEPT,
     Checkpoint,
     checkpoint_stream,
     decode_checkpoint,
     snapshot_stream,
 )
-from exchange.records.positions import End, StreamPosition
-from exchange.streams.api import LogError, ReadGapError, StreamClient
-from exchange.telemetry.log import Logger, logger
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.records.positions import End, StreamPosition
+from ordinal.exchange.streams.api import LogError, ReadGapError, StreamClient
+from ordinal.exchange.telemetry.log import Logger, logger
+from ordinal.exchange.telemetry.reasons import reason_of
 
 _State = TypeVar("_State")
 

@@ -11,11 +11,11 @@ from typing import NamedTuple
 import msgspec
 import zstandard
 
-from exchange.decoding.snapshot import Part
-from exchange.records.codec import DECODE_ERRORS, encode
-from exchange.records.platform.checkpoints import Checkpoint, SnapshotPart, decode_snapshot_part
-from exchange.records.positions import StreamPosition
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.records.codec import DECODE_ERRORS, encode
+from ordinal.exchange.records.platform.checkpoints import Checkpoint, SnapshotPart, decode_snapshot_part
+from ordinal.exchange.records.positions import StreamPosition
+from ordinal.exchange.telemetry.reasons import reason_of
 
 PIECE_BYTES = 128 * 1024
 """Parts are split into pieces of this size to stay within the record size limit."""

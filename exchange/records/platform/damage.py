@@ -1,7 +1,7 @@
 """Records of the command partition's `damage` stream: the audit trail of `ordinal admin accept-damage`."""
 
-from exchange.records.codec import Payload
-from exchange.records.kinds import Kind
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.kinds import Kind
 
 STREAM = "damage"
 

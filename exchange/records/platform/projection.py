@@ -4,8 +4,8 @@ A drop-copy scope projection has one output stream per user stream (`sym-1/ACME/
 the records unchanged.
 """
 
-from exchange.records.codec import Payload
-from exchange.records.kinds import Kind
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.kinds import Kind
 
 STREAMS = "projection/"
 """The name prefix of projection streams. No decoder reads them."""

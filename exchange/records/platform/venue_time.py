@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from exchange.records.codec import Payload, try_decode
-from exchange.records.kinds import Kind
+from ordinal.exchange.records.codec import Payload, try_decode
+from ordinal.exchange.records.kinds import Kind
 
 STREAM = "_time"
 """The stream of ClockAccepted in every partition. Retention never removes it. No CompID has such a name."""

@@ -8,9 +8,9 @@ from collections.abc import Callable
 
 import msgspec
 
-from exchange.records.codec import Payload
-from exchange.records.kinds import Kind
-from exchange.records.trading.order_entry import SessionRecord, Unsigned
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.trading.order_entry import SessionRecord, Unsigned
 
 GATEWAY_STREAMS = "gateways/"
 """The name prefix of gateway heartbeat streams."""

@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from exchange.records.codec import Payload
-from exchange.records.kinds import Kind
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.kinds import Kind
 
 STREAM = "heartbeat"
 

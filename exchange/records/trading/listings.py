@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from exchange.records.trading.reference_data import (
+from ordinal.exchange.records.trading.reference_data import (
     InstrumentAdded,
     InstrumentChanged,
     InstrumentDelisted,

@@ -8,11 +8,11 @@ from collections.abc import Callable
 
 import msgspec
 
-from exchange.records.codec import Payload
-from exchange.records.kinds import Kind
-from exchange.records.trading.order_entry import Side
-from exchange.records.trading.reference_data import Units
-from exchange.records.trading.trade_tape import Notional, TradingPhase
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.reference_data import Units
+from ordinal.exchange.records.trading.trade_tape import Notional, TradingPhase
 
 STREAM = "market-data"
 DECODER = "marketdata"

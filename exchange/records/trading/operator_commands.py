@@ -10,10 +10,10 @@ from typing import Annotated
 
 import msgspec
 
-from exchange.records.codec import Payload, try_decode
-from exchange.records.kinds import Kind
-from exchange.records.platform.epochs import RecordsLost
-from exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.codec import Payload, try_decode
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.records.trading.phases import TradingPhase
 
 STREAM = "operator"
 

@@ -10,10 +10,10 @@ from typing import Annotated
 
 import msgspec
 
-from exchange.records.codec import MAX_INT, Options, Payload
-from exchange.records.kinds import Kind
-from exchange.records.trading.reference_data import ValidUnits
-from exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.codec import MAX_INT, Options, Payload
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.trading.reference_data import ValidUnits
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
 
 NO_ORDER = -1
 """The order position of a ClOrdID that never identified an order, or of a malformed OrderID(37)."""

@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
-from exchange.records.trading.order_entry import (
+from ordinal.exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
+from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidCancel,
     InvalidOrder,

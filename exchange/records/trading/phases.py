@@ -6,7 +6,7 @@ from typing import Annotated
 
 import msgspec
 
-from exchange.records.trading.zone_offsets import ZoneOffsets
+from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
 
 _TimeOfDay = Annotated[int, msgspec.Meta(ge=0, le=86_399)]
 _Weekday = Annotated[int, msgspec.Meta(ge=0, le=6)]

@@ -10,10 +10,10 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
-from exchange.records.codec import MAX_INT, Options, Payload, try_decode
-from exchange.records.kinds import Kind
-from exchange.records.trading.phases import Schedule
-from exchange.records.trading.zone_offsets import ZoneOffsets
+from ordinal.exchange.records.codec import MAX_INT, Options, Payload, try_decode
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.trading.phases import Schedule
+from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
 
 STREAM = "refdata"
 
@@ -166,7 +166,7 @@ class DayEndSet(Payload, frozen=True, tag=Kind.DAY_END_SET.value):
 
 
 class CalendarSet(Payload, frozen=True, tag=Kind.CALENDAR_SET.value):
-    """Sets or changes the day end and the time zone (exchange.symbol_partition.trading_calendar).
+    """Sets or changes the day end and the time zone (ordinal.exchange.reference.trading_calendar).
 
     `time_of_day` is in seconds after local midnight. If it is None, the trade date changes at midnight and Day orders
     never expire. `initial` is set if the partition has not listed an instrument yet, and so has no day in progress.
@@ -197,9 +197,9 @@ class SessionOptions(Options, frozen=True):
     - `scope_participants`, `scope_accounts`, `scope_sessions`: their union is a drop-copy session's scope.
       `scope_projections` is the alternative to these three.
     - `default_account`: applied to orders that have no account.
-    - `dialect`: a gateway.messages.dictionary.dialect.Dialect.
+    - `dialect`: a ordinal.gateway.messages.dictionary.dialect.Dialect.
     - `addresses`: the allowed client networks, such as `10.1.0.0/16`. Empty allows any.
-    - `versions`: the allowed gateway.fix.dictionary.version.Version values. Empty allows any.
+    - `versions`: the allowed ordinal.gateway.fix.dictionary.version.Version values. Empty allows any.
     - `time_decimals`: fractional-second digits in outbound timestamps. None means the FIX version's precision.
     - `ignored_tags`: tags that are tolerated in messages for which FIX does not define them.
     - `sequence_reset`: whether the client may send SequenceReset in reset mode.
@@ -335,7 +335,7 @@ class ResetScheduleSet(Payload, frozen=True, tag=Kind.RESET_SCHEDULE_SET.value):
     """Sets the schedule of automatic sequence number resets, from this record's sequencing time on.
 
     Earlier scheduled resets are unaffected. `schedule` uses the config syntax; empty means never
-    (gateway.sessions.reset_schedule).
+    (ordinal.gateway.sessions.reset_schedule).
     """
 
     schedule: str
@@ -347,7 +347,7 @@ ReferenceData = InstrumentAdded | ParticipantAdded | LimitSet | DayEndSet | Sess
 """Records that add reference data."""
 
 ListingUpdate = InstrumentRelisted | InstrumentChanged | InstrumentDelisted
-"""Records that supersede an instrument's listing; see exchange.records.trading.listings."""
+"""Records that supersede an instrument's listing; see ordinal.exchange.records.trading.listings."""
 
 _SessionUpdate = SessionConfigured | SessionRemoved | SessionDisabled | SessionEnabled
 

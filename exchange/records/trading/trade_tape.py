@@ -7,14 +7,14 @@ from collections.abc import Callable
 
 import msgspec
 
-from exchange.records.codec import Payload
-from exchange.records.kinds import Kind
-from exchange.records.trading.cancel_reasons import CancelReason
-from exchange.records.trading.operator_commands import KillScope
-from exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Route, Side
-from exchange.records.trading.phases import TradingPhase as TradingPhase
-from exchange.records.trading.reference_data import Units, ValidUnits
-from exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.operator_commands import KillScope
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Route, Side
+from ordinal.exchange.records.trading.phases import TradingPhase as TradingPhase
+from ordinal.exchange.records.trading.reference_data import Units, ValidUnits
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
 
 STREAM = "tape"
 

@@ -10,11 +10,11 @@ from enum import IntEnum
 
 import msgspec
 
-from exchange.records.codec import Payload
-from exchange.records.kinds import Kind
-from exchange.records.platform.projection import NotProjected
-from exchange.records.trading.order_entry import OrdStatus
-from exchange.records.trading.trade_tape import OrderReport, Report, ReportPayload
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.platform.projection import NotProjected
+from ordinal.exchange.records.trading.order_entry import OrdStatus
+from ordinal.exchange.records.trading.trade_tape import OrderReport, Report, ReportPayload
 
 ALL_PARTICIPANTS = "*"
 """Replaces the participant name in the stream shared by a whole user partition. Not a valid participant name."""

@@ -5,10 +5,10 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from exchange.records.positions import Epoch, Position, StreamPosition
-from exchange.streams.access import Access, AccessTable
-from exchange.streams.address import JetStreamAddress
-from exchange.streams.api import (
+from ordinal.exchange.records.positions import Epoch, Position, StreamPosition
+from ordinal.exchange.streams.access import Access, AccessTable
+from ordinal.exchange.streams.address import JetStreamAddress
+from ordinal.exchange.streams.api import (
     NEXT_TOKEN,
     ClaimRejectedError,
     ClaimRejectReason,
@@ -19,18 +19,18 @@ from exchange.streams.api import (
     SubscriptionHandler,
     retry_until_connected,
 )
-from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.fold import EPOCH, StreamFold
-from exchange.streams.jetstream.messages import LogEntry, Release, Share
-from exchange.streams.jetstream.outbox import RESEND_S, Outbox
-from exchange.streams.jetstream.ownership import Ownership
-from exchange.streams.jetstream.publication import JetStreamPublication
-from exchange.streams.jetstream.stream_reader import StreamReader
-from exchange.streams.jetstream.subscription import JetStreamSubscription
-from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
-from exchange.streams.limits import StreamLimits
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.fold import EPOCH, StreamFold
+from ordinal.exchange.streams.jetstream.messages import LogEntry, Release, Share
+from ordinal.exchange.streams.jetstream.outbox import RESEND_S, Outbox
+from ordinal.exchange.streams.jetstream.ownership import Ownership
+from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
+from ordinal.exchange.streams.jetstream.stream_reader import StreamReader
+from ordinal.exchange.streams.jetstream.subscription import JetStreamSubscription
+from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
 
 _LINGER_S = 2.0
 """How long `close` waits for staged records to settle."""

@@ -17,12 +17,12 @@ from typing import Any
 
 import msgspec
 
-from exchange.streams.address import OLDEST_SERVER, JetStreamAddress
-from exchange.streams.api import StreamClientError
-from exchange.streams.jetstream.nats_library import Client, Msg, NatsError, NoServersError
-from exchange.streams.jetstream.subjects import Subjects
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.streams.address import OLDEST_SERVER, JetStreamAddress
+from ordinal.exchange.streams.api import StreamClientError
+from ordinal.exchange.streams.jetstream.nats_library import Client, Msg, NatsError, NoServersError
+from ordinal.exchange.streams.jetstream.subjects import Subjects
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
 
 _CONNECT_TIMEOUT_S = 2
 _RETRY_S = 0.1

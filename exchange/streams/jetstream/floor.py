@@ -5,8 +5,8 @@ from typing import NamedTuple
 import msgspec
 import zstandard
 
-from exchange.streams.jetstream.fold import PartitionFold, StreamFold
-from exchange.streams.jetstream.subjects import PERMANENT_STREAMS
+from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
+from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 
 
 class StreamCursor(NamedTuple):

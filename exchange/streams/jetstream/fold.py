@@ -9,13 +9,13 @@ from collections.abc import Sequence
 import msgspec
 import zstandard
 
-from exchange.records.platform import venue_time
-from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
-from exchange.streams.api import ReadRun
-from exchange.streams.jetstream.messages import Append, Attempt, Claim, LogEntry, Release, Share
-from exchange.streams.jetstream.subjects import PERMANENT_STREAMS
-from exchange.streams.positional_rule import absorbed_count
-from exchange.streams.venue_clock import VenueClock
+from ordinal.exchange.records.platform import venue_time
+from ordinal.exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+from ordinal.exchange.streams.api import ReadRun
+from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, LogEntry, Release, Share
+from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS
+from ordinal.exchange.streams.positional_rule import absorbed_count
+from ordinal.exchange.streams.venue_clock import VenueClock
 
 EPOCH = Epoch(1)
 """The only epoch. Readers see only committed messages, so a leader election never removes a record."""

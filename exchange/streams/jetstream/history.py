@@ -4,17 +4,17 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 
-from exchange.records.partitions import COMMAND
-from exchange.records.positions import End, Position, StreamPosition
-from exchange.records.record import Record
-from exchange.streams.address import JetStreamAddress
-from exchange.streams.api import LogNotFoundError, ReadRun, StoredPartition
-from exchange.streams.jetstream.fold import EPOCH, PartitionFold, slice_run
-from exchange.streams.jetstream.log_config import deleted_log_error, list_created_partitions
-from exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogInfo, LogMissingError, LogReader
-from exchange.streams.jetstream.messages import LogEntry
-from exchange.streams.jetstream.reader_thread import PendingRead, ReaderThread
-from exchange.streams.jetstream.subjects import PERMANENT_STREAMS
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.positions import End, Position, StreamPosition
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.streams.address import JetStreamAddress
+from ordinal.exchange.streams.api import LogNotFoundError, ReadRun, StoredPartition
+from ordinal.exchange.streams.jetstream.fold import EPOCH, PartitionFold, slice_run
+from ordinal.exchange.streams.jetstream.log_config import deleted_log_error, list_created_partitions
+from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogInfo, LogMissingError, LogReader
+from ordinal.exchange.streams.jetstream.messages import LogEntry
+from ordinal.exchange.streams.jetstream.reader_thread import PendingRead, ReaderThread
+from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 
 _CURSORS, _NEAR_RECORDS = 4, 2048
 """The ends of recent reads that are kept per partition, and how far before the next read one may be to be reused."""

@@ -6,24 +6,24 @@ from collections import defaultdict
 from collections.abc import Sequence
 from pathlib import Path
 
-from exchange.streams.address import JETSTREAM, JetStreamAddress
-from exchange.streams.api import ReadRun
-from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.fold import EPOCH, encode_index_entry
-from exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, SuspectedLogError, check_server, prepare_logs
-from exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
-from exchange.streams.jetstream.messages import Append, Difference, LogEntry
-from exchange.streams.jetstream.retainer import Retainer
-from exchange.streams.jetstream.scrubber import Scrubber
-from exchange.streams.jetstream.store_watcher import StoreWatcher
-from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
-from exchange.streams.levels import COMMITTED_1, SEQUENCED, level_name
-from exchange.streams.limits import StreamLimits
-from exchange.streams.retention import Retention
-from exchange.streams.venue_clock import TOLERANCE_NS
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import (
+from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress
+from ordinal.exchange.streams.api import ReadRun
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.fold import EPOCH, encode_index_entry
+from ordinal.exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, SuspectedLogError, check_server, prepare_logs
+from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
+from ordinal.exchange.streams.jetstream.messages import Append, Difference, LogEntry
+from ordinal.exchange.streams.jetstream.retainer import Retainer
+from ordinal.exchange.streams.jetstream.scrubber import Scrubber
+from ordinal.exchange.streams.jetstream.store_watcher import StoreWatcher
+from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
+from ordinal.exchange.streams.levels import COMMITTED_1, SEQUENCED, level_name
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.retention import Retention
+from ordinal.exchange.streams.venue_clock import TOLERANCE_NS
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import (
     IndexerStatus,
     LinkStatus,
     PartitionStatus,

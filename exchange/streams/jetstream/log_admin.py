@@ -5,19 +5,25 @@ from collections.abc import Collection
 
 import msgspec
 
-from exchange.records.partitions import COMMAND
-from exchange.streams.api import LogError
-from exchange.streams.jetstream.connection import Connection, NoRespondersError
-from exchange.streams.jetstream.log_config import (
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.jetstream.connection import Connection, NoRespondersError
+from ordinal.exchange.streams.jetstream.log_config import (
     add_created_partitions,
     build_log_config,
     check_log_config,
     deleted_log_error,
     list_created_partitions,
 )
-from exchange.streams.jetstream.log_reader import ApiError, LogInfo, LogMissingError, LogReader, decode_api_error
-from exchange.streams.jetstream.publication import MESSAGE_BYTES
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.streams.jetstream.log_reader import (
+    ApiError,
+    LogInfo,
+    LogMissingError,
+    LogReader,
+    decode_api_error,
+)
+from ordinal.exchange.streams.jetstream.publication import MESSAGE_BYTES
+from ordinal.exchange.telemetry.reasons import reason_of
 
 ENVELOPE_BYTES = 4096
 """The room that a message needs beside its content, for stream names and headers."""

@@ -3,10 +3,10 @@
 import json
 from collections.abc import Iterable
 
-from exchange.streams.address import JetStreamAddress
-from exchange.streams.api import LogError
-from exchange.streams.jetstream.log_reader import LogInfo, log_metadata
-from exchange.streams.jetstream.subjects import Subjects
+from ordinal.exchange.streams.address import JetStreamAddress
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.jetstream.log_reader import LogInfo, log_metadata
+from ordinal.exchange.streams.jetstream.subjects import Subjects
 
 _CREATED = "ordinal.partitions"
 """The key in the command log's metadata that lists the partitions whose logs have been created."""

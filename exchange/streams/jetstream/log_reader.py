@@ -12,15 +12,15 @@ from typing import Any
 
 import msgspec
 
-from exchange.records.positions import Nanoseconds, Position
-from exchange.streams.api import HistoryRemovedError, LogError, ReadRun
-from exchange.streams.jetstream.connection import Connection, status_of
-from exchange.streams.jetstream.floor import Floor, decode_floor
-from exchange.streams.jetstream.fold import PartitionFold, Placement, decode_index_entry, place_records
-from exchange.streams.jetstream.messages import FORMAT, Append, LogEntry, decode_attempt
-from exchange.streams.jetstream.nats_library import Msg
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.records.positions import Nanoseconds, Position
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError, ReadRun
+from ordinal.exchange.streams.jetstream.connection import Connection, status_of
+from ordinal.exchange.streams.jetstream.floor import Floor, decode_floor
+from ordinal.exchange.streams.jetstream.fold import PartitionFold, Placement, decode_index_entry, place_records
+from ordinal.exchange.streams.jetstream.messages import FORMAT, Append, LogEntry, decode_attempt
+from ordinal.exchange.streams.jetstream.nats_library import Msg
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
 
 BATCH_MESSAGES, _BATCH_BYTES = 1024, 1024 * 1024
 """A batch ends with the message that reaches either limit."""

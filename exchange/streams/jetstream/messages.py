@@ -5,7 +5,7 @@ from typing import Annotated
 
 import msgspec
 
-from exchange.records.positions import Nanoseconds, StreamPosition
+from ordinal.exchange.records.positions import Nanoseconds, StreamPosition
 
 FORMAT = "1"
 """The version of these messages, of the fold and of index entries. Each log's metadata records it."""

@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from exchange.streams.api import ReadRun, StreamClientError
-from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.log_reader import decode_api_error
-from exchange.streams.jetstream.messages import Attempt, Difference, encode_attempt
-from exchange.streams.jetstream.nats_library import Msg
-from exchange.streams.jetstream.publication import JetStreamPublication
-from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
-from exchange.telemetry.log import logger
+from ordinal.exchange.streams.api import ReadRun, StreamClientError
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.log_reader import decode_api_error
+from ordinal.exchange.streams.jetstream.messages import Attempt, Difference, encode_attempt
+from ordinal.exchange.streams.jetstream.nats_library import Msg
+from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
+from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
+from ordinal.exchange.telemetry.log import logger
 
 RESEND_S = 0.5
 """The time without progress after which a message counts as lost."""

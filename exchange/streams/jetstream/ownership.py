@@ -12,13 +12,13 @@ from typing import NamedTuple
 
 import msgspec
 
-from exchange.streams.api import NEXT_TOKEN, ClaimRejectedError, ClaimRejectReason, retry_until_connected
-from exchange.streams.jetstream.connection import Connection, NoRespondersError
-from exchange.streams.jetstream.fold import StreamFold
-from exchange.streams.jetstream.messages import Claim
-from exchange.streams.jetstream.outbox import RESEND_S, Outbox
-from exchange.streams.jetstream.publication import JetStreamPublication
-from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
+from ordinal.exchange.streams.api import NEXT_TOKEN, ClaimRejectedError, ClaimRejectReason, retry_until_connected
+from ordinal.exchange.streams.jetstream.connection import Connection, NoRespondersError
+from ordinal.exchange.streams.jetstream.fold import StreamFold
+from ordinal.exchange.streams.jetstream.messages import Claim
+from ordinal.exchange.streams.jetstream.outbox import RESEND_S, Outbox
+from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
+from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 
 _PROBE_TIMEOUT_S = 0.5
 _DRAIN_TIMEOUT_S = 0.25

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
-from exchange.streams.access import Access
-from exchange.streams.jetstream.subjects import PERMANENT_STREAMS, Subjects, escape_token
+from ordinal.exchange.streams.access import Access
+from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS, Subjects, escape_token
 
 _STREAM_API = "$JS.API.STREAM"
 

@@ -5,10 +5,16 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
-from exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
-from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, ReadRun, StreamClientError
-from exchange.streams.jetstream.fold import StreamFold
-from exchange.streams.jetstream.messages import Append
+from ordinal.exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
+from ordinal.exchange.streams.api import (
+    ClaimRejectedError,
+    ClaimRejectReason,
+    ExclusivePublication,
+    ReadRun,
+    StreamClientError,
+)
+from ordinal.exchange.streams.jetstream.fold import StreamFold
+from ordinal.exchange.streams.jetstream.messages import Append
 
 MESSAGE_BYTES = 256 * 1024
 """The size of a message with several records. It is well below the server's default `max_payload` of 1 MiB."""

@@ -9,11 +9,11 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Generic, TypeVar
 
-from exchange.streams.address import JetStreamAddress
-from exchange.streams.api import LogError
-from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.log_reader import LogReader
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.streams.address import JetStreamAddress
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.log_reader import LogReader
+from ordinal.exchange.telemetry.reasons import reason_of
 
 _UNAVAILABLE_S = 15.0
 """How long a read is retried. It outlasts a leader election."""

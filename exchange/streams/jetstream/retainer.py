@@ -7,20 +7,27 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import takewhile
 
-from exchange.records.partitions import COMMAND, SESSION, STATE
-from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
-from exchange.records.positions import StreamPosition
-from exchange.streams.api import HistoryRemovedError, LogError
-from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.floor import Floor, StreamCursor, encode_floor
-from exchange.streams.jetstream.fold import PartitionFold
-from exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, call_api
-from exchange.streams.jetstream.log_reader import LogReader, decode_api_error
-from exchange.streams.jetstream.stream_reader import StreamReader
-from exchange.streams.jetstream.tailer import LogTailer
-from exchange.streams.retention import REMOVE, Pin, Retention, find_journal_tail, find_pin, parse_checkpoint_stream
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.records.partitions import COMMAND, SESSION, STATE
+from ordinal.exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
+from ordinal.exchange.records.positions import StreamPosition
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.floor import Floor, StreamCursor, encode_floor
+from ordinal.exchange.streams.jetstream.fold import PartitionFold
+from ordinal.exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, call_api
+from ordinal.exchange.streams.jetstream.log_reader import LogReader, decode_api_error
+from ordinal.exchange.streams.jetstream.stream_reader import StreamReader
+from ordinal.exchange.streams.jetstream.tailer import LogTailer
+from ordinal.exchange.streams.retention import (
+    REMOVE,
+    Pin,
+    Retention,
+    find_journal_tail,
+    find_pin,
+    parse_checkpoint_stream,
+)
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
 
 _MIN_POLL_S, _MAX_POLL_S = 2, 60
 """The bounds of the interval between passes, which is otherwise `history_s`."""

@@ -12,13 +12,13 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
-from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.fold import PartitionFold
-from exchange.streams.jetstream.log_admin import call_api
-from exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES, LogInfo
-from exchange.streams.jetstream.tailer import LogTailer
-from exchange.telemetry.log import logger
-from exchange.telemetry.status import LogDamage
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.fold import PartitionFold
+from ordinal.exchange.streams.jetstream.log_admin import call_api
+from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES, LogInfo
+from ordinal.exchange.streams.jetstream.tailer import LogTailer
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import LogDamage
 
 _BATCH_MESSAGES, _BATCH_BYTES = 256, 64 * 1024
 _LEAST_BYTES = 8 * 1024

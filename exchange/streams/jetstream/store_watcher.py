@@ -10,9 +10,9 @@ from pathlib import Path
 
 import msgspec
 
-from exchange.streams.jetstream.connection import Connection
-from exchange.telemetry.log import logger
-from exchange.telemetry.status import StoreStatus
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import StoreStatus
 
 RESUME_BYTES = 8 * 1024 * 1024
 """The free space at which a stopped store is resumed."""

@@ -5,12 +5,12 @@ from collections import OrderedDict, deque
 
 from msgspec.structs import replace
 
-from exchange.records.positions import StreamPosition
-from exchange.streams.api import HistoryRemovedError
-from exchange.streams.jetstream.floor import StreamCursor, cursor_in
-from exchange.streams.jetstream.fold import PartitionFold, StreamFold
-from exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogReader, NothingFoundError
-from exchange.streams.jetstream.messages import Append, LogEntry
+from ordinal.exchange.records.positions import StreamPosition
+from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.exchange.streams.jetstream.floor import StreamCursor, cursor_in
+from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
+from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogReader, NothingFoundError
+from ordinal.exchange.streams.jetstream.messages import Append, LogEntry
 
 _CACHED_STREAMS, _CURSORS_PER_STREAM = 1024, 8
 _NEAR_RECORDS = 2048

@@ -4,11 +4,11 @@ import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from exchange.records.positions import End, Position
-from exchange.streams.api import ReadRun, StreamClientError, SubscriptionHandler, retry_until_connected
-from exchange.streams.jetstream.fold import slice_run
-from exchange.streams.jetstream.subjects import PERMANENT_STREAMS
-from exchange.streams.jetstream.tailer import LogTailer
+from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.streams.api import ReadRun, StreamClientError, SubscriptionHandler, retry_until_connected
+from ordinal.exchange.streams.jetstream.fold import slice_run
+from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS
+from ordinal.exchange.streams.jetstream.tailer import LogTailer
 
 _PENDING_BYTES, _ENTRY_BYTES = 4 * 1024 * 1024, 512
 """The limit on the messages that wait for delivery, and the overhead counted for each.

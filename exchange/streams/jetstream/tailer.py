@@ -9,14 +9,14 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from exchange.streams.api import ReadRun
-from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.fold import PartitionFold
-from exchange.streams.jetstream.log_reader import LogInfo, LogReader
-from exchange.streams.jetstream.messages import LogEntry
-from exchange.streams.jetstream.nats_library import Msg
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.streams.api import ReadRun
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.fold import PartitionFold
+from ordinal.exchange.streams.jetstream.log_reader import LogInfo, LogReader
+from ordinal.exchange.streams.jetstream.messages import LogEntry
+from ordinal.exchange.streams.jetstream.nats_library import Msg
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
 
 _SILENCE_S = 1.25
 """The time without a message after which the leader is probed. The default clock tick makes probes unnecessary."""

@@ -11,11 +11,11 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from exchange.records.codec import encode
-from exchange.records.platform.bindings import StreamBound, StreamOwned
-from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
-from exchange.streams.levels import COMMITTED_1
-from exchange.streams.local.protocol.block import (
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.platform.bindings import StreamBound, StreamOwned
+from ordinal.exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+from ordinal.exchange.streams.levels import COMMITTED_1
+from ordinal.exchange.streams.local.protocol.block import (
     BINDING_NUMBER,
     BlockHeader,
     Run,
@@ -24,8 +24,8 @@ from exchange.streams.local.protocol.block import (
     seal_block,
     tail_of_run,
 )
-from exchange.streams.local.storage.log_table import PartitionTable
-from exchange.streams.positional_rule import absorbed_count
+from ordinal.exchange.streams.local.storage.log_table import PartitionTable
+from ordinal.exchange.streams.positional_rule import absorbed_count
 
 _CHECKSUMS_KEPT = 256
 _COMPACT_FROM = 1024

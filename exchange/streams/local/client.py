@@ -16,9 +16,9 @@ from typing import TypeVar, cast
 
 from msgspec.msgpack import Decoder, decode
 
-from exchange.records.positions import Epoch, Position, StreamPosition
-from exchange.streams.address import SequencerAddress
-from exchange.streams.api import (
+from ordinal.exchange.records.positions import Epoch, Position, StreamPosition
+from ordinal.exchange.streams.address import SequencerAddress
+from ordinal.exchange.streams.api import (
     NEXT_TOKEN,
     ClaimRejectedError,
     ClaimRejectReason,
@@ -31,11 +31,11 @@ from exchange.streams.api import (
     StreamClientError,
     SubscriptionHandler,
 )
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.protocol import replies
-from exchange.streams.local.protocol.block import HEADER_SIZE, Run, parse_header, parse_runs
-from exchange.streams.local.protocol.block_reader import BlockReader
-from exchange.streams.local.protocol.wire import (
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.protocol import replies
+from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, Run, parse_header, parse_runs
+from ordinal.exchange.streams.local.protocol.block_reader import BlockReader
+from ordinal.exchange.streams.local.protocol.wire import (
     BLOCK_BODY,
     HISTORY_DAMAGED,
     HISTORY_LOST,
@@ -49,11 +49,11 @@ from exchange.streams.local.protocol.wire import (
     proof_of_secret,
     publish_frame,
 )
-from exchange.streams.local.stream_writer import OwnedWriter, StreamWriter
-from exchange.streams.tls import streams_context
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import kind_and_reason, reason_of
-from exchange.unix_sockets import unix_address
+from ordinal.exchange.streams.local.stream_writer import OwnedWriter, StreamWriter
+from ordinal.exchange.streams.tls import streams_context
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import kind_and_reason, reason_of
+from ordinal.exchange.unix_sockets import unix_address
 
 _NO_LIMIT = 2**32
 _FIRST_RETRY_S = 0.02

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable, Iterator
 
-from exchange.records.codec import encode
-from exchange.records.platform.epochs import EpochBegan, SurvivingStream
-from exchange.streams.local.appender import Appender
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.platform.epochs import EpochBegan, SurvivingStream
+from ordinal.exchange.streams.local.appender import Appender
 
 _ENTRY_BYTES = 16
 """Maximum encoded size of a stream's entry, excluding its name: two msgpack headers and an integer."""

@@ -4,11 +4,11 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
-from exchange.records.positions import End, Nanoseconds, Position, StreamPosition
-from exchange.records.record import Record
-from exchange.streams.api import LogError, ReadRun, StoredPartition
-from exchange.streams.local.protocol.block import BlockHeader, select_runs
-from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more, records_of
+from ordinal.exchange.records.positions import End, Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.streams.api import LogError, ReadRun, StoredPartition
+from ordinal.exchange.streams.local.protocol.block import BlockHeader, select_runs
+from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more, records_of
 
 
 class LocalHistory:

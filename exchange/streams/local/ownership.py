@@ -10,9 +10,9 @@ connections, including those of live owners, so `ReconnectTracker` gives them ti
 import math
 from collections.abc import Iterable
 
-from exchange.records.positions import End, Nanoseconds
-from exchange.streams.api import NEXT_TOKEN, ClaimRejectReason
-from exchange.streams.local.appender import Appender, Stream, Writer
+from ordinal.exchange.records.positions import End, Nanoseconds
+from ordinal.exchange.streams.api import NEXT_TOKEN, ClaimRejectReason
+from ordinal.exchange.streams.local.appender import Appender, Stream, Writer
 
 
 def claim(

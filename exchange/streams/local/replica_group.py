@@ -1,6 +1,6 @@
 """Selects which replica of a decoder receives its input without delay (decision 62). Sans-I/O."""
 
-from exchange.streams.local.subscription import Subscription
+from ordinal.exchange.streams.local.subscription import Subscription
 
 
 class ReplicaGroup:

@@ -13,29 +13,29 @@ from collections.abc import Callable, Container, Iterable, Sequence
 from itertools import takewhile
 from typing import NamedTuple, Protocol
 
-from exchange.records.codec import encode
-from exchange.records.partitions import COMMAND
-from exchange.records.platform import epochs
-from exchange.records.positions import End, Nanoseconds, StreamPosition
-from exchange.streams.access import AccessTable
-from exchange.streams.levels import SEQUENCED, level_name
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.appender import Appender, SealedBlock, Stream
-from exchange.streams.local.epoch_records import epoch_payloads
-from exchange.streams.local.ownership import ReconnectTracker, is_settled
-from exchange.streams.local.protocol.block import make_run
-from exchange.streams.local.protocol.wire import FrameType
-from exchange.streams.local.replica_group import ReplicaGroup
-from exchange.streams.local.replication.accepted_loss import AcceptedLoss, first_unused_id
-from exchange.streams.local.replication.committer_link import CommitterLink
-from exchange.streams.local.storage.committer import Committed
-from exchange.streams.local.storage.lineage import LogState
-from exchange.streams.local.storage.log import Log
-from exchange.streams.local.subscription import Subscription
-from exchange.streams.venue_clock import VenueClock
-from exchange.telemetry.histogram import Histogram
-from exchange.telemetry.log import logger
-from exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDifference, SequencerStatus
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.platform import epochs
+from ordinal.exchange.records.positions import End, Nanoseconds, StreamPosition
+from ordinal.exchange.streams.access import AccessTable
+from ordinal.exchange.streams.levels import SEQUENCED, level_name
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.appender import Appender, SealedBlock, Stream
+from ordinal.exchange.streams.local.epoch_records import epoch_payloads
+from ordinal.exchange.streams.local.ownership import ReconnectTracker, is_settled
+from ordinal.exchange.streams.local.protocol.block import make_run
+from ordinal.exchange.streams.local.protocol.wire import FrameType
+from ordinal.exchange.streams.local.replica_group import ReplicaGroup
+from ordinal.exchange.streams.local.replication.accepted_loss import AcceptedLoss, first_unused_id
+from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
+from ordinal.exchange.streams.local.storage.committer import Committed
+from ordinal.exchange.streams.local.storage.lineage import LogState
+from ordinal.exchange.streams.local.storage.log import Log
+from ordinal.exchange.streams.local.subscription import Subscription
+from ordinal.exchange.streams.venue_clock import VenueClock
+from ordinal.exchange.telemetry.histogram import Histogram
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDifference, SequencerStatus
 
 _SYNC_SAMPLES = 1024
 _UPDATES_PER_TURN = 10

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator
 from hmac import compare_digest
 from typing import cast
 
-from exchange.operating_system import is_trusted_peer
-from exchange.records.platform import venue_time
-from exchange.records.positions import Position, StreamEnd, StreamPosition
-from exchange.streams.api import (
+from ordinal.exchange.operating_system import is_trusted_peer
+from ordinal.exchange.records.platform import venue_time
+from ordinal.exchange.records.positions import Position, StreamEnd, StreamPosition
+from ordinal.exchange.streams.api import (
     NEXT_TOKEN,
     ClaimRejectReason,
     HistoryRemovedError,
@@ -19,12 +19,12 @@ from exchange.streams.api import (
     PartitionState,
     RecordsLostError,
 )
-from exchange.streams.levels import SETTLED
-from exchange.streams.local.appender import Appender, Stream
-from exchange.streams.local.ownership import claim
-from exchange.streams.local.protocol import replies
-from exchange.streams.local.protocol.block import HEADER_SIZE, MalformedRunError, filter_block, parse_runs
-from exchange.streams.local.protocol.wire import (
+from ordinal.exchange.streams.levels import SETTLED
+from ordinal.exchange.streams.local.appender import Appender, Stream
+from ordinal.exchange.streams.local.ownership import claim
+from ordinal.exchange.streams.local.protocol import replies
+from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, MalformedRunError, filter_block, parse_runs
+from ordinal.exchange.streams.local.protocol.wire import (
     HISTORY_DAMAGED,
     HISTORY_LOST,
     HISTORY_REMOVED,
@@ -38,10 +38,10 @@ from exchange.streams.local.protocol.wire import (
     reply_frame,
     typed_fields,
 )
-from exchange.streams.local.sequencer import Claim, Sequencer
-from exchange.streams.local.subscription import Subscription
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.streams.local.sequencer import Claim, Sequencer
+from ordinal.exchange.streams.local.subscription import Subscription
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
 
 HELLO_S = 5.0
 _MAX_SUBSCRIPTION = 2**32 - 1

@@ -8,9 +8,14 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
-from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, ForeignRecordsError
-from exchange.streams.local.protocol.block import Run, make_run, split_run, tail_of_run
+from ordinal.exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
+from ordinal.exchange.streams.api import (
+    ClaimRejectedError,
+    ClaimRejectReason,
+    ExclusivePublication,
+    ForeignRecordsError,
+)
+from ordinal.exchange.streams.local.protocol.block import Run, make_run, split_run, tail_of_run
 
 _RUN_RECORDS = 4096
 """Maximum records per run, because a reader handles a whole run in one call."""

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from exchange.records.positions import End, Position
-from exchange.streams.api import LogError
-from exchange.streams.levels import SEQUENCED
-from exchange.streams.local.appender import Appender, DeliveryBlock
-from exchange.streams.local.protocol.block import BINDING_NUMBER, HEADER_SIZE, filter_block, parse_runs
-from exchange.streams.local.protocol.wire import block_frame
-from exchange.streams.local.storage.log_reader import LogReader
+from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.local.appender import Appender, DeliveryBlock
+from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, HEADER_SIZE, filter_block, parse_runs
+from ordinal.exchange.streams.local.protocol.wire import block_frame
+from ordinal.exchange.streams.local.storage.log_reader import LogReader
 
 
 class SubscriberConnection(Protocol):

@@ -4,12 +4,12 @@ from calendar import timegm
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from gateway.fix.dictionary.tags import CREDENTIAL_TAGS
-from gateway.fix.instant import NANOSECONDS_PER_SECOND
-from gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.fix.dictionary.tags import CREDENTIAL_TAGS
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 
 Fields = dict[bytes, bytes]
-"""Raw tags and values. The value of a group's count tag is a gateway.fix.codec.groups.Group."""
+"""Raw tags and values. The value of a group's count tag is a ordinal.gateway.fix.codec.groups.Group."""
 
 SOH = b"\x01"
 

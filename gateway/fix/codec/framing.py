@@ -5,9 +5,9 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 from zlib import adler32
 
-from gateway.fix.codec.fields import SOH
-from gateway.fix.codec.layouts import Layout
-from gateway.fix.reject_reasons import Reason, SessionRejectReason
+from ordinal.gateway.fix.codec.fields import SOH
+from ordinal.gateway.fix.codec.layouts import Layout
+from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 
 _BEGIN = b"8=FIX"
 _BEGIN_STRING_BYTES = 16

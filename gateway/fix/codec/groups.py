@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.codec.fields import Fields
 
 
 class Group(bytes):

@@ -11,11 +11,11 @@ from operator import itemgetter
 
 import msgspec
 
-from gateway.fix.codec.fields import SEQ_NUM_DIGITS, Fields
-from gateway.fix.codec.messages import ApplicationMessage, RoutedMessage
-from gateway.fix.codec.routing import ROUTING_TAGS
-from gateway.fix.dictionary.data_dictionary import TIMESTAMP, DataDictionary
-from gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.fix.codec.fields import SEQ_NUM_DIGITS, Fields
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, RoutedMessage
+from ordinal.gateway.fix.codec.routing import ROUTING_TAGS
+from ordinal.gateway.fix.dictionary.data_dictionary import TIMESTAMP, DataDictionary
+from ordinal.gateway.fix.dictionary.tags import Tag
 
 _LEARNED_AFTER = 4
 """A layout is learned after this many messages."""

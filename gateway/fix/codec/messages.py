@@ -2,7 +2,7 @@
 
 import msgspec
 
-from gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.codec.fields import Fields
 
 
 class ApplicationMessage(msgspec.Struct, frozen=True, gc=False):
@@ -18,7 +18,7 @@ class ApplicationMessage(msgspec.Struct, frozen=True, gc=False):
 
 
 class RoutedMessage(ApplicationMessage, frozen=True):
-    """A message with routing fields, which its replies must reverse; see gateway.fix.codec.routing."""
+    """A message with routing fields, which its replies must reverse; see ordinal.gateway.fix.codec.routing."""
 
 
 class SlowPathRequest(ApplicationMessage, frozen=True):

@@ -4,10 +4,10 @@ from collections.abc import Iterable
 from functools import lru_cache
 from zlib import adler32
 
-from gateway.fix.codec.fields import timestamp_text
-from gateway.fix.codec.framing import ASCII_CHUNK_BYTES, TRAILERS, checksum
-from gateway.fix.dictionary.tags import SEQUENCE_RESET
-from gateway.fix.instant import MICROSECONDS
+from ordinal.gateway.fix.codec.fields import timestamp_text
+from ordinal.gateway.fix.codec.framing import ASCII_CHUNK_BYTES, TRAILERS, checksum
+from ordinal.gateway.fix.dictionary.tags import SEQUENCE_RESET
+from ordinal.gateway.fix.instant import MICROSECONDS
 
 _PREFIX_CACHE_SIZE = 4_096
 _PREFIXES: dict[bytes, dict[int, tuple[bytes, int]]] = {}

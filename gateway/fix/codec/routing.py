@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from gateway.fix.codec.fields import Fields
-from gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.dictionary.tags import Tag
 
 _REVERSED_TAGS: Final = (
     (Tag.TARGET_SUB_ID, Tag.SENDER_SUB_ID),

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.dictionary.version import Version
 
 HEARTBEAT: Final = b"0"
 TEST_REQUEST: Final = b"1"

@@ -1,6 +1,6 @@
 """The Logon and Logout exchanges, for both the acceptor and the initiator (FIX 4.4 vol. 2, Logon and Logout)."""
 
-from gateway.fix.codec.fields import (
+from ordinal.gateway.fix.codec.fields import (
     Fields,
     FieldViolation,
     encode_fields,
@@ -9,17 +9,17 @@ from gateway.fix.codec.fields import (
     parse_unsigned,
     printable_value,
 )
-from gateway.fix.dictionary.data_dictionary import FIXT
-from gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
-from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason, SessionRejectReason
-from gateway.fix.session.events import LoggedOn, LoggedOut, ResetReceived, SeqNumTooLow
-from gateway.fix.session.inbound_gap import InboundMessage
-from gateway.fix.session.settings import SessionSettings
-from gateway.fix.session.state import ProtocolState
-from gateway.fix.session.transitions import SessionTrigger, State
-from gateway.fix.session.validator import MessageValidator
-from gateway.fix.session.writer import MessageWriter, encode_text
+from ordinal.gateway.fix.dictionary.data_dictionary import FIXT
+from ordinal.gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from ordinal.gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason, SessionRejectReason
+from ordinal.gateway.fix.session.events import LoggedOn, LoggedOut, ResetReceived, SeqNumTooLow
+from ordinal.gateway.fix.session.inbound_gap import InboundMessage
+from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.state import ProtocolState
+from ordinal.gateway.fix.session.transitions import SessionTrigger, State
+from ordinal.gateway.fix.session.validator import MessageValidator
+from ordinal.gateway.fix.session.writer import MessageWriter, encode_text
 
 
 class Handshake:

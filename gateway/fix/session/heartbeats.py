@@ -1,12 +1,12 @@
 """Sends Heartbeats and TestRequests, and detects a silent peer (FIX 4.4 vol. 2, Heartbeat and Test Request)."""
 
-from gateway.fix.codec.fields import encode_fields
-from gateway.fix.dictionary.tags import HEARTBEAT, TEST_REQUEST, Tag
-from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import Reason, SessionRejectReason
-from gateway.fix.session.state import ProtocolState
-from gateway.fix.session.writer import MessageWriter
+from ordinal.gateway.fix.codec.fields import encode_fields
+from ordinal.gateway.fix.dictionary.tags import HEARTBEAT, TEST_REQUEST, Tag
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from ordinal.gateway.fix.limits import Limits
+from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
+from ordinal.gateway.fix.session.state import ProtocolState
+from ordinal.gateway.fix.session.writer import MessageWriter
 
 _GRACE = NANOSECONDS_PER_SECOND * 6 // 5
 """Silence allowed per second of HeartBtInt, with 20% for transmission. A TestRequest's reply gets as long again."""

@@ -2,8 +2,8 @@
 
 from typing import NamedTuple
 
-from gateway.fix.codec.fields import Fields, FieldViolation
-from gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.fix.codec.fields import Fields, FieldViolation
+from ordinal.gateway.fix.dictionary.tags import Tag
 
 _TRANSMISSION_TAGS = frozenset(
     (Tag.BODY_LENGTH, Tag.CHECK_SUM, Tag.POSS_DUP_FLAG, Tag.SENDING_TIME, Tag.POSS_RESEND, Tag.ORIG_SENDING_TIME)

@@ -2,12 +2,12 @@
 
 import re
 
-from gateway.fix.codec.fields import Fields, FieldViolation, encode_fields, parse_seq_num
-from gateway.fix.codec.framing import Framing
-from gateway.fix.codec.layouts import Layouts
-from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from gateway.fix.codec.parser import split_fields
-from gateway.fix.dictionary.tags import (
+from ordinal.gateway.fix.codec.fields import Fields, FieldViolation, encode_fields, parse_seq_num
+from ordinal.gateway.fix.codec.framing import Framing
+from ordinal.gateway.fix.codec.layouts import Layouts
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from ordinal.gateway.fix.codec.parser import split_fields
+from ordinal.gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     BUSINESS_MESSAGE_REJECT,
     HEARTBEAT,
@@ -19,9 +19,9 @@ from gateway.fix.dictionary.tags import (
     TEST_REQUEST,
     Tag,
 )
-from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.reject_reasons import SessionRejectReason
-from gateway.fix.session.events import (
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.fix.session.events import (
     ExpectedSeqNumAdvanced,
     GarbledBeforeReset,
     GarbledResend,
@@ -29,18 +29,18 @@ from gateway.fix.session.events import (
     SeqNumsSkipped,
     SeqNumTooLow,
 )
-from gateway.fix.session.handshake import Handshake
-from gateway.fix.session.inbound_gap import InboundMessage
-from gateway.fix.session.settings import SessionSettings
-from gateway.fix.session.state import ProtocolState
-from gateway.fix.session.transitions import State
-from gateway.fix.session.validator import (
+from ordinal.gateway.fix.session.handshake import Handshake
+from ordinal.gateway.fix.session.inbound_gap import InboundMessage
+from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.state import ProtocolState
+from ordinal.gateway.fix.session.transitions import State
+from ordinal.gateway.fix.session.validator import (
     MessageValidator,
     validate_gap_fill,
     validate_poss_dup,
     validate_resend_request,
 )
-from gateway.fix.session.writer import MessageWriter
+from ordinal.gateway.fix.session.writer import MessageWriter
 
 _FATAL_REJECTS = (SessionRejectReason.COMP_ID_PROBLEM, SessionRejectReason.SENDING_TIME_ACCURACY)
 

@@ -20,24 +20,24 @@ The driver stores the entries from `drain_sent` and uses them to serve the peer'
 
 from collections.abc import Sequence
 
-from gateway.fix.codec.fields import Fields, FieldViolation, encode_fields
-from gateway.fix.codec.framing import Framing
-from gateway.fix.codec.messages import Message
-from gateway.fix.dictionary.tags import Tag
-from gateway.fix.instant import Instant
-from gateway.fix.reject_reasons import Reason, SessionRejectReason
-from gateway.fix.session.events import Event, LogonReceived, MessageRejected, ResendRange
-from gateway.fix.session.handshake import Handshake
-from gateway.fix.session.heartbeats import HeartbeatTimer
-from gateway.fix.session.inbound_gap import InboundMessage
-from gateway.fix.session.receiver import MessageReceiver
-from gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, SentEntry, StoredMessageSent
-from gateway.fix.session.settings import SessionSettings
-from gateway.fix.session.state import ProtocolState, SequenceState, SessionProgress
-from gateway.fix.session.transitions import SessionTrigger, State
-from gateway.fix.session.unidentified_connection import UnidentifiedConnection
-from gateway.fix.session.validator import MessageValidator
-from gateway.fix.session.writer import MessageWriter
+from ordinal.gateway.fix.codec.fields import Fields, FieldViolation, encode_fields
+from ordinal.gateway.fix.codec.framing import Framing
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
+from ordinal.gateway.fix.session.events import Event, LogonReceived, MessageRejected, ResendRange
+from ordinal.gateway.fix.session.handshake import Handshake
+from ordinal.gateway.fix.session.heartbeats import HeartbeatTimer
+from ordinal.gateway.fix.session.inbound_gap import InboundMessage
+from ordinal.gateway.fix.session.receiver import MessageReceiver
+from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, SentEntry, StoredMessageSent
+from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.state import ProtocolState, SequenceState, SessionProgress
+from ordinal.gateway.fix.session.transitions import SessionTrigger, State
+from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from ordinal.gateway.fix.session.validator import MessageValidator
+from ordinal.gateway.fix.session.writer import MessageWriter
 
 
 class Session:

@@ -4,13 +4,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from gateway.fix.codec.fields import Fields
-from gateway.fix.codec.messages import ApplicationMessage, Message, RoutedMessage
-from gateway.fix.codec.routing import ROUTING_TAGS
-from gateway.fix.dictionary.data_dictionary import DataDictionary
-from gateway.fix.instant import MILLISECONDS
-from gateway.fix.limits import DEFAULT_LIMITS, Limits
-from gateway.fix.reject_reasons import Reason, SessionRejectReason
+from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message, RoutedMessage
+from ordinal.gateway.fix.codec.routing import ROUTING_TAGS
+from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
+from ordinal.gateway.fix.instant import MILLISECONDS
+from ordinal.gateway.fix.limits import DEFAULT_LIMITS, Limits
+from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 
 
 class SessionPolicy(Protocol):

@@ -4,17 +4,17 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol
 
-from gateway.fix.codec.fields import parse_seq_num
-from gateway.fix.dictionary.tags import Tag
-from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.reject_reasons import Reason
-from gateway.fix.session.ack_tracker import AckTracker
-from gateway.fix.session.events import Event, MessageQueued, MessageReceived, ResendRequested
-from gateway.fix.session.inbound_gap import InboundGap, InboundMessage
-from gateway.fix.session.resends import Resends
-from gateway.fix.session.sent_messages import SentEntry, SeqNumsReset
-from gateway.fix.session.settings import SessionSettings
-from gateway.fix.session.transitions import RECEIVING_STATES, SessionTrigger, State, next_state
+from ordinal.gateway.fix.codec.fields import parse_seq_num
+from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from ordinal.gateway.fix.reject_reasons import Reason
+from ordinal.gateway.fix.session.ack_tracker import AckTracker
+from ordinal.gateway.fix.session.events import Event, MessageQueued, MessageReceived, ResendRequested
+from ordinal.gateway.fix.session.inbound_gap import InboundGap, InboundMessage
+from ordinal.gateway.fix.session.resends import Resends
+from ordinal.gateway.fix.session.sent_messages import SentEntry, SeqNumsReset
+from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.transitions import RECEIVING_STATES, SessionTrigger, State, next_state
 
 FIRST_OLD_LOGON: Final = 2
 """A peer that knows of a reset logs on with MsgSeqNum 1."""

@@ -2,15 +2,15 @@
 
 from collections.abc import Mapping
 
-from gateway.fix.codec.fields import FieldViolation, parse_seq_num, parse_timestamp
-from gateway.fix.codec.framing import Framing, OtherBeginString
-from gateway.fix.codec.parser import split_fields
-from gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
-from gateway.fix.dictionary.tags import LOGON, Tag
-from gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import Reason, SessionRejectReason
-from gateway.fix.session.events import LogonReceived
+from ordinal.gateway.fix.codec.fields import FieldViolation, parse_seq_num, parse_timestamp
+from ordinal.gateway.fix.codec.framing import Framing, OtherBeginString
+from ordinal.gateway.fix.codec.parser import split_fields
+from ordinal.gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
+from ordinal.gateway.fix.dictionary.tags import LOGON, Tag
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from ordinal.gateway.fix.limits import Limits
+from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
+from ordinal.gateway.fix.session.events import LogonReceived
 
 _MAX_LOGON_SKEW = 24 * 3600 * NANOSECONDS_PER_SECOND
 """A larger SendingTime offset indicates a replayed Logon rather than clock skew, so the peer gets no reply."""

@@ -5,8 +5,8 @@ A value of one FIX version is valid in all of them. Listing a field here does no
 
 from typing import Final
 
-from gateway.fix.dictionary.data_dictionary import FieldDefinition
-from gateway.messages.dictionary.table_syntax import split_rows
+from ordinal.gateway.fix.dictionary.data_dictionary import FieldDefinition
+from ordinal.gateway.messages.dictionary.table_syntax import split_rows
 
 _TABLE: Final = """
 1 Account STRING

@@ -3,14 +3,14 @@
 from dataclasses import replace
 from typing import Final
 
-from gateway.fix.dictionary.data_dictionary import DataDictionary, GroupDefinition, MessageDefinition
-from gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES, Tag
-from gateway.fix.dictionary.version import Version
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.dictionary.field_table import FIELDS
-from gateway.messages.dictionary.group_table import GROUPS
-from gateway.messages.dictionary.message_table import inbound_messages
-from gateway.messages.dictionary.table_syntax import expand_ranges, split_rows
+from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary, GroupDefinition, MessageDefinition
+from ordinal.gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES, Tag
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.field_table import FIELDS
+from ordinal.gateway.messages.dictionary.group_table import GROUPS
+from ordinal.gateway.messages.dictionary.message_table import inbound_messages
+from ordinal.gateway.messages.dictionary.table_syntax import expand_ranges, split_rows
 
 _STANDARD_TAGS: Final = """
 * 22 48 54 55 65 106 107 167 200-202 206 207 223-228 231 239 240 255 348-351 454 460 461 470-472 541 543 667 691 762

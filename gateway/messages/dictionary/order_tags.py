@@ -2,18 +2,18 @@
 
 A tag is accepted if the venue acts on it, if it is informational, or if its value asks for the default behavior. Any
 other tag causes a business-level reject (docs/decisions/0031-tags-are-accepted-from-an-allow-list.md). The check runs
-once per learned layout (gateway.fix.codec.layouts), not once per order.
+once per learned layout (ordinal.gateway.fix.codec.layouts), not once per order.
 """
 
 import re
 from collections.abc import Mapping
 from typing import Final
 
-from gateway.fix.codec.fields import MAX_ECHO_BYTES, SOH, Fields
-from gateway.fix.codec.messages import ApplicationMessage, RoutedMessage, SlowPathRequest
-from gateway.fix.codec.routing import ROUTING_TAGS
-from gateway.fix.dictionary.data_dictionary import FIXT
-from gateway.fix.dictionary.tags import (
+from ordinal.gateway.fix.codec.fields import MAX_ECHO_BYTES, SOH, Fields
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, RoutedMessage, SlowPathRequest
+from ordinal.gateway.fix.codec.routing import ROUTING_TAGS
+from ordinal.gateway.fix.dictionary.data_dictionary import FIXT
+from ordinal.gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     HEADER_TAGS,
     LAST_FIX_4_4_TAG,
@@ -25,13 +25,13 @@ from gateway.fix.dictionary.tags import (
     ORDER_STATUS_REQUEST,
     Tag,
 )
-from gateway.fix.dictionary.version import Version
-from gateway.fix.reject_reasons import SessionRejectReason
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.dictionary.field_table import FIELDS
-from gateway.messages.dictionary.group_table import GROUPS
-from gateway.messages.dictionary.message_table import inbound_messages
-from gateway.messages.dictionary.table_syntax import expand_ranges
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.field_table import FIELDS
+from ordinal.gateway.messages.dictionary.group_table import GROUPS
+from ordinal.gateway.messages.dictionary.message_table import inbound_messages
+from ordinal.gateway.messages.dictionary.table_syntax import expand_ranges
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
 _CHECKED_TYPES: Final = frozenset((*_ORDERS, ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST))

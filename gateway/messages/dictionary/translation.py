@@ -9,12 +9,17 @@ from functools import cache
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from gateway.fix.codec.fields import SOH
-from gateway.fix.dictionary.tags import INCREMENTAL_REFRESH, SECURITY_LIST, SNAPSHOT_FULL_REFRESH, TRADE_CAPTURE_REPORT
-from gateway.fix.dictionary.version import BY_BEGIN_STRING, Version
-from gateway.fix.instant import MICROSECONDS
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.dictionary.message_table import (
+from ordinal.gateway.fix.codec.fields import SOH
+from ordinal.gateway.fix.dictionary.tags import (
+    INCREMENTAL_REFRESH,
+    SECURITY_LIST,
+    SNAPSHOT_FULL_REFRESH,
+    TRADE_CAPTURE_REPORT,
+)
+from ordinal.gateway.fix.dictionary.version import BY_BEGIN_STRING, Version
+from ordinal.gateway.fix.instant import MICROSECONDS
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.message_table import (
     HEADER,
     Derived,
     Part,
@@ -24,7 +29,7 @@ from gateway.messages.dictionary.message_table import (
     messages,
     parts,
 )
-from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
+from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 
 _NEWS: Final = b"B"
 _NO_SIDES: Final = 552

@@ -2,9 +2,9 @@
 
 from typing import NamedTuple
 
-from gateway.fix.dictionary.version import Version
-from gateway.fix.instant import MICROSECONDS, MILLISECONDS
-from gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.instant import MICROSECONDS, MILLISECONDS
+from ordinal.gateway.messages.dictionary.dialect import Dialect
 
 
 class WireFormat(NamedTuple):

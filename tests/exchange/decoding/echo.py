@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from exchange.decoding.snapshot import Part
-from exchange.records.record import Destination
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.records.record import Destination
 
 
 class Echo:

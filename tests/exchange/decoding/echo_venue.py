@@ -5,22 +5,22 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from exchange.decoding.decisions import NO_DECISIONS, Decisions
-from exchange.decoding.decoder import Decoder
-from exchange.decoding.driver import DecoderDriver
-from exchange.decoding.limits import CheckpointLimits
-from exchange.records.codec import encode
-from exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
-from exchange.streams.access import Access, AccessTable
-from exchange.streams.address import SequencerAddress
-from exchange.streams.api import Publication, StreamClient
-from exchange.streams.levels import SEQUENCED
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import LocalClient
-from exchange.streams.local.replication.repair import open_own_log
-from exchange.streams.local.sequencer import Sequencer
-from exchange.streams.local.sequencer_peer import Peer
-from exchange.streams.local.storage.disk import DISK, Disk
+from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.decoding.limits import CheckpointLimits
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
+from ordinal.exchange.streams.access import Access, AccessTable
+from ordinal.exchange.streams.address import SequencerAddress
+from ordinal.exchange.streams.api import Publication, StreamClient
+from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.client import LocalClient
+from ordinal.exchange.streams.local.replication.repair import open_own_log
+from ordinal.exchange.streams.local.sequencer import Sequencer
+from ordinal.exchange.streams.local.sequencer_peer import Peer
+from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.streams.local.harness import until
 

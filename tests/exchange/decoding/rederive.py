@@ -3,10 +3,10 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
-from exchange.decoding.decoder import Decoder
-from exchange.decoding.runner import DecoderCrashedError
-from exchange.records.positions import Position, StreamPosition
-from exchange.records.record import Destination, Record
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.decoding.runner import DecoderCrashedError
+from ordinal.exchange.records.positions import Position, StreamPosition
+from ordinal.exchange.records.record import Destination, Record
 
 
 class Derived(NamedTuple):

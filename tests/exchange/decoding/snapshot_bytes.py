@@ -4,8 +4,8 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from exchange.decoding.snapshot import Part
-from exchange.records.codec import encode
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.records.codec import encode
 
 
 def encode_snapshot(parts: Iterable[Part]) -> bytes:

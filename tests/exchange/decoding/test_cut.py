@@ -1,7 +1,7 @@
 """The cut schedule."""
 
-from exchange.decoding.cut import CutSchedule
-from exchange.records.positions import Nanoseconds, Position
+from ordinal.exchange.decoding.cut import CutSchedule
+from ordinal.exchange.records.positions import Nanoseconds, Position
 
 SECOND = 1_000_000_000
 

@@ -2,9 +2,9 @@
 
 from pathlib import Path
 
-from exchange.decoding.checkpoints.forked_encoding import encode_in_child
-from exchange.decoding.checkpoints.stored_snapshot import decompress
-from exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress
+from ordinal.exchange.decoding.snapshot import Part
 
 
 def open_files() -> bytes:

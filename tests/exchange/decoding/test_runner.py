@@ -2,10 +2,10 @@
 
 import pytest
 
-from exchange.decoding.runner import DecoderCrashedError, Output, Runner
-from exchange.records.positions import End, Nanoseconds, Position, StreamPosition
-from exchange.records.record import Record
-from exchange.streams.api import ReadRun
+from ordinal.exchange.decoding.runner import DecoderCrashedError, Output, Runner
+from ordinal.exchange.records.positions import End, Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.streams.api import ReadRun
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.rederive import Derived, rederive
 

@@ -1,6 +1,6 @@
 """A process releases freed memory once after a burst, and never while it is busy."""
 
-from exchange.hosting.process import BurstDetector
+from ordinal.exchange.hosting.process import BurstDetector
 
 
 def test_a_burst_ends_once_after_an_idle_second() -> None:

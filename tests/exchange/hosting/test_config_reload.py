@@ -8,16 +8,16 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from exchange.hosting.process import Stop
-from exchange.hosting.process_config import ProcessConfig
-from exchange.hosting.run_sequencer import run_sequencer
-from exchange.hosting.status_client import StatusClient
-from exchange.telemetry.status_socket import read_status
-from operations.audit.run_auditor import Auditor
-from operations.config.loader import load_venue
-from operations.config.process_plan import plan_processes
-from operations.supervisor.node import write_process_config
-from tests.operations.venues import demo_venue, write_demo
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import plan_processes
+from ordinal.exchange.hosting.process import Stop
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.run_sequencer import run_sequencer
+from ordinal.exchange.hosting.status_client import StatusClient
+from ordinal.exchange.telemetry.status_socket import read_status
+from ordinal.history.audit.run_auditor import Auditor
+from ordinal.supervisor.node import write_process_config
+from tests.ordinal.venues import demo_venue, write_demo
 
 
 async def running_sequencer(data: Path, stop: Stop) -> tuple[ProcessConfig, "asyncio.Future[int]"]:
@@ -43,7 +43,7 @@ async def test_process_survives_a_missing_config_and_loads_the_next(
 ) -> None:
     events: asyncio.Queue[str] = asyncio.Queue()
     log = SimpleNamespace(warning=lambda event, **_: events.put_nowait(event), info=events.put_nowait)
-    monkeypatch.setattr("exchange.hosting.process.log", log)
+    monkeypatch.setattr("ordinal.exchange.hosting.process.log", log)
     stop = Stop()
     config, running = await running_sequencer(tmp_path, stop)
     config.path.unlink()

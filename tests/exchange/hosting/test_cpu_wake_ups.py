@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from exchange.hosting import cpu_wake_ups
-from exchange.hosting.cpu_wake_ups import POLL_MS, CpuLatencyGuard
+from ordinal.exchange.hosting import cpu_wake_ups
+from ordinal.exchange.hosting.cpu_wake_ups import POLL_MS, CpuLatencyGuard
 
 
 def test_cpus_stay_awake_from_first_order_until_idle_timeout(tmp_path: Path) -> None:

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from exchange.decoding.spec import ReadLevel
-from exchange.hosting.decoders import DECODERS, decoder_specs
-from exchange.symbol_partition.projection_entry import ProjectionEntry
+from ordinal.exchange.decoding.spec import ReadLevel
+from ordinal.exchange.hosting.decoders import DECODERS, decoder_specs
+from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from tests.exchange.decoding.rederive import rederive
 from tests.golden import recordings
 from tests.laws.programs import CASES, DESK, Case

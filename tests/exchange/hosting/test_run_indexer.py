@@ -11,19 +11,19 @@ from types import SimpleNamespace
 
 import pytest
 
-from exchange.hosting.limits import LimitTable
-from exchange.hosting.process import Stop
-from exchange.hosting.process_config import PartitionHome, ProcessConfig
-from exchange.hosting.run_indexer import run_indexer
-from exchange.records.positions import Nanoseconds, StreamPosition
-from exchange.streams.address import JETSTREAM, JetStreamAddress
-from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.log_admin import call_api, prepare_logs
-from exchange.streams.jetstream.log_config import build_log_config
-from exchange.streams.jetstream.messages import Append, Difference
-from exchange.telemetry.status import IndexerStatus, LinkStatus, ReplicaDifference
-from exchange.telemetry.status_socket import fetch_status
-from operations.supervisor.node import write_process_config
+from ordinal.exchange.hosting.limits import LimitTable
+from ordinal.exchange.hosting.process import Stop
+from ordinal.exchange.hosting.process_config import PartitionHome, ProcessConfig
+from ordinal.exchange.hosting.run_indexer import run_indexer
+from ordinal.exchange.records.positions import Nanoseconds, StreamPosition
+from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.log_admin import call_api, prepare_logs
+from ordinal.exchange.streams.jetstream.log_config import build_log_config
+from ordinal.exchange.streams.jetstream.messages import Append, Difference
+from ordinal.exchange.telemetry.status import IndexerStatus, LinkStatus, ReplicaDifference
+from ordinal.exchange.telemetry.status_socket import fetch_status
+from ordinal.supervisor.node import write_process_config
 from tests.exchange.streams.jetstream.logs import LogWriter
 from tests.nats_cluster import ADMIN, NatsCluster
 
@@ -47,10 +47,10 @@ def errors(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The reasons with which indexers have exited. Their waits are shortened."""
     reasons: list[str] = []
     log = SimpleNamespace(error=lambda _, reason: reasons.append(reason))
-    monkeypatch.setattr("exchange.hosting.run_indexer.log", log)
-    monkeypatch.setattr("exchange.hosting.run_indexer.freeze_memory", lambda: None)
+    monkeypatch.setattr("ordinal.exchange.hosting.run_indexer.log", log)
+    monkeypatch.setattr("ordinal.exchange.hosting.run_indexer.freeze_memory", lambda: None)
     for name in ("_POLL_S", "_CHECK_S", "_SUSPECT_S", "_SHORTENED_S"):
-        monkeypatch.setattr(f"exchange.streams.jetstream.indexer.{name}", 0.05)
+        monkeypatch.setattr(f"ordinal.exchange.streams.jetstream.indexer.{name}", 0.05)
     return reasons
 
 
@@ -99,7 +99,7 @@ def append(first: int, count: int, tag: str, token: int = 0, stream: str = "tape
 async def test_three_indexers_create_the_logs_together_and_add_partitions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("exchange.streams.jetstream.indexer._SUSPECT_S", 30)
+    monkeypatch.setattr("ordinal.exchange.streams.jetstream.indexer._SUSPECT_S", 30)
     with NatsCluster(tmp_path, 3).running() as cluster:
         for partitions in (PARTITIONS, (*PARTITIONS, "sym-2")):
             configs = [
@@ -155,8 +155,8 @@ async def test_oversized_index_entry_is_logged_and_skipped(
 ) -> None:
     events: asyncio.Queue[str] = asyncio.Queue()
     log = SimpleNamespace(error=lambda event, **_: events.put_nowait(event), info=lambda *_, **__: None)
-    monkeypatch.setattr("exchange.streams.jetstream.indexer.log", log)
-    monkeypatch.setattr("exchange.streams.jetstream.indexer._INTERVAL_MESSAGES", 1)
+    monkeypatch.setattr("ordinal.exchange.streams.jetstream.indexer.log", log)
+    monkeypatch.setattr("ordinal.exchange.streams.jetstream.indexer._INTERVAL_MESSAGES", 1)
     config, writer = configure(tmp_path, admin.address), LogWriter(admin, "sym-1")
     await prepare_logs(admin, PARTITIONS)
     await writer.send(*(append(0, 1, secrets.token_hex(400_000), stream=name) for name in "abc"))
@@ -234,7 +234,7 @@ async def test_truncated_or_deleted_log_is_rejected(
 async def test_log_that_is_replaced_by_a_shorter_one_is_rejected(
     admin: Connection, tmp_path: Path, errors: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("exchange.streams.jetstream.indexer._SUSPECT_S", 30)
+    monkeypatch.setattr("ordinal.exchange.streams.jetstream.indexer._SUSPECT_S", 30)
     config, name = configure(tmp_path, admin.address), admin.subjects.log_name("sym-1")
     async with running(config) as code:
         await wait_for_status(config, lambda status: status.ready)
@@ -270,8 +270,8 @@ async def test_unsuitable_server_is_rejected(admin: Connection, tmp_path: Path, 
 async def test_idle_log_is_stamped_so_that_its_time_keeps_up(
     admin: Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("exchange.streams.jetstream.indexer._CHECK_S", 0.05)
-    monkeypatch.setattr("exchange.streams.jetstream.indexer._IDLE_S", 0.01)
+    monkeypatch.setattr("ordinal.exchange.streams.jetstream.indexer._CHECK_S", 0.05)
+    monkeypatch.setattr("ordinal.exchange.streams.jetstream.indexer._IDLE_S", 0.01)
     config = configure(tmp_path, admin.address)
     async with running(config):
         status = await wait_for_status(config, lambda it: it.ready and all(each.venue_time for each in it.partitions))

@@ -10,22 +10,22 @@ from pathlib import Path
 import pytest
 
 from bench.loopback_ports import free_port_base, is_free
-from exchange.hosting import status_client
-from exchange.hosting.relay import open_relay
-from exchange.hosting.status_client import StatusClient, open_status_client, relay_statuses
-from exchange.telemetry.status import CommitterStatus, FollowerStatus, ProcessStatus
-from exchange.telemetry.status_socket import serve_status
-from exchange.unix_sockets import listen_unix
-from operations.admin.activation import ReplicaPair, _replica_start_times
-from operations.admin.quarantine import QuarantineTarget, _check_replicas_paused
-from operations.config.loader import load_venue
-from operations.config.process_plan import OBSERVER, OPERATOR, peer_config, plan_processes
-from operations.config.venue import Venue
-from operations.errors import UnreachableError, UsageError
-from operations.monitoring.status_poller import StatusPoller
-from operations.supervisor.nats_server import find_server, write_server_config
-from operations.supervisor.node import check_node_stopped
-from tests.operations.venues import CONFIGS
+from ordinal.admin.activation import ReplicaPair, _replica_start_times
+from ordinal.admin.quarantine import QuarantineTarget, _check_replicas_paused
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import OBSERVER, OPERATOR, peer_config, plan_processes
+from ordinal.config.venue import Venue
+from ordinal.errors import UnreachableError, UsageError
+from ordinal.exchange.hosting import status_client
+from ordinal.exchange.hosting.relay import open_relay
+from ordinal.exchange.hosting.status_client import StatusClient, open_status_client, relay_statuses
+from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus, ProcessStatus
+from ordinal.exchange.telemetry.status_socket import serve_status
+from ordinal.exchange.unix_sockets import listen_unix
+from ordinal.polling.status_poller import StatusPoller
+from ordinal.supervisor.nats_server import find_server, write_server_config
+from ordinal.supervisor.node import check_node_stopped
+from tests.ordinal.venues import CONFIGS
 
 
 @pytest.fixture(scope="module")

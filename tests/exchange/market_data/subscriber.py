@@ -2,11 +2,11 @@
 
 from itertools import groupby
 
-from exchange.market_data.state import InstrumentState, Level
-from exchange.market_data.updates import InstrumentUpdate, UpdateAction
-from exchange.records.trading.order_entry import Side
-from exchange.records.trading.trade_tape import TradingPhase
-from exchange.symbol_partition.matching.matcher import Matcher
+from ordinal.exchange.market_data.state import InstrumentState, Level
+from ordinal.exchange.market_data.updates import InstrumentUpdate, UpdateAction
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
 
 Book = tuple[list[Level], list[Level]]
 """Bids and asks, best first."""

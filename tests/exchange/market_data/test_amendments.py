@@ -9,17 +9,17 @@ from typing import Any
 import pytest
 from msgspec.structs import astuple
 
-from exchange.decoding import trade_window
-from exchange.market_data.decoder import MarketDataDecoder
-from exchange.market_data.state import STATE_PART, decode_state
-from exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle, TradeSummary
-from exchange.records.codec import MAX_INT, encode
-from exchange.records.platform.venue_time import ClockAccepted
-from exchange.records.trading.heartbeat import MatcherHeartbeat
-from exchange.records.trading.market_data import PublicTrade
-from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes
-from exchange.records.trading.reference_data import (
+from ordinal.exchange.decoding import trade_window
+from ordinal.exchange.market_data.decoder import MarketDataDecoder
+from ordinal.exchange.market_data.state import STATE_PART, decode_state
+from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle, TradeSummary
+from ordinal.exchange.records.codec import MAX_INT, encode
+from ordinal.exchange.records.platform.venue_time import ClockAccepted
+from ordinal.exchange.records.trading.heartbeat import MatcherHeartbeat
+from ordinal.exchange.records.trading.market_data import PublicTrade
+from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from ordinal.exchange.records.trading.reference_data import (
     CalendarSet,
     InstrumentAdded,
     InstrumentChanged,
@@ -27,11 +27,11 @@ from exchange.records.trading.reference_data import (
     ParticipantAdded,
     Units,
 )
-from exchange.records.trading.trade_tape import Trade, TradeAmended, TradingPhase
-from exchange.records.trading.zone_offsets import UTC
+from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended, TradingPhase
+from ordinal.exchange.records.trading.zone_offsets import UTC
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.exchange.market_data.test_decoder import STREAM, Market
-from tests.exchange.symbol_partition.tape import BUY, GTC, LIMIT, SELL, UNITS, EmptyPartition
+from tests.exchange.matching.tape import BUY, GTC, LIMIT, SELL, UNITS, EmptyPartition
 from tests.records import in_units
 
 SECOND = 10**9

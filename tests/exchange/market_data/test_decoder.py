@@ -5,14 +5,14 @@ from typing import Any
 
 import pytest
 
-from exchange.market_data.decoder import MarketDataDecoder
-from exchange.market_data.state import MarketState
-from exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle
-from exchange.market_data.updates import InstrumentUpdate, apply_records
-from exchange.records.codec import MAX_INT, encode
-from exchange.records.record import Outputs
-from exchange.records.trading.heartbeat import MatcherHeartbeat
-from exchange.records.trading.market_data import (
+from ordinal.exchange.market_data.decoder import MarketDataDecoder
+from ordinal.exchange.market_data.state import MarketState
+from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle
+from ordinal.exchange.market_data.updates import InstrumentUpdate, apply_records
+from ordinal.exchange.records.codec import MAX_INT, encode
+from ordinal.exchange.records.record import Outputs
+from ordinal.exchange.records.trading.heartbeat import MatcherHeartbeat
+from ordinal.exchange.records.trading.market_data import (
     BookChanged,
     InputSkipped,
     MarketDataRecord,
@@ -20,15 +20,15 @@ from exchange.records.trading.market_data import (
     TradingDayStarted,
     decode_market_data,
 )
-from exchange.records.trading.operator_commands import (
+from ordinal.exchange.records.trading.operator_commands import (
     CancelOnBehalf,
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
     KillSwitchSet,
 )
-from exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes, OrderOptions
-from exchange.records.trading.reference_data import (
+from ordinal.exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes, OrderOptions
+from ordinal.exchange.records.trading.reference_data import (
     CalendarSet,
     DayEndSet,
     InstrumentAdded,
@@ -37,13 +37,13 @@ from exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantAdded,
 )
-from exchange.records.trading.trade_tape import TradingPhase
-from exchange.records.trading.zone_offsets import ZoneOffsets
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.exchange.market_data.subscriber import SubscriberBook, book_of
-from tests.exchange.symbol_partition.matching.oracle import SECOND, SlowMatcher
-from tests.exchange.symbol_partition.matching.random_programs import RandomProgram
-from tests.exchange.symbol_partition.tape import BUY, DAY, GTC, IOC, LIMIT, SELL, UNITS, EmptyPartition
+from tests.exchange.matching.oracle import SECOND, SlowMatcher
+from tests.exchange.matching.random_programs import RandomProgram
+from tests.exchange.matching.tape import BUY, DAY, GTC, IOC, LIMIT, SELL, UNITS, EmptyPartition
 from tests.laws.programs import program
 from tests.records import in_units
 

@@ -8,18 +8,18 @@ from typing import Any
 
 import pytest
 
-from exchange.market_data.decoder import MarketDataDecoder
-from exchange.records.codec import encode
-from exchange.records.trading.heartbeat import MatcherHeartbeat
-from exchange.records.trading.market_data import MarketDataRecord
-from exchange.records.trading.operator_commands import (
+from ordinal.exchange.market_data.decoder import MarketDataDecoder
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.heartbeat import MatcherHeartbeat
+from ordinal.exchange.records.trading.market_data import MarketDataRecord
+from ordinal.exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
     AmendTrade,
     InstrumentHalted,
     InstrumentResumed,
     PhaseSet,
 )
-from exchange.records.trading.order_entry import (
+from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     NewOrder,
     OrderAttributes,
@@ -30,12 +30,17 @@ from exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
-from exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, LimitSet, ParticipantAdded
-from exchange.records.trading.trade_tape import OrderReplaced, Trade, TradingPhase
+from ordinal.exchange.records.trading.reference_data import (
+    InstrumentAdded,
+    InstrumentOptions,
+    LimitSet,
+    ParticipantAdded,
+)
+from ordinal.exchange.records.trading.trade_tape import OrderReplaced, Trade, TradingPhase
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.exchange.market_data.subscriber import book_of
 from tests.exchange.market_data.test_decoder import Market
-from tests.exchange.symbol_partition.tape import UNITS
+from tests.exchange.matching.tape import UNITS
 
 SECOND = 10**9
 

@@ -4,21 +4,21 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from exchange.market_data.feed import MarketDataFeed, _PartitionReader, select_updates
-from exchange.market_data.limits import MarketDataLimits
-from exchange.market_data.state import InstrumentState, MarketState
-from exchange.market_data.updates import apply_records
-from exchange.records.codec import encode
-from exchange.records.trading.market_data import (
+from ordinal.exchange.market_data.feed import MarketDataFeed, _PartitionReader, select_updates
+from ordinal.exchange.market_data.limits import MarketDataLimits
+from ordinal.exchange.market_data.state import InstrumentState, MarketState
+from ordinal.exchange.market_data.updates import apply_records
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.market_data import (
     BookChanged,
     InstrumentDefined,
     InstrumentRedefined,
     MarketHeartbeat,
     PhaseChanged,
 )
-from exchange.records.trading.order_entry import Side
-from exchange.records.trading.trade_tape import TradingPhase
-from exchange.streams.api import ReadRun
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.streams.api import ReadRun
 
 SECOND = 10**9
 CENTS = InstrumentDefined("ALFA", (1, 2, 1, 0), 100, None, "ALFA", "USD")
@@ -83,9 +83,9 @@ async def test_staleness_survives_a_wrong_clock(
         reader.on_level(1)
 
     clock = Mock(monotonic=lambda: 0.0, monotonic_ns=lambda: 0)
-    monkeypatch.setattr("exchange.market_data.feed.time", clock)
+    monkeypatch.setattr("ordinal.exchange.market_data.feed.time", clock)
     no_checkpoint = AsyncMock(return_value=(None, Mock(emitted={}, end=0)))
-    monkeypatch.setattr("exchange.market_data.feed.restore_latest_part", no_checkpoint)
+    monkeypatch.setattr("ordinal.exchange.market_data.feed.restore_latest_part", no_checkpoint)
     feed = MarketDataFeed({"sym-1": Mock(subscribe=subscribe)}, MarketDataLimits())
     await feed.follow(["sym-1"])
     feed.close()

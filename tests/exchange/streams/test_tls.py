@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from exchange.streams.tls import TlsEntry, check_streams_certificate, streams_context
+from ordinal.exchange.streams.tls import TlsEntry, check_streams_certificate, streams_context
 
 
 def certificate(authority: trustme.CA, file: Path) -> TlsEntry:

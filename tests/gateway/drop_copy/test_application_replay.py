@@ -8,22 +8,22 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from exchange.records.codec import encode
-from exchange.records.positions import StreamEnd
-from exchange.records.trading.reject_reasons import RejectReason
-from gateway.drop_copy.application_replay import (
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.positions import StreamEnd
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.gateway.drop_copy.application_replay import (
     COPIES_PER_READ,
     ApplicationReplay,
     ReplayedCopies,
     create_application_replay,
 )
-from gateway.drop_copy.encoder import DropCopyEncoder
-from gateway.drop_copy.scope_history import Scope, ScopeHistory
-from gateway.fix.codec.fields import FieldViolation
-from gateway.fix.codec.messages import ApplicationMessage, Message
-from gateway.fix.codec.parser import split_fields
-from gateway.messages.application_sequencing import ApplicationRejectReason
-from gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
+from ordinal.gateway.drop_copy.scope_history import Scope, ScopeHistory
+from ordinal.gateway.fix.codec.fields import FieldViolation
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
+from ordinal.gateway.fix.codec.parser import split_fields
+from ordinal.gateway.messages.application_sequencing import ApplicationRejectReason
+from ordinal.gateway.messages.dictionary.dialect import Dialect
 from tests.gateway.drop_copy.test_encoder import (
     COPIED,
     NOT_COPIED,

@@ -8,35 +8,35 @@ import quickfix
 from hypothesis import given
 from hypothesis import strategies as st
 
-from exchange.records.codec import encode
-from exchange.records.trading.order_entry import OrderAttributes
-from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
-from exchange.records.trading.trade_tape import MassCanceled, OrderReport
-from exchange.records.trading.user_feed import (
+from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.order_entry import OrderAttributes
+from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
+from ordinal.exchange.records.trading.trade_tape import MassCanceled, OrderReport
+from ordinal.exchange.records.trading.user_feed import (
     FeedHeartbeat,
     NotDelivered,
     UserFeedPayload,
     decode_user_feed,
 )
-from exchange.symbol_partition.drop_copy_scope import NO_SCOPE, Scope
-from exchange.symbol_partition.user_partitioner import UserPartitioner
-from gateway.drop_copy.encoder import (
+from ordinal.exchange.reference.drop_copy_scope import NO_SCOPE, Scope
+from ordinal.gateway.drop_copy.encoder import (
     DROP_COPY_REQUEST_TYPES,
     DropCopyEncoder,
     MassCancelCopies,
     build_business_reject,
     resolve_participant,
 )
-from gateway.drop_copy.feed_state import DropCopyFeedState
-from gateway.drop_copy.scope_history import ScopeHistory
-from gateway.fix.codec.messages import ApplicationMessage, Message
-from gateway.fix.codec.outbound_frames import FrameEncoder
-from gateway.fix.dictionary.tags import POSS_RESEND
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.execution_report import render
-from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.reports.mass_requests import MAX_STATE_BYTES
-from gateway.reports.recipients import ControlReport, recipients
+from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
+from ordinal.gateway.drop_copy.scope_history import ScopeHistory
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
+from ordinal.gateway.fix.codec.outbound_frames import FrameEncoder
+from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES
+from ordinal.gateway.sessions.delivery.recipients import ControlReport, recipients
 from tests.gateway.fix.wire import text
 from tests.gateway.messages.test_execution_report import (
     ACCEPTED,

@@ -7,17 +7,17 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.trade_tape import OrderAccepted
-from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
-from exchange.symbol_partition.drop_copy_scope import OrderEvent, Scope
-from gateway.drop_copy.encoder import DropCopyEncoder
-from gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
-from gateway.drop_copy.scope_history import ScopeHistory
-from gateway.fix.codec.messages import Message
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.news import RunningTotals
-from gateway.reports.recipients import RejectReport
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import OrderAccepted
+from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope
+from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
+from ordinal.gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
+from ordinal.gateway.drop_copy.scope_history import ScopeHistory
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.news import RunningTotals
+from ordinal.gateway.sessions.delivery.recipients import RejectReport
 from tests.laws.programs import user_program
 from tests.records import amend
 

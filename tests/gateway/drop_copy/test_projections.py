@@ -6,27 +6,31 @@ from typing import Any
 
 import pytest
 
-from exchange.records.codec import encode
-from exchange.records.platform.projection import NotProjected
-from exchange.records.positions import Nanoseconds, Position, StreamPosition
-from exchange.records.record import Record
-from exchange.records.trading.clock import TICK_PAYLOAD
-from exchange.records.trading.reference_data import CONFIG, DropCopyScopeSet, SessionOptions
-from exchange.records.trading.trade_tape import MassCanceled
-from exchange.records.trading.user_feed import NotDelivered, decode_user_feed
-from exchange.symbol_partition.drop_copy_scope import Scope
-from exchange.symbol_partition.projection import ScopeProjection
-from exchange.symbol_partition.projection_entry import SCOPE, ProjectionEntry
-from gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
-from gateway.drop_copy.scope_history import ScopeHistory
-from gateway.fix.codec.messages import Message
-from gateway.messages.dictionary.dialect import Dialect
+from ordinal.exchange.partitioners.projection import ScopeProjection
+from ordinal.exchange.partitioners.projection_entry import SCOPE, ProjectionEntry
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.platform.projection import NotProjected
+from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
+from ordinal.exchange.records.trading.reference_data import CONFIG, DropCopyScopeSet, SessionOptions
+from ordinal.exchange.records.trading.trade_tape import MassCanceled
+from ordinal.exchange.records.trading.user_feed import NotDelivered, decode_user_feed
+from ordinal.exchange.reference.drop_copy_scope import Scope
+from ordinal.gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
+from ordinal.gateway.drop_copy.scope_history import ScopeHistory
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.messages.dictionary.dialect import Dialect
 from tests.gateway.drop_copy.test_application_replay import run_replay
 from tests.gateway.drop_copy.test_sessions import as_resent, original, totals, trade
 from tests.gateway.fix.wire import text
 from tests.gateway.fix_client import numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
-from tests.gateway.reports.test_resend_from_streams import remove, report_only_segments, reports_in_closed_segments
+from tests.gateway.sessions.delivery.test_resend_from_streams import (
+    remove,
+    report_only_segments,
+    reports_in_closed_segments,
+)
 from tests.laws.programs import user_program
 
 SCOPES = [

@@ -4,26 +4,30 @@ import re
 from dataclasses import replace
 from zlib import crc32
 
-from exchange.records.codec import encode
-from exchange.records.partitions import SESSION
-from exchange.records.platform.session_journal import SessionState, StateChangeReason, decode_journal_record
-from exchange.records.trading.order_entry import MassStatusRequest
-from exchange.records.trading.reference_data import (
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.partitions import SESSION
+from ordinal.exchange.records.platform.session_journal import SessionState, StateChangeReason, decode_journal_record
+from ordinal.exchange.records.trading.order_entry import MassStatusRequest
+from ordinal.exchange.records.trading.reference_data import (
     CONFIG,
     DropCopyScopeSet,
     ParticipantAdded,
     SessionAdded,
     SessionOptions,
 )
-from exchange.symbol_partition.drop_copy_scope import Scope
-from gateway.drop_copy.feed_state import DropCopyFeedState
-from gateway.drop_copy.scope_history import ScopeHistory
-from gateway.messages.dictionary.dialect import Dialect
-from tests.exchange.symbol_partition.matching.test_mass_requests import MassRequestPartition
-from tests.exchange.symbol_partition.tape import BUY
+from ordinal.exchange.reference.drop_copy_scope import Scope
+from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
+from ordinal.gateway.drop_copy.scope_history import ScopeHistory
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from tests.exchange.matching.tape import BUY
+from tests.exchange.matching.test_mass_requests import MassRequestPartition
 from tests.gateway.fix_client import FixClient, numbers, utc_now, values
 from tests.gateway.in_process_venue import PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
-from tests.gateway.reports.test_resend_from_streams import remove, report_only_segments, reports_in_closed_segments
+from tests.gateway.sessions.delivery.test_resend_from_streams import (
+    remove,
+    report_only_segments,
+    reports_in_closed_segments,
+)
 
 HEADER = re.compile(r"^35=([^|]+)\|49=ORDINAL\|56=[^|]+\|34=\d+\|52=T\|")
 HOP = re.compile(r"115=([^|]+)\|627=1\|628=([^|]+)\|630=(\d+)\|")

@@ -4,12 +4,12 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from exchange.records.codec import encode
-from exchange.records.trading import operator_commands, reference_data
-from exchange.records.trading.operator_commands import InstrumentHalted
-from exchange.records.trading.reference_data import InstrumentAdded, SessionAdded
-from gateway.fix.instant import Instant
-from gateway.run_gateway import Gateway
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading import operator_commands, reference_data
+from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded, SessionAdded
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.run_gateway import Gateway
 from tests.gateway.fix_client import FixClient, numbers
 from tests.gateway.in_process_venue import CENTS, PASSWORD_HASH, Venue, on_uvloop, until, venue
 from tests.gateway.market_data.books import BID, RebuiltBook, parse_refresh

@@ -10,9 +10,9 @@ from unittest.mock import patch
 import pytest
 import quickfix
 
-from exchange.market_data.state import MarketState
-from exchange.market_data.updates import apply_records
-from exchange.records.trading.market_data import (
+from ordinal.exchange.market_data.state import MarketState
+from ordinal.exchange.market_data.updates import apply_records
+from ordinal.exchange.records.trading.market_data import (
     BookChanged,
     IndicationChanged,
     InstrumentDefined,
@@ -23,24 +23,24 @@ from exchange.records.trading.market_data import (
     PublicTradeAmended,
     TradingDayStarted,
 )
-from exchange.records.trading.order_entry import Side
-from exchange.records.trading.reference_data import Units
-from exchange.records.trading.trade_tape import TradingPhase
-from gateway.fix.codec.fields import FieldViolation
-from gateway.fix.codec.messages import ApplicationMessage, Message
-from gateway.fix.codec.outbound_frames import FrameEncoder
-from gateway.fix.codec.parser import split_fields
-from gateway.fix.dictionary.tags import LAST_FIX_4_4_TAG
-from gateway.fix.dictionary.version import Version
-from gateway.limits import DEFAULT_GATEWAY_LIMITS
-from gateway.market_data.encoder import MarketDataEncoder
-from gateway.market_data.requests import RequestRejectedError
-from gateway.market_data.subscriber import FixSubscriber, Market, render_reject
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from gateway.messages.dictionary.message_table import Port
-from gateway.messages.dictionary.translation import translate_message
-from gateway.messages.dictionary.wire_format import select_wire_format
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.reference_data import Units
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.gateway.fix.codec.fields import FieldViolation
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
+from ordinal.gateway.fix.codec.outbound_frames import FrameEncoder
+from ordinal.gateway.fix.codec.parser import split_fields
+from ordinal.gateway.fix.dictionary.tags import LAST_FIX_4_4_TAG
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
+from ordinal.gateway.market_data.encoder import MarketDataEncoder
+from ordinal.gateway.market_data.requests import RequestRejectedError
+from ordinal.gateway.market_data.subscriber import FixSubscriber, Market, render_reject
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from ordinal.gateway.messages.dictionary.message_table import Port
+from ordinal.gateway.messages.dictionary.translation import translate_message
+from ordinal.gateway.messages.dictionary.wire_format import select_wire_format
 from tests.gateway.conftest import Dictionaries, own_dictionaries, stock_dictionaries
 from tests.gateway.market_data.books import BID, OFFER, RebuiltBook, parse_refresh
 from tests.gateway.messages.test_stock_dictionary import stock_of
@@ -213,7 +213,7 @@ def test_full_refreshes_and_conflated_updates_are_not_rendered_with_the_update()
     client = Client()
     client.request("V", f"262=M1|263=1|264=0|265=0|{BOOK}{ALFA}")
     client.request("V", f"262=M2|263=1|264=0|265=1|{BOOK}146=1|55=BETA|")
-    with patch("gateway.market_data.encoder._format_level", side_effect=AssertionError):
+    with patch("ordinal.gateway.market_data.encoder._format_level", side_effect=AssertionError):
         updates = apply_records(client.state, [level(Side.BUY, 990, 1)])
         assert client.subscriber.on_updates(updates, 2**30, NOW) == []
         assert client.publish(level(Side.BUY, 980, 2, "BETA"), room_bytes=0) == []

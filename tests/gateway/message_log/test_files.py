@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from gateway.message_log.files import HEADER, ChunkKind, RotatingLog, list_files, read_chunks
+from ordinal.gateway.message_log.files import HEADER, ChunkKind, RotatingLog, list_files, read_chunks
 
 
 def chunk(time: int) -> bytearray:

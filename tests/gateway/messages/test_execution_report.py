@@ -10,11 +10,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import astuple
 
-from exchange.records.codec import encode
-from exchange.records.trading.cancel_reasons import CancelReason
-from exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Side
-from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.trade_tape import (
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Side
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import (
     CancelRejected,
     OrderAccepted,
     OrderCanceled,
@@ -31,13 +31,13 @@ from exchange.records.trading.trade_tape import (
     Requester,
     StatusUnknown,
 )
-from exchange.records.trading.user_feed import FeedHeartbeat, Fill, FillAmended, Liquidity, decode_user_feed
-from gateway.fix.codec.outbound_frames import FrameEncoder
-from gateway.messages import value_texts
-from gateway.messages.execution_report import render
-from gateway.messages.value_texts import average_price
+from ordinal.exchange.records.trading.user_feed import FeedHeartbeat, Fill, FillAmended, Liquidity, decode_user_feed
+from ordinal.gateway.fix.codec.outbound_frames import FrameEncoder
+from ordinal.gateway.messages import value_texts
+from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.messages.value_texts import average_price
 from tests.gateway.fix.wire import NINE_O_CLOCK, soh, text
-from tests.gateway.reports.test_mass_requests import ANSWERS
+from tests.gateway.sessions.delivery.test_mass_requests import ANSWERS
 from tests.records import amend
 
 TIME = NINE_O_CLOCK + 123_456_789

@@ -6,16 +6,16 @@ from pathlib import Path
 import pytest
 import quickfix
 
-from exchange.records.trading.order_entry import OrderOptions, OrderType, SelfTradeMode, TimeInForce
-from exchange.records.trading.trade_tape import Report
-from exchange.symbol_partition.drop_copy_scope import Scope
-from gateway.drop_copy.encoder import DropCopyEncoder
-from gateway.fix.dictionary.version import Version
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.dictionary.translation import translate_message
-from gateway.messages.dictionary.wire_format import select_wire_format
-from gateway.messages.execution_report import render
-from gateway.messages.trade_capture import TradeRequest, trade_capture_report
+from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType, SelfTradeMode, TimeInForce
+from ordinal.exchange.records.trading.trade_tape import Report
+from ordinal.exchange.reference.drop_copy_scope import Scope
+from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.translation import translate_message
+from ordinal.gateway.messages.dictionary.wire_format import select_wire_format
+from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
 from tests.gateway.conftest import own_dictionaries, stock_dictionaries
 from tests.gateway.fix.wire import NINE_O_CLOCK, framed, stamp, text
 from tests.gateway.messages.test_execution_report import ACCEPTED, AUCTION_FILL, EXPIRED, REDUCED, TOO_LARGE, TRIGGERED

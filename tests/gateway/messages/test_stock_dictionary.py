@@ -11,10 +11,10 @@ from xml.etree import ElementTree
 import pytest
 import quickfix
 
-from gateway.fix.dictionary.version import Version
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.dictionary.message_table import HEADER, TRAILER, Part, fields, messages, parts
-from gateway.messages.execution_report import render
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.message_table import HEADER, TRAILER, Part, fields, messages, parts
+from ordinal.gateway.messages.execution_report import render
 from tests.gateway.conftest import FILES
 from tests.gateway.fix.wire import Venue, at, from_client, soh, with_text
 from tests.gateway.messages.test_execution_report import ACCEPTED

@@ -6,10 +6,10 @@ Unlike the matrices, a bust gives no quantity back to the order.
 import pytest
 import quickfix
 
-from exchange.records.codec import encode
-from exchange.records.trading.operator_commands import AmendTrade
-from exchange.records.trading.reference_data import InstrumentAdded, LimitSet
-from gateway.fix.dictionary.version import BY_BEGIN_STRING
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.operator_commands import AmendTrade
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded, LimitSet
+from ordinal.gateway.fix.dictionary.version import BY_BEGIN_STRING
 from tests.gateway.conftest import stock_dictionaries
 from tests.gateway.fix.wire import framed, stamp
 from tests.gateway.sans_io_venue import SansIoVenue

@@ -6,15 +6,15 @@ from functools import cache
 
 import uvloop
 
-from exchange.records.codec import Payload, encode
-from exchange.records.trading.clock import TICK_PAYLOAD
-from exchange.records.trading.operator_commands import AmendTrade, CancelOnBehalf, InstrumentHalted, PhaseSet
-from exchange.records.trading.reference_data import DayEndSet, LimitSet, SessionOptions
-from exchange.records.trading.trade_tape import TradingPhase
-from gateway.fix.dictionary.version import Version
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.dictionary.message_table import fields
-from tests.exchange.symbol_partition.matching.random_programs import A_DAY
+from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
+from ordinal.exchange.records.trading.operator_commands import AmendTrade, CancelOnBehalf, InstrumentHalted, PhaseSet
+from ordinal.exchange.records.trading.reference_data import DayEndSet, LimitSet, SessionOptions
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.message_table import fields
+from tests.exchange.matching.random_programs import A_DAY
 from tests.gateway.fix_client import FixClient, utc_now, values
 from tests.gateway.in_process_venue import Venue, venue
 from tests.gateway.market_data.test_sessions import NEVER_STALE_MS

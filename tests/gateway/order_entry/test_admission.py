@@ -1,13 +1,13 @@
 """A request that fails admission keeps its possible-duplicate flags."""
 
-from exchange.hosting.process_config import SessionEntry
-from exchange.records.trading.order_entry import InvalidOrder, PossDupRequest
-from exchange.records.trading.reject_reasons import RejectReason
-from gateway.fix.codec.messages import SlowPathRequest
-from gateway.limits import GatewayLimits
-from gateway.order_entry.admission import admit
-from gateway.order_entry.converter import RequestConverter, SessionReject
-from gateway.order_entry.throttle import Throttle
+from ordinal.exchange.hosting.process_config import SessionEntry
+from ordinal.exchange.records.trading.order_entry import InvalidOrder, PossDupRequest
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.gateway.fix.codec.messages import SlowPathRequest
+from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.order_entry.admission import admit
+from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject
+from ordinal.gateway.order_entry.throttle import Throttle
 from tests.gateway.order_entry.test_converter import ENTERED, FIELDS, NINE_O_CLOCK, SECOND, Reference
 
 

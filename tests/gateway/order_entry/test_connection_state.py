@@ -5,21 +5,21 @@ from collections.abc import Iterator
 
 import pytest
 
-from exchange.records.codec import encode
-from exchange.records.kinds import Kind
-from exchange.records.registry import decode_record
-from exchange.records.trading.connection_state import (
+from ordinal.exchange.matching import connection_tracker
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.connection_state import (
     DisconnectCompleted,
     GatewayAlive,
     SessionConnected,
     SessionDisconnected,
 )
-from exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
-from exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderCanceled
-from exchange.symbol_partition.matching import connection_tracker
-from exchange.symbol_partition.matching.matcher import Matcher
-from gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
-from gateway.sessions.handler import ConnectionEnd
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
+from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderCanceled
+from ordinal.gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
+from ordinal.gateway.sessions.handler import ConnectionEnd
 from tests.records import new_order
 
 ENABLED = DisconnectSettings(cancels=True, grace_ticks=2)

@@ -7,10 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from exchange.records.codec import encode
-from exchange.records.kinds import Kind
-from exchange.records.trading.listings import Listings
-from exchange.records.trading.order_entry import (
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.trading.listings import Listings
+from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidCancel,
     InvalidOrder,
@@ -20,12 +20,12 @@ from exchange.records.trading.order_entry import (
     Request,
     StatusRequest,
 )
-from exchange.records.trading.order_stream import OrderStreamPayload, decode_order_stream
-from exchange.records.trading.reference_data import InstrumentAdded
-from exchange.records.trading.reject_reasons import RejectReason
-from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from gateway.fix.reject_reasons import SessionRejectReason
-from gateway.order_entry.converter import RequestConverter, SessionReject, order_position
+from ordinal.exchange.records.trading.order_stream import OrderStreamPayload, decode_order_stream
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject, order_position
 from tests.records import in_units, new_order
 
 Units = tuple[int, int, int, int]

@@ -2,9 +2,9 @@
 
 import pytest
 
-from exchange.records.codec import encode
-from exchange.records.trading.operator_commands import InstrumentResumed
-from exchange.records.trading.reference_data import InstrumentChanged, InstrumentDelisted, Units
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.operator_commands import InstrumentResumed
+from ordinal.exchange.records.trading.reference_data import InstrumentChanged, InstrumentDelisted, Units
 from tests.gateway.fix.wire import stamp
 from tests.gateway.sans_io_venue import CENT, SansIoVenue
 

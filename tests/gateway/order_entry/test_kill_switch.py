@@ -1,11 +1,11 @@
 """What members see while a kill switch is active."""
 
-from exchange.records.codec import encode
-from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
-from exchange.records.trading.reference_data import ParticipantAdded
-from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.trade_tape import KillSwitchChanged, OrderAccepted, OrderRejected
-from tests.exchange.symbol_partition.tape import BUY, SymbolPartition
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from ordinal.exchange.records.trading.reference_data import ParticipantAdded
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import KillSwitchChanged, OrderAccepted, OrderRejected
+from tests.exchange.matching.tape import BUY, SymbolPartition
 from tests.gateway.fix_client import utc_now, values
 from tests.gateway.in_process_venue import on_uvloop, venue
 

@@ -6,12 +6,12 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from exchange.records.codec import encode
-from exchange.records.trading.clock import TICK_PAYLOAD
-from exchange.records.trading.order_entry import MassCancel
-from exchange.records.trading.reference_data import SessionOptions
-from gateway.limits import GatewayLimits
-from gateway.transport.fix_connection import FixConnection
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
+from ordinal.exchange.records.trading.order_entry import MassCancel
+from ordinal.exchange.records.trading.reference_data import SessionOptions
+from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.transport.fix_connection import FixConnection
 from tests.gateway.fix_client import FixClient, utc_now, values
 from tests.gateway.in_process_venue import SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
 
@@ -287,7 +287,7 @@ async def test_gateway_timeout_closes_the_connection_and_loses_no_report() -> No
 async def test_gateway_heartbeats_continue_while_another_partition_is_down(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("gateway.order_entry.cancel_on_disconnect._HEARTBEAT_INTERVAL_S", 0.001)
+    monkeypatch.setattr("ordinal.gateway.order_entry.cancel_on_disconnect._HEARTBEAT_INTERVAL_S", 0.001)
     async with venue() as running:
         session_with(running, cancel_on_disconnect=True)
         await running.logged_on()

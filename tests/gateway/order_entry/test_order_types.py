@@ -3,12 +3,12 @@
 import pytest
 import quickfix
 
-from exchange.records.codec import encode
-from exchange.records.trading import clock, operator_commands, reference_data
-from exchange.records.trading.operator_commands import PhaseSet
-from exchange.records.trading.reference_data import InstrumentChanged, InstrumentOptions, ParticipantLimitsSet
-from exchange.records.trading.trade_tape import TradingPhase
-from gateway.fix.dictionary.version import Version
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading import clock, operator_commands, reference_data
+from ordinal.exchange.records.trading.operator_commands import PhaseSet
+from ordinal.exchange.records.trading.reference_data import InstrumentChanged, InstrumentOptions, ParticipantLimitsSet
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.gateway.fix.dictionary.version import Version
 from tests.gateway.conftest import stock_dictionaries
 from tests.gateway.fix.wire import framed, stamp
 from tests.gateway.sans_io_venue import SansIoVenue

@@ -5,8 +5,8 @@ import socket
 
 import pytest
 
-from exchange.records.trading.order_entry import NewOrder
-from exchange.records.trading.order_stream import decode_order_stream
+from ordinal.exchange.records.trading.order_entry import NewOrder
+from ordinal.exchange.records.trading.order_stream import decode_order_stream
 from tests.gateway.fix_client import FixClient, numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
@@ -279,7 +279,7 @@ async def test_unread_reports_are_sent_again_after_a_client_reset() -> None:
 async def test_records_replayed_ahead_of_the_subscription_are_sent_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("gateway.sessions.replayer._RECORDS_PER_BATCH", 100_000)
+    monkeypatch.setattr("ordinal.gateway.sessions.replayer._RECORDS_PER_BATCH", 100_000)
     async with venue(reader_buffer_bytes=20_000) as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 9000 ALFA 9.90")

@@ -4,18 +4,18 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from exchange.records.positions import StreamPosition
-from exchange.records.trading.trade_tape import MassCanceled
-from gateway.drop_copy.dispatcher import DropCopyDispatcher
-from gateway.drop_copy.scope_history import Scope, ScopeHistory
-from gateway.fix.instant import Instant
-from gateway.fix.session.sent_messages import ReportsSent, StoredMessageSent
-from gateway.limits import GatewayLimits
-from gateway.messages.trade_dates import UTC_DATES
-from gateway.reports.dispatcher import Batch, ControlRecord, Feed, send_reports
-from gateway.sessions.context import SessionContext
-from gateway.sessions.journal import JournalState
-from gateway.transport.fix_connection import FixConnection
+from ordinal.exchange.records.positions import StreamPosition
+from ordinal.exchange.records.trading.trade_tape import MassCanceled
+from ordinal.gateway.drop_copy.dispatcher import DropCopyDispatcher
+from ordinal.gateway.drop_copy.scope_history import Scope, ScopeHistory
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.fix.session.sent_messages import ReportsSent, StoredMessageSent
+from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.messages.trade_dates import UTC_DATES
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.delivery.dispatcher import Batch, ControlRecord, Feed, send_reports
+from ordinal.gateway.sessions.journal import JournalState
+from ordinal.gateway.transport.fix_connection import FixConnection
 from tests.gateway.in_process_venue import Venue, venue
 
 FEED = Feed("sym-1/ACME", 3, StreamPosition(0), {}, {}, {})

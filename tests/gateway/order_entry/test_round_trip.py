@@ -4,12 +4,12 @@ from itertools import product
 
 import pytest
 
-from exchange.records.codec import encode
-from exchange.records.trading.operator_commands import PhaseSet
-from exchange.records.trading.trade_tape import TradingPhase
-from gateway.fix.dictionary.version import Version
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.dictionary.message_table import fields, inbound_messages
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.operator_commands import PhaseSet
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.message_table import fields, inbound_messages
 from tests.gateway.fix.wire import stamp
 from tests.gateway.sans_io_venue import SansIoVenue
 

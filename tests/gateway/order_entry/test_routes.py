@@ -3,8 +3,8 @@
 import re
 from dataclasses import replace
 
-from exchange.records.trading.reference_data import SessionOptions
-from gateway.reports.mass_requests import MassRequests
+from ordinal.exchange.records.trading.reference_data import SessionOptions
+from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
 from tests.gateway.drop_copy.test_sessions import HEADER, HOP
 from tests.gateway.fix_client import FixClient, utc_now, values
 from tests.gateway.in_process_venue import on_uvloop, until, venue

@@ -1,7 +1,7 @@
 """The effect of a stall on one connection."""
 
-from gateway.order_entry.stall_gate import StallGate
-from tests.gateway.reports.test_stall_detector import MS, make_detector
+from ordinal.gateway.order_entry.stall_gate import StallGate
+from tests.gateway.sessions.delivery.test_stall_detector import MS, make_detector
 
 
 def headlines(gate: StallGate, is_input_delayed: bool, now_ms: int) -> list[bytes]:

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 import pytest
 import quickfix
 
-from gateway.fix.codec.parser import split_fields
-from gateway.fix.dictionary.tags import DATA_TAGS
-from gateway.fix.dictionary.version import Version
-from gateway.messages.dictionary.group_table import GROUPS
-from gateway.messages.dictionary.order_tags import ORDER_TAGS
+from ordinal.gateway.fix.codec.parser import split_fields
+from ordinal.gateway.fix.dictionary.tags import DATA_TAGS
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.messages.dictionary.group_table import GROUPS
+from ordinal.gateway.messages.dictionary.order_tags import ORDER_TAGS
 from tests.gateway.conftest import stock_dictionaries
 from tests.gateway.fix.wire import FIX44, Venue, framed, from_client, soh, stamp
 from tests.gateway.messages.dictionary.test_order_tags import fields_of

@@ -3,7 +3,7 @@
 import os
 import threading
 
-from gateway.sessions.credentials import Authenticator, LogonLimits
+from ordinal.gateway.sessions.credentials import Authenticator, LogonLimits
 
 
 def test_password_threads_run_at_lower_priority() -> None:

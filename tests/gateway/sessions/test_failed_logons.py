@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from structlog.testing import capture_logs
 
-from gateway.sessions.credentials import hashed_password
+from ordinal.gateway.sessions.credentials import hashed_password
 from tests.gateway.fix_client import framed, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 from tests.gateway.sessions.test_logon import blocked_password_checks, reasons

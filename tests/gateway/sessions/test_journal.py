@@ -1,8 +1,8 @@
 """The size of session journal records, and their acknowledgement."""
 
-from exchange.records.platform.session_journal import MessagesSent, decode_journal_record
-from gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, StoredMessageSent
-from gateway.sessions.journal import JournalState, SessionJournal, recover
+from ordinal.exchange.records.platform.session_journal import MessagesSent, decode_journal_record
+from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, StoredMessageSent
+from ordinal.gateway.sessions.journal import JournalState, SessionJournal, recover
 
 
 def test_large_report_batch_is_split_across_records() -> None:

@@ -8,11 +8,11 @@ from dataclasses import replace
 
 import pytest
 
-from exchange.records.trading.reference_data import SessionOptions
-from gateway.sessions.context import SessionContext
-from gateway.sessions.credentials import is_address_allowed
-from gateway.sessions.handler import SessionHandler
-from gateway.sessions.owned_session import OwnedSession
+from ordinal.exchange.records.trading.reference_data import SessionOptions
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.credentials import is_address_allowed
+from ordinal.gateway.sessions.handler import SessionHandler
+from ordinal.gateway.sessions.owned_session import OwnedSession
 from tests.gateway.fix_client import framed, numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from exchange.records.platform.passwords import decode_password
-from exchange.records.trading.reference_data import SessionOptions
-from gateway.sessions.credentials import FailedLogons, LogonLimits, hashed_password
-from gateway.sessions.passwords import Passwords
+from ordinal.exchange.records.platform.passwords import decode_password
+from ordinal.exchange.records.trading.reference_data import SessionOptions
+from ordinal.gateway.sessions.credentials import FailedLogons, LogonLimits, hashed_password
+from ordinal.gateway.sessions.passwords import Passwords
 from tests.gateway.fix_client import FixClient, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, venue
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from gateway.sessions.replay_pacer import ReplayPacer
+from ordinal.gateway.sessions.replay_pacer import ReplayPacer
 
 
 @pytest.mark.parametrize(

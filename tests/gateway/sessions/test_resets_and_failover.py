@@ -7,10 +7,10 @@ from itertools import product
 
 import pytest
 
-from exchange.records.codec import encode
-from exchange.records.platform.epochs import RecordsLost
-from exchange.records.trading.operator_commands import InstrumentResumed, SessionReset
-from gateway.fix.codec.fields import timestamp_text
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.records.trading.operator_commands import InstrumentResumed, SessionReset
+from ordinal.gateway.fix.codec.fields import timestamp_text
 from tests.gateway.fix_client import FixClient, framed, numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 from tests.gateway.market_data.test_sessions import NEVER_STALE_MS

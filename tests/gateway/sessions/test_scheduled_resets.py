@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from exchange.records.codec import encode
-from exchange.records.trading.reference_data import ResetScheduleSet, SessionOptions
-from gateway import run_gateway
-from gateway.clock import instant
-from gateway.fix.instant import Instant
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.reference_data import ResetScheduleSet, SessionOptions
+from ordinal.gateway import run_gateway
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.instant import Instant
 from tests.gateway.fix_client import FixClient, numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 from tests.gateway.order_entry.test_mass_requests_and_disconnects import session_with, tick

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from exchange.records.trading.reference_data import SessionOptions
-from gateway.fix.dictionary.version import Version
+from ordinal.exchange.records.trading.reference_data import SessionOptions
+from ordinal.gateway.fix.dictionary.version import Version
 from tests.gateway.fix_client import FixClient, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, venue
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from exchange.records.codec import encode
-from exchange.records.trading.reference_data import LimitSet
-from gateway.transport.allowance import Allowance
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.gateway.transport.allowance import Allowance
 from tests.gateway.fix_client import utc_now, values
 from tests.gateway.in_process_venue import on_uvloop, until, venue
 

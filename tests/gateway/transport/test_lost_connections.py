@@ -8,8 +8,8 @@ import re
 import pytest
 import uvloop
 
-from gateway.sessions.journal import SessionJournal
-from gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.sessions.journal import SessionJournal
+from ordinal.gateway.transport.fix_connection import FixConnection
 from tests.gateway.fix_client import FixClient, numbers, utc_now, values
 from tests.gateway.in_process_venue import SYMBOL_PARTITIONS, USER_PARTITIONS, Venue, on_uvloop, until, venue
 

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from gateway.messages.gateway_rejects import GatewayRejectReason
-from gateway.sessions.handler import ConnectionEnd
-from gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.sessions.handler import ConnectionEnd
+from ordinal.gateway.transport.fix_connection import FixConnection
 from tests.gateway.fix_client import numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
@@ -102,7 +102,7 @@ async def test_gateway_survives_thousands_of_open_mass_requests() -> None:
 async def test_lingering_connection_does_not_block_the_next_logon(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("gateway.transport.fix_connection.LINGER_S", 1_000)
+    monkeypatch.setattr("ordinal.gateway.transport.fix_connection.LINGER_S", 1_000)
     async with venue(outbound_bytes=LIMIT) as running:
         stuck = await end_with_megabytes_unsent(running)
         again = await running.connect(number=running.session().numbers[0])
@@ -113,7 +113,7 @@ async def test_lingering_connection_does_not_block_the_next_logon(
 
 @on_uvloop
 async def test_lingering_connection_is_aborted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("gateway.transport.fix_connection.LINGER_S", 0.01)
+    monkeypatch.setattr("ordinal.gateway.transport.fix_connection.LINGER_S", 0.01)
     async with venue(outbound_bytes=LIMIT) as running:
         stuck = await end_with_megabytes_unsent(running)
         await until(lambda: stuck not in running.fix_port().acceptor.connections)
@@ -206,9 +206,9 @@ async def test_replies_respect_unsettled_seq_nums() -> None:
 async def test_mass_cancel_reports_respect_unsettled_seq_nums(
     is_live: bool, run_records: int, sent_unsettled: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("exchange.streams.local.stream_writer._RUN_RECORDS", run_records)
+    monkeypatch.setattr("ordinal.exchange.streams.local.stream_writer._RUN_RECORDS", run_records)
     if is_live:  # as for a block of reports with different causes
-        monkeypatch.setattr("gateway.reports.dispatcher._BULK_RECORDS", 10_000)
+        monkeypatch.setattr("ordinal.gateway.sessions.delivery.dispatcher._BULK_RECORDS", 10_000)
     async with venue(unsettled_seq_nums=8_200) as running:
         client = await running.logged_on()
         for start in range(0, 9_000, 3_000):
@@ -236,7 +236,7 @@ async def test_mass_cancel_reports_respect_unsettled_seq_nums(
 async def test_live_reports_respect_a_small_unsettled_seq_nums(
     run_records: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("exchange.streams.local.stream_writer._RUN_RECORDS", run_records)
+    monkeypatch.setattr("ordinal.exchange.streams.local.stream_writer._RUN_RECORDS", run_records)
     async with venue(unsettled_seq_nums=40) as running:
         client = await running.logged_on()
         ids = [f"A{number}" for number in range(90)]  # too few for their mass cancel to count as bulk reports

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import trustme
 
-from exchange.streams.tls import TlsEntry, client_context, server_context
+from ordinal.exchange.streams.tls import TlsEntry, client_context, server_context
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
 

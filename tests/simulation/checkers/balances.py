@@ -6,11 +6,11 @@ operations. Trades are taken from the tape, not from the clearing partitioner's 
 
 from collections import Counter, deque
 
-from exchange.records.clearing.statuses import Status
-from exchange.records.clearing.trades import TradeExecuted
-from exchange.records.clearing.transactions import Transaction
-from exchange.records.partitions import CLEARING
-from exchange.records.trading.trade_tape import Trade, TradeAmended
+from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.trades import TradeExecuted
+from ordinal.exchange.records.ledger.transactions import Transaction
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.reference_ledger import SlowLedger
 from tests.simulation.ledger_clients import HISTORY_LIMIT, Reading

@@ -6,17 +6,17 @@ those of every running matcher.
 Malformed input is not covered: the load has none.
 """
 
-from exchange.records.clearing.credit import CREDIT
-from exchange.records.platform.epochs import STREAM as EPOCHS
-from exchange.records.registry import decode_record
-from exchange.records.trading.connection_state import (
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.records.ledger.credit import CREDIT
+from ordinal.exchange.records.platform.epochs import STREAM as EPOCHS
+from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.connection_state import (
     GATEWAY_STREAMS,
 )
-from exchange.records.trading.operator_commands import STREAM as OPERATOR
-from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
-from exchange.records.trading.reference_data import decode_reference_data
-from exchange.symbol_partition.matching.matcher import Matcher
-from tests.exchange.symbol_partition.matching.oracle import SlowMatcher
+from ordinal.exchange.records.trading.operator_commands import STREAM as OPERATOR
+from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
+from ordinal.exchange.records.trading.reference_data import decode_reference_data
+from tests.exchange.matching.oracle import SlowMatcher
 from tests.simulation.checkers.evidence import Evidence
 
 

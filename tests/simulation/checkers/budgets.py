@@ -8,14 +8,14 @@ holds within funds.
 from collections.abc import Iterator
 from typing import Any
 
-from exchange.records.clearing.credit import BUDGETS, CREDIT, BudgetChanged, BudgetReturned, GrantBudget
-from exchange.records.clearing.streams import TRANSACTIONS, trades_stream
-from exchange.records.clearing.trades import TradeExecuted
-from exchange.records.partitions import CLEARING
-from exchange.records.registry import decode_record
-from exchange.records.trading.trade_tape import STREAM as TAPE
-from exchange.records.trading.trade_tape import Trade, TradeAmended
-from exchange.symbol_partition.matching.matcher import Matcher
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, BudgetChanged, BudgetReturned, GrantBudget
+from ordinal.exchange.records.ledger.streams import TRANSACTIONS, trades_stream
+from ordinal.exchange.records.ledger.trades import TradeExecuted
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
+from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.hosting import CREDIT_CHECKED
 

@@ -10,17 +10,17 @@ The derivation checker covers the content of the responses.
 from collections import Counter
 from typing import Any
 
-from exchange.records.trading.order_entry import MassScope, MassStatusRequest
-from exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
-from exchange.records.trading.trade_tape import (
+from ordinal.exchange.records.trading.order_entry import MassScope, MassStatusRequest
+from ordinal.exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
+from ordinal.exchange.records.trading.trade_tape import (
     MassStatusReported,
     OrderCanceled,
     OrderReplaced,
     Report,
     Trade,
 )
-from exchange.records.trading.user_feed import Fill
-from gateway.reports.recipients import recipients
+from ordinal.exchange.records.trading.user_feed import Fill
+from ordinal.gateway.sessions.delivery.recipients import recipients
 from tests.simulation.checkers.evidence import Evidence
 
 

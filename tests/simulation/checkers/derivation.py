@@ -9,13 +9,13 @@ The replay uses the product's decoders, so it cannot detect a wrong rule. The bo
 from collections.abc import Iterator
 from functools import partial
 
-from exchange.records.clearing.credit import BUDGETS, CREDIT, RISK
-from exchange.records.clearing.streams import OPERATIONS_PREFIX, TRANSACTIONS
-from exchange.records.partitions import CLEARING
-from exchange.records.trading.connection_state import GATEWAY_STREAMS
-from exchange.records.trading.heartbeat import STREAM as HEARTBEAT
-from exchange.records.trading.market_data import STREAM as MARKET_DATA
-from exchange.records.trading.trade_tape import STREAM as TAPE
+from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
+from ordinal.exchange.records.ledger.streams import OPERATIONS_PREFIX, TRANSACTIONS
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.trading.connection_state import GATEWAY_STREAMS
+from ordinal.exchange.records.trading.heartbeat import STREAM as HEARTBEAT
+from ordinal.exchange.records.trading.market_data import STREAM as MARKET_DATA
+from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
 from tests.exchange.decoding.rederive import rederive
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.hosting import simulated_venue

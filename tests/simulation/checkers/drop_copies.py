@@ -9,12 +9,12 @@ No order is defined between different streams.
 
 from collections.abc import Iterator
 
-from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
-from exchange.records.trading.reference_data import DropCopyScopeSet, decode_reference_data
-from exchange.records.trading.trade_tape import MassCanceled
-from exchange.records.trading.user_feed import decode_user_feed
-from gateway.messages.execution_report import render
-from gateway.reports.recipients import ControlReport, recipients
+from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
+from ordinal.exchange.records.trading.reference_data import DropCopyScopeSet, decode_reference_data
+from ordinal.exchange.records.trading.trade_tape import MassCanceled
+from ordinal.exchange.records.trading.user_feed import decode_user_feed
+from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.sessions.delivery.recipients import ControlReport, recipients
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.drop_copy_clients import is_mass_cancel_report
 from tests.simulation.fix_client import ReportBody, body_of

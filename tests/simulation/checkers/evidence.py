@@ -5,19 +5,19 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
-from exchange.clearing.state import LedgerState
-from exchange.decoding.decoder import Decoder
-from exchange.records.clearing.streams import TRANSACTIONS
-from exchange.records.clearing.transactions import Transaction, decode_transaction
-from exchange.records.partitions import CLEARING
-from exchange.records.record import Record
-from exchange.records.trading.trade_tape import STREAM as TAPE
-from exchange.records.trading.trade_tape import TapePayload, decode_tape
-from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
-from exchange.streams.local.storage.log_reader import LogReader
-from exchange.streams.local.storage.segment import read_blocks
-from gateway.messages.execution_report import render
-from gateway.reports.recipients import ControlReport, recipients
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.records.ledger.streams import TRANSACTIONS
+from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
+from ordinal.exchange.records.trading.trade_tape import TapePayload, decode_tape
+from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from ordinal.exchange.streams.local.storage.log_reader import LogReader
+from ordinal.exchange.streams.local.storage.segment import read_blocks
+from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.sessions.delivery.recipients import ControlReport, recipients
 from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import ReportBody, body_of
 from tests.simulation.ledger_clients import LedgerUser

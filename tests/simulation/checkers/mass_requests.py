@@ -9,12 +9,12 @@ about to close.
 The reports checker covers the reports on individual orders.
 """
 
-from exchange.records.registry import decode_record
-from exchange.records.trading.connection_state import SessionConnected
-from exchange.records.trading.order_entry import MassScope
-from exchange.records.trading.order_stream import is_request, unwrap
-from exchange.records.trading.trade_tape import STREAM as TAPE
-from exchange.records.trading.trade_tape import ConnectionStateReported, MassResponse
+from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.connection_state import SessionConnected
+from ordinal.exchange.records.trading.order_entry import MassScope
+from ordinal.exchange.records.trading.order_stream import is_request, unwrap
+from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
+from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, MassResponse
 from tests.simulation.checkers.evidence import Evidence
 
 

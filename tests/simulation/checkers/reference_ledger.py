@@ -8,13 +8,13 @@ from collections import Counter
 from copy import copy
 from typing import Any
 
-from exchange.records.clearing import credit
-from exchange.records.clearing import operations as op
-from exchange.records.clearing.functions import CallFunction, RegisterFunction, RemoveFunction
-from exchange.records.clearing.trades import ParticipantListed
-from exchange.records.clearing.transactions import ExpireHold
-from exchange.records.trading.trade_tape import AuctionTrade, Trade, TradeAmended
-from tests.exchange.symbol_partition.matching.oracle_books import BUY
+from ordinal.exchange.records.ledger import credit
+from ordinal.exchange.records.ledger import operations as op
+from ordinal.exchange.records.ledger.functions import CallFunction, RegisterFunction, RemoveFunction
+from ordinal.exchange.records.ledger.trades import ParticipantListed
+from ordinal.exchange.records.ledger.transactions import ExpireHold
+from ordinal.exchange.records.trading.trade_tape import AuctionTrade, Trade, TradeAmended
+from tests.exchange.matching.oracle_books import BUY
 from tests.simulation.hosting import QUOTE
 from tests.simulation.world import SECOND
 

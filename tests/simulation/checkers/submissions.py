@@ -6,11 +6,11 @@ promise that nothing was submitted has no transaction. Provisional answers promi
 
 from collections import Counter
 
-from exchange.records.clearing.operations import Chain, Operation, Reversal, decode_submission
-from exchange.records.clearing.statuses import Status
-from exchange.records.clearing.trades import TradeExecuted
-from exchange.records.clearing.transactions import Transaction
-from exchange.records.partitions import CLEARING
+from ordinal.exchange.records.ledger.operations import Chain, Operation, Reversal, decode_submission
+from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.trades import TradeExecuted
+from ordinal.exchange.records.ledger.transactions import Transaction
+from ordinal.exchange.records.partitions import CLEARING
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.ledger_clients import LedgerUser
 

@@ -7,10 +7,10 @@ the trades of the public feed are those that stand on the tape.
 from collections.abc import Iterable
 from decimal import Decimal
 
-from exchange.market_data.decoder import MarketDataDecoder
-from exchange.records.trading.order_entry import Side, TimeInForce
-from exchange.records.trading.phases import TradingPhase
-from exchange.records.trading.trade_tape import AuctionTrade, InstrumentStateChanged, Trade, TradeAmended
+from ordinal.exchange.market_data.decoder import MarketDataDecoder
+from ordinal.exchange.records.trading.order_entry import Side, TimeInForce
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.trade_tape import AuctionTrade, InstrumentStateChanged, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.fix_client import ReportBody
 

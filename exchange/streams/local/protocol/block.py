@@ -12,7 +12,7 @@ from collections.abc import Container, Iterator, Sequence
 
 import msgspec
 
-from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+from ordinal.exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
 
 assert sys.byteorder == "little", "length tables are read in place"
 

@@ -2,10 +2,16 @@
 
 from collections.abc import Callable, Sequence
 
-from exchange.records.platform.bindings import StreamBound, decode_binding
-from exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition
-from exchange.streams.api import ReadGapError, ReadRun
-from exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, HEADER_SIZE, parse_header, parse_runs
+from ordinal.exchange.records.platform.bindings import StreamBound, decode_binding
+from ordinal.exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition
+from ordinal.exchange.streams.api import ReadGapError, ReadRun
+from ordinal.exchange.streams.local.protocol.block import (
+    BINDING_NUMBER,
+    BINDING_STREAM,
+    HEADER_SIZE,
+    parse_header,
+    parse_runs,
+)
 
 
 class BlockReader:

@@ -9,11 +9,11 @@ from collections.abc import Iterable
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from exchange.records.positions import Nanoseconds
-from exchange.streams.local.storage.committer import write_file
-from exchange.streams.local.storage.disk import DISK, Disk
-from exchange.streams.local.storage.log_table import PartitionTable
-from exchange.streams.venue_clock import TOLERANCE_NS
+from ordinal.exchange.records.positions import Nanoseconds
+from ordinal.exchange.streams.local.storage.committer import write_file
+from ordinal.exchange.streams.local.storage.disk import DISK, Disk
+from ordinal.exchange.streams.local.storage.log_table import PartitionTable
+from ordinal.exchange.streams.venue_clock import TOLERANCE_NS
 
 _NAME = "loss-accepted.json"
 

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Protocol, cast
 
-from exchange.records.positions import End
-from exchange.streams.api import LogError
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.protocol.wire import (
+from ordinal.exchange.records.positions import End
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.protocol.wire import (
     LOG_BATCH_BYTES,
     PROTOCOL_VERSION,
     FrameSplitter,
@@ -21,11 +21,11 @@ from exchange.streams.local.protocol.wire import (
     log_frame,
     typed_fields,
 )
-from exchange.streams.local.storage.lineage import LogState, SequencerStart, shared_end
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of, system_reason_of
-from exchange.telemetry.status import CommitterLinkStatus
-from exchange.unix_sockets import unix_address
+from ordinal.exchange.streams.local.storage.lineage import LogState, SequencerStart, shared_end
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
+from ordinal.exchange.telemetry.status import CommitterLinkStatus
+from ordinal.exchange.unix_sockets import unix_address
 
 _FIRST_RETRY_S = 0.02
 _MAX_RETRY_S = 0.5

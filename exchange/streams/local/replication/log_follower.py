@@ -7,11 +7,11 @@ from collections import deque
 from pathlib import Path
 from typing import cast
 
-from exchange.records.positions import End
-from exchange.streams.api import LogError
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.protocol.block import DamagedBlockError, split_blocks
-from exchange.streams.local.protocol.wire import (
+from ordinal.exchange.records.positions import End
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.protocol.block import DamagedBlockError, split_blocks
+from ordinal.exchange.streams.local.protocol.wire import (
     LOG_BATCH_BYTES,
     PROTOCOL_VERSION,
     FrameSplitter,
@@ -21,11 +21,11 @@ from exchange.streams.local.protocol.wire import (
     log_frame,
     typed_fields,
 )
-from exchange.streams.local.storage.committer import Committed, write_file
-from exchange.streams.local.storage.disk import DISK, Disk
-from exchange.streams.local.storage.log import RESTORING_MARKER, Log, truncate_stale_tail
-from exchange.telemetry.log import logger
-from exchange.telemetry.status import CommitterStatus, FollowerStatus
+from ordinal.exchange.streams.local.storage.committer import Committed, write_file
+from ordinal.exchange.streams.local.storage.disk import DISK, Disk
+from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER, Log, truncate_stale_tail
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus
 
 log = logger()
 

@@ -8,17 +8,17 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from exchange.streams.api import LogError
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.protocol.block import split_blocks
-from exchange.streams.local.replication.committer_link import CommitterLink
-from exchange.streams.local.storage.committer import write_file
-from exchange.streams.local.storage.disk import DISK, Disk
-from exchange.streams.local.storage.lineage import LogState, is_same_venue, latest, shared_end
-from exchange.streams.local.storage.log import RESTORING_MARKER, Log, truncate_stale_tail
-from exchange.streams.local.storage.log_reader import load_log, log_directory
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.protocol.block import split_blocks
+from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
+from ordinal.exchange.streams.local.storage.committer import write_file
+from ordinal.exchange.streams.local.storage.disk import DISK, Disk
+from ordinal.exchange.streams.local.storage.lineage import LogState, is_same_venue, latest, shared_end
+from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER, Log, truncate_stale_tail
+from ordinal.exchange.streams.local.storage.log_reader import load_log, log_directory
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
 
 log = logger()
 

@@ -12,9 +12,9 @@ from typing import Protocol
 
 import zstandard
 
-from exchange.streams.api import HistoryRemovedError, LogError
-from exchange.streams.local.storage.committer import write_all
-from exchange.streams.local.storage.disk import Disk
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError
+from ordinal.exchange.streams.local.storage.committer import write_all
+from ordinal.exchange.streams.local.storage.disk import Disk
 
 CHUNK_BYTES = 1024 * 1024
 ARCHIVE_VERSION = 1

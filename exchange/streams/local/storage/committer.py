@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from exchange.streams.local.storage.disk import Disk
+from ordinal.exchange.streams.local.storage.disk import Disk
 
 
 class Written(msgspec.Struct, frozen=True, gc=False):

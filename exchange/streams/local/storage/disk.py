@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from exchange.operating_system import sync_data
+from ordinal.exchange.operating_system import sync_data
 
 
 class Worker:

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from exchange.records.positions import Epoch, Nanoseconds
+from ordinal.exchange.records.positions import Epoch, Nanoseconds
 
 
 class SequencerStart(NamedTuple):

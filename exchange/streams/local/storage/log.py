@@ -5,16 +5,16 @@ from pathlib import Path
 
 import msgpack
 
-from exchange.records.partitions import PartitionKind
-from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position
-from exchange.streams.api import LogError
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, Run, parse_header, seal_block
-from exchange.streams.local.storage.committer import Committed, Committer, Job, Seal, Written, write_file
-from exchange.streams.local.storage.disk import DISK, Disk
-from exchange.streams.local.storage.lineage import LogState, SequencerStart
-from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, TornTail, load_log, log_directory
-from exchange.streams.local.storage.segment import (
+from ordinal.exchange.records.partitions import PartitionKind
+from ordinal.exchange.records.positions import Count, End, Epoch, Nanoseconds, Position
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, Run, parse_header, seal_block
+from ordinal.exchange.streams.local.storage.committer import Committed, Committer, Job, Seal, Written, write_file
+from ordinal.exchange.streams.local.storage.disk import DISK, Disk
+from ordinal.exchange.streams.local.storage.lineage import LogState, SequencerStart
+from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, LogReader, TornTail, load_log, log_directory
+from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     Segment,
     encode_index,

@@ -11,15 +11,15 @@ from dataclasses import dataclass
 from itertools import chain, pairwise
 from pathlib import Path
 
-from exchange.records.positions import End, Position, StreamPosition
-from exchange.records.record import Record
-from exchange.streams.api import LogError, RecordsLostError
-from exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, DamagedBlockError, parse_runs
-from exchange.streams.local.storage.committer import write_file
-from exchange.streams.local.storage.damage import Damage, LoggedBlock, salvage_blocks
-from exchange.streams.local.storage.disk import DISK, Disk
-from exchange.streams.local.storage.log_table import INDEX_GRAIN, LogTable, PartitionTable, SegmentIndex
-from exchange.streams.local.storage.segment import (
+from ordinal.exchange.records.positions import End, Position, StreamPosition
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.streams.api import LogError, RecordsLostError
+from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, DamagedBlockError, parse_runs
+from ordinal.exchange.streams.local.storage.committer import write_file
+from ordinal.exchange.streams.local.storage.damage import Damage, LoggedBlock, salvage_blocks
+from ordinal.exchange.streams.local.storage.disk import DISK, Disk
+from ordinal.exchange.streams.local.storage.log_table import INDEX_GRAIN, LogTable, PartitionTable, SegmentIndex
+from ordinal.exchange.streams.local.storage.segment import (
     Segment,
     damage_is_torn_tail,
     encode_index,
@@ -29,7 +29,7 @@ from exchange.streams.local.storage.segment import (
     load_index,
     read_blocks,
 )
-from exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.reasons import reason_of
 
 _INDEXES_CACHED = 8
 

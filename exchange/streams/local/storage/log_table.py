@@ -14,10 +14,10 @@ from typing import Any
 
 import msgpack
 
-from exchange.records.platform.bindings import StreamOwned, decode_binding
-from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, skip_lost
-from exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, BlockHeader, Run
-from exchange.streams.local.storage.lineage import SequencerStart
+from ordinal.exchange.records.platform.bindings import StreamOwned, decode_binding
+from ordinal.exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, skip_lost
+from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, BlockHeader, Run
+from ordinal.exchange.streams.local.storage.lineage import SequencerStart
 
 INDEX_GRAIN = 64 * 1024
 """An index has at most one entry per partition or stream in this many bytes of log."""

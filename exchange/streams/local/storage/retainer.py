@@ -4,15 +4,15 @@ import asyncio
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from exchange.streams.api import LogError
-from exchange.streams.local.storage.disk import Worker
-from exchange.streams.local.storage.log import Log
-from exchange.streams.local.storage.retention import free_point, journal_tails, last_time, retain
-from exchange.streams.local.storage.segment import Segment
-from exchange.streams.retention import KEEP, Retention
-from exchange.telemetry.log import logger
-from exchange.telemetry.reasons import reason_of
-from exchange.telemetry.status import RetentionStatus
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.local.storage.disk import Worker
+from ordinal.exchange.streams.local.storage.log import Log
+from ordinal.exchange.streams.local.storage.retention import free_point, journal_tails, last_time, retain
+from ordinal.exchange.streams.local.storage.segment import Segment
+from ordinal.exchange.streams.retention import KEEP, Retention
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import RetentionStatus
 
 POLL_S = 10.0
 _SECOND_NS = 1_000_000_000

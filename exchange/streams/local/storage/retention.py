@@ -7,15 +7,22 @@ indexes do not change. The default is to keep everything, because an audit needs
 
 from collections.abc import Iterator, Mapping
 
-from exchange.records.partitions import COMMAND, SESSION, STATE
-from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
-from exchange.records.positions import Position, StreamPosition
-from exchange.streams.local.protocol.block import BINDING_NUMBER
-from exchange.streams.local.storage.archive import Range, write_archive
-from exchange.streams.local.storage.disk import Disk
-from exchange.streams.local.storage.log_reader import LogReader
-from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, Segment, SegmentBytes, load_index
-from exchange.streams.retention import ARCHIVE, REMOVE, Retention, find_journal_tail, find_pin, parse_checkpoint_stream
+from ordinal.exchange.records.partitions import COMMAND, SESSION, STATE
+from ordinal.exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
+from ordinal.exchange.records.positions import Position, StreamPosition
+from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER
+from ordinal.exchange.streams.local.storage.archive import Range, write_archive
+from ordinal.exchange.streams.local.storage.disk import Disk
+from ordinal.exchange.streams.local.storage.log_reader import LogReader
+from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, Segment, SegmentBytes, load_index
+from ordinal.exchange.streams.retention import (
+    ARCHIVE,
+    REMOVE,
+    Retention,
+    find_journal_tail,
+    find_pin,
+    parse_checkpoint_stream,
+)
 
 
 def free_point(reader: LogReader, checkpoints: tuple[str, ...], committed: int) -> int:

@@ -5,10 +5,10 @@ import contextlib
 from collections.abc import Callable
 from itertools import pairwise
 
-from exchange.streams.local.storage.damage import Damage, verify_segment
-from exchange.streams.local.storage.log_reader import LogReader
-from exchange.streams.local.storage.segment import Segment
-from exchange.telemetry.log import logger
+from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
+from ordinal.exchange.streams.local.storage.log_reader import LogReader
+from ordinal.exchange.streams.local.storage.segment import Segment
+from ordinal.exchange.telemetry.log import logger
 
 _STEP_BYTES = 8 * 1024
 """Bytes verified between pauses. The scrub shares its loop with the order path."""

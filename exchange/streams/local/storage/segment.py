@@ -13,8 +13,8 @@ from pathlib import Path
 
 import msgpack
 
-from exchange.streams.api import LogError
-from exchange.streams.local.protocol.block import (
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.local.protocol.block import (
     HEADER_SIZE,
     MAGIC,
     BlockHeader,
@@ -23,9 +23,9 @@ from exchange.streams.local.protocol.block import (
     parse_header,
     skip_other_partitions,
 )
-from exchange.streams.local.storage.archive import Archive
-from exchange.streams.local.storage.disk import Disk
-from exchange.streams.local.storage.log_table import LogTable, SegmentIndex
+from ordinal.exchange.streams.local.storage.archive import Archive
+from ordinal.exchange.streams.local.storage.disk import Disk
+from ordinal.exchange.streams.local.storage.log_table import LogTable, SegmentIndex
 
 SEGMENT_VERSION = 5
 _INDEX_VERSION = 5

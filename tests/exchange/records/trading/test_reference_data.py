@@ -6,8 +6,8 @@ import msgpack
 import msgspec
 import pytest
 
-from exchange.records.codec import MAX_INT, MAX_PAYLOAD_BYTES, encode
-from exchange.records.trading.reference_data import (
+from ordinal.exchange.records.codec import MAX_INT, MAX_PAYLOAD_BYTES, encode
+from ordinal.exchange.records.trading.reference_data import (
     AccountAdded,
     DayEndSet,
     DropCopyScopeSet,

@@ -1,4 +1,4 @@
-"""The engines under test. The contract tests use only `Engine` and `exchange.streams.api`."""
+"""The engines under test. The contract tests use only `Engine` and `ordinal.exchange.streams.api`."""
 
 import os
 from collections.abc import AsyncIterator, Callable
@@ -6,11 +6,11 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Protocol
 
-from exchange.hosting.history import open_local_history
-from exchange.streams.api import History, StreamClient
-from exchange.streams.jetstream.client import JetStreamClient
-from exchange.streams.jetstream.history import JetStreamHistory
-from exchange.streams.limits import StreamLimits
+from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.streams.api import History, StreamClient
+from ordinal.exchange.streams.jetstream.client import JetStreamClient
+from ordinal.exchange.streams.jetstream.history import JetStreamHistory
+from ordinal.exchange.streams.limits import StreamLimits
 from tests.exchange.streams.local.harness import ACCESS, HeldDisk, client, sequencer, written_size
 from tests.nats_cluster import NatsCluster
 

@@ -4,14 +4,14 @@ import asyncio
 
 import pytest
 
-from exchange.records.positions import Position
-from exchange.streams.api import (
+from ordinal.exchange.records.positions import Position
+from ordinal.exchange.streams.api import (
     ClaimRejectedError,
     ClaimRejectReason,
     ExclusivePublication,
     StreamClient,
 )
-from exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.levels import SEQUENCED
 from tests.exchange.streams.contract.engines import Engine
 from tests.exchange.streams.local.harness import Recorder, until
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from exchange.records.positions import End, Nanoseconds, Position, StreamPosition
-from exchange.streams.api import (
+from ordinal.exchange.records.positions import End, Nanoseconds, Position, StreamPosition
+from ordinal.exchange.streams.api import (
     StreamClient,
 )
-from exchange.streams.levels import SETTLED
+from ordinal.exchange.streams.levels import SETTLED
 from tests.exchange.streams.contract.engines import Engine
 from tests.exchange.streams.local.harness import Recorder
 

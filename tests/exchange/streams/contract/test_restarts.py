@@ -2,8 +2,8 @@
 
 import pytest
 
-from exchange.records.positions import Position, StreamPosition
-from exchange.streams.levels import SEQUENCED, SETTLED
+from ordinal.exchange.records.positions import Position, StreamPosition
+from ordinal.exchange.streams.levels import SEQUENCED, SETTLED
 from tests.exchange.streams.contract.engines import Engine
 from tests.exchange.streams.local.harness import Recorder, until
 

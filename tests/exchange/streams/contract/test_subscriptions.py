@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
-from exchange.records.positions import Position, StreamPosition
-from exchange.streams.api import (
+from ordinal.exchange.records.positions import Position, StreamPosition
+from ordinal.exchange.streams.api import (
     StreamClientError,
 )
-from exchange.streams.levels import SEQUENCED, SETTLED
+from ordinal.exchange.streams.levels import SEQUENCED, SETTLED
 from tests.exchange.streams.contract.engines import Engine
 from tests.exchange.streams.local.harness import Recorder, until
 

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.connection import Connection
 from tests.nats_cluster import NatsCluster
 
 

@@ -6,16 +6,16 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
 
-from exchange.records.positions import Nanoseconds, StreamPosition
-from exchange.records.record import Record
-from exchange.streams.access import Access
-from exchange.streams.api import retry_until_connected
-from exchange.streams.jetstream.client import JetStreamClient
-from exchange.streams.jetstream.connection import Connection
-from exchange.streams.jetstream.fold import PartitionFold, StreamFold, encode_index_entry
-from exchange.streams.jetstream.log_reader import LogReader
-from exchange.streams.jetstream.messages import Append, Attempt, Claim, encode_attempt
-from exchange.streams.limits import StreamLimits
+from ordinal.exchange.records.positions import Nanoseconds, StreamPosition
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.streams.access import Access
+from ordinal.exchange.streams.api import retry_until_connected
+from ordinal.exchange.streams.jetstream.client import JetStreamClient
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold, encode_index_entry
+from ordinal.exchange.streams.jetstream.log_reader import LogReader
+from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, encode_attempt
+from ordinal.exchange.streams.limits import StreamLimits
 from tests.nats_cluster import ADMIN
 
 

@@ -12,18 +12,18 @@ from pathlib import Path
 import pytest
 from nats.aio.msg import Msg
 
-from exchange.records.positions import Position, StreamPosition
-from exchange.streams.access import Access
-from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, LogError, StreamClientError
-from exchange.streams.jetstream import client as jetstream_client
-from exchange.streams.jetstream import connection, outbox, ownership, subscription
-from exchange.streams.jetstream.client import JetStreamClient
-from exchange.streams.jetstream.connection import Connection, Headers
-from exchange.streams.jetstream.log_reader import LogReader
-from exchange.streams.jetstream.messages import Append, Attempt, Difference, encode_attempt
-from exchange.streams.jetstream.tailer import LogTailer
-from exchange.streams.levels import SETTLED
-from exchange.streams.limits import StreamLimits
+from ordinal.exchange.records.positions import Position, StreamPosition
+from ordinal.exchange.streams.access import Access
+from ordinal.exchange.streams.api import ClaimRejectedError, ClaimRejectReason, LogError, StreamClientError
+from ordinal.exchange.streams.jetstream import client as jetstream_client
+from ordinal.exchange.streams.jetstream import connection, outbox, ownership, subscription
+from ordinal.exchange.streams.jetstream.client import JetStreamClient
+from ordinal.exchange.streams.jetstream.connection import Connection, Headers
+from ordinal.exchange.streams.jetstream.log_reader import LogReader
+from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Difference, encode_attempt
+from ordinal.exchange.streams.jetstream.tailer import LogTailer
+from ordinal.exchange.streams.levels import SETTLED
+from ordinal.exchange.streams.limits import StreamLimits
 from tests.exchange.streams.local.harness import Recorder, until
 from tests.nats_cluster import NatsCluster
 

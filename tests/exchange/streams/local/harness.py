@@ -7,21 +7,21 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from exchange.records.positions import End, Position, StreamEnd
-from exchange.streams.access import Access, AccessTable
-from exchange.streams.address import SequencerAddress
-from exchange.streams.api import ReadRun, StreamClient
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import LocalClient
-from exchange.streams.local.replication.accepted_loss import AcceptedLoss
-from exchange.streams.local.replication.committer_link import CommitterLink
-from exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
-from exchange.streams.local.replication.repair import mark_as_run, repair
-from exchange.streams.local.sequencer import Sequencer
-from exchange.streams.local.sequencer_peer import Peer
-from exchange.streams.local.storage.disk import DISK, Disk
-from exchange.streams.local.storage.log_reader import load_log
-from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
+from ordinal.exchange.records.positions import End, Position, StreamEnd
+from ordinal.exchange.streams.access import Access, AccessTable
+from ordinal.exchange.streams.address import SequencerAddress
+from ordinal.exchange.streams.api import ReadRun, StreamClient
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.client import LocalClient
+from ordinal.exchange.streams.local.replication.accepted_loss import AcceptedLoss
+from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
+from ordinal.exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
+from ordinal.exchange.streams.local.replication.repair import mark_as_run, repair
+from ordinal.exchange.streams.local.sequencer import Sequencer
+from ordinal.exchange.streams.local.sequencer_peer import Peer
+from ordinal.exchange.streams.local.storage.disk import DISK, Disk
+from ordinal.exchange.streams.local.storage.log_reader import load_log
+from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
 
 ACCESS = (
     Access("writer", "sym-1", ("*",), ("tape", "orders/*")),

@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from exchange.records.platform.epochs import EpochBegan, SurvivingStream, decode_epoch_record
-from exchange.records.positions import Position
-from exchange.streams.access import Access, AccessTable
-from exchange.streams.api import StreamClient
-from exchange.streams.levels import COMMITTED_1
-from exchange.streams.local.sequencer import Sequencer
-from exchange.streams.local.storage.log_reader import open_log
+from ordinal.exchange.records.platform.epochs import EpochBegan, SurvivingStream, decode_epoch_record
+from ordinal.exchange.records.positions import Position
+from ordinal.exchange.streams.access import Access, AccessTable
+from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.levels import COMMITTED_1
+from ordinal.exchange.streams.local.sequencer import Sequencer
+from ordinal.exchange.streams.local.storage.log_reader import open_log
 from tests.exchange.streams.local.harness import ACCESS, Recorder, client, committer, sequencer, until, written_size
 
 EXTENDED_ACCESS = AccessTable(

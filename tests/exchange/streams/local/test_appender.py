@@ -2,10 +2,10 @@
 
 import pytest
 
-from exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
-from exchange.streams.local.appender import Appender, Gap
-from exchange.streams.local.protocol.block import HEADER_SIZE, make_run, parse_runs
-from exchange.streams.local.storage.log_table import PartitionTable
+from ordinal.exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+from ordinal.exchange.streams.local.appender import Appender, Gap
+from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, make_run, parse_runs
+from ordinal.exchange.streams.local.storage.log_table import PartitionTable
 
 
 def appender_at(end: int = 0, recent_bytes: int = 1_000_000) -> Appender:

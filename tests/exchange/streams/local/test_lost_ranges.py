@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from exchange.hosting.history import open_local_history
-from exchange.records.positions import End, Nanoseconds, Position
-from exchange.streams.access import AccessTable
-from exchange.streams.levels import SETTLED
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.replication.accepted_loss import AcceptedLoss
+from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.records.positions import End, Nanoseconds, Position
+from ordinal.exchange.streams.access import AccessTable
+from ordinal.exchange.streams.levels import SETTLED
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.replication.accepted_loss import AcceptedLoss
 from tests.exchange.streams.local.harness import ACCESS, Recorder, client, sequencer
 from tests.exchange.streams.local.replication.test_committers import publish
 

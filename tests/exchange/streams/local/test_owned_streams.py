@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, StreamClient
-from exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, StreamClient
+from ordinal.exchange.streams.limits import StreamLimits
 from tests.exchange.streams.contract.test_fencing import STREAM, own, reject_reason
 from tests.exchange.streams.local.harness import client, sequencer, until
 

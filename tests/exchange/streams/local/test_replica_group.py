@@ -4,10 +4,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
 
-from exchange.records.positions import Position
-from exchange.streams.levels import SEQUENCED
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.replica_group import ReplicaGroup
+from ordinal.exchange.records.positions import Position
+from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.replica_group import ReplicaGroup
 from tests.exchange.streams.local.harness import Recorder, client, sequencer, until
 
 NO_PROGRESS_UPDATES = StreamLimits(level_interval_ms=600_000)

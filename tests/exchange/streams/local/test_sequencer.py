@@ -9,13 +9,13 @@ from unittest.mock import patch
 
 import pytest
 
-from exchange.records.positions import Nanoseconds, Position, StreamPosition
-from exchange.streams.api import ForeignRecordsError, StreamClientError
-from exchange.streams.levels import COMMITTED_1, SEQUENCED
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.client import LocalClient
-from exchange.streams.local.protocol.block import make_run
-from exchange.streams.local.protocol.wire import (
+from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
+from ordinal.exchange.streams.api import ForeignRecordsError, StreamClientError
+from ordinal.exchange.streams.levels import COMMITTED_1, SEQUENCED
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.client import LocalClient
+from ordinal.exchange.streams.local.protocol.block import make_run
+from ordinal.exchange.streams.local.protocol.wire import (
     PROTOCOL_VERSION,
     FrameSplitter,
     FrameType,
@@ -23,7 +23,7 @@ from exchange.streams.local.protocol.wire import (
     control_frame,
     publish_frame,
 )
-from exchange.streams.local.sequencer_peer import Peer
+from ordinal.exchange.streams.local.sequencer_peer import Peer
 from tests.exchange.streams.local.harness import HeldDisk, Recorder, address, client, sequencer, until
 
 BINDING = (0, "streams", 0, b"\x93\x01\x01\xa4tape")

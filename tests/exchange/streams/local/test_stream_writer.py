@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
-from exchange.streams.api import ForeignRecordsError
-from exchange.streams.local.protocol.block import Run
-from exchange.streams.local.stream_writer import LostRecordsError, StreamWriter
+from ordinal.exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
+from ordinal.exchange.streams.api import ForeignRecordsError
+from ordinal.exchange.streams.local.protocol.block import Run
+from ordinal.exchange.streams.local.stream_writer import LostRecordsError, StreamWriter
 from tests.exchange.streams.local.harness import IdleConnection, client, sequencer
 
 NOW = Nanoseconds(1)

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gateway.fix.codec import layouts
-from gateway.fix.codec.fields import Fields
-from gateway.fix.codec.layouts import Layouts
-from gateway.fix.limits import DEFAULT_LIMITS
+from ordinal.gateway.fix.codec import layouts
+from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.codec.layouts import Layouts
+from ordinal.gateway.fix.limits import DEFAULT_LIMITS
 from tests.gateway.fix.wire import FIX44, ORDER, Venue, framed, from_client, soh, stamp
 
 CANCEL = "41=A1|11=C1|55=ABC|54=1|60=20260105-09:00:00|"

@@ -3,13 +3,13 @@
 import pytest
 import quickfix
 
-from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES
-from gateway.fix.dictionary.version import Version
-from gateway.fix.instant import Instant
-from gateway.fix.limits import Limits
-from gateway.fix.reject_reasons import SessionRejectReason
-from gateway.fix.session.events import (
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from ordinal.gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.fix.limits import Limits
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.fix.session.events import (
     ExpectedSeqNumAdvanced,
     LoggedOn,
     LoggedOut,
@@ -18,10 +18,10 @@ from gateway.fix.session.events import (
     ResendRequested,
     ResetReceived,
 )
-from gateway.fix.session.transitions import IllegalTriggerError
-from gateway.fix.session.unidentified_connection import UnidentifiedConnection
-from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from gateway.messages.venue_session import create_session
+from ordinal.gateway.fix.session.transitions import IllegalTriggerError
+from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from ordinal.gateway.messages.venue_session import create_session
 from tests.gateway.fix.wire import (
     ORDER,
     ORDER_ENTRY,

@@ -3,9 +3,9 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gateway.fix.codec.fields import Fields
-from gateway.fix.instant import Instant
-from gateway.fix.session.events import Event, LoggedOn, ResendRequested
+from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.fix.session.events import Event, LoggedOn, ResendRequested
 from tests.gateway.fix.wire import ORDER, Venue, at, framed, from_client, soh
 
 _TAGS = st.sampled_from(

@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from gateway.fix.session.transitions import (
+from ordinal.gateway.fix.session.transitions import (
     RECEIVING_STATES,
     TRANSITIONS,
     IllegalTriggerError,

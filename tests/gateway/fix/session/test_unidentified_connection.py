@@ -2,11 +2,11 @@
 
 import pytest
 
-from gateway.fix.limits import DEFAULT_LIMITS, Limits
-from gateway.fix.reject_reasons import SessionRejectReason
-from gateway.fix.session.events import LogonReceived
-from gateway.fix.session.unidentified_connection import UnidentifiedConnection
-from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from ordinal.gateway.fix.limits import DEFAULT_LIMITS, Limits
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.fix.session.events import LogonReceived
+from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from tests.gateway.fix.wire import ORDER, at, framed, from_client, soh
 
 LOGON = from_client("A", 1, "98=0|108=30|141=Y|553=u1|554=secret|")

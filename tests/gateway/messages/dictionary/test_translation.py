@@ -5,13 +5,13 @@ from typing import Any
 import pytest
 import quickfix
 
-from exchange.records.trading.cancel_reasons import CancelReason
-from gateway.fix.codec.outbound_frames import FrameEncoder
-from gateway.fix.dictionary.version import Version
-from gateway.messages.dictionary.dialect import Dialect
-from gateway.messages.dictionary.translation import translation_to
-from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat, select_wire_format
-from gateway.messages.execution_report import render
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.gateway.fix.codec.outbound_frames import FrameEncoder
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.translation import translation_to
+from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat, select_wire_format
+from ordinal.gateway.messages.execution_report import render
 from tests.gateway.conftest import stock_dictionaries
 from tests.gateway.fix.wire import soh, text
 from tests.gateway.messages.test_execution_report import (

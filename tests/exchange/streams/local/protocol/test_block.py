@@ -5,8 +5,8 @@ import zlib
 
 import pytest
 
-from exchange.records.positions import Count, Epoch, Nanoseconds, Position, StreamPosition
-from exchange.streams.local.protocol.block import (
+from ordinal.exchange.records.positions import Count, Epoch, Nanoseconds, Position, StreamPosition
+from ordinal.exchange.streams.local.protocol.block import (
     HEADER_SIZE,
     DamagedBlockError,
     MalformedRunError,

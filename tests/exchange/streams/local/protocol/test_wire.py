@@ -2,7 +2,13 @@
 
 import pytest
 
-from exchange.streams.local.protocol.wire import FrameSplitter, FrameType, ProtocolError, control_frame, publish_frame
+from ordinal.exchange.streams.local.protocol.wire import (
+    FrameSplitter,
+    FrameType,
+    ProtocolError,
+    control_frame,
+    publish_frame,
+)
 
 FRAMES = control_frame(FrameType.HELLO, 1, "matcher-a", None) + publish_frame(3, 2, [b"runs", b"more"])
 EXPECTED = [(FrameType.HELLO, b"\x93\x01\xa9matcher-a\xc0"), (FrameType.PUBLISH, b"\x03\x00\x02\x00\x00\x00runsmore")]

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from exchange.records.positions import Nanoseconds, Position
-from exchange.streams.api import LogError, Publication, StreamClient
-from exchange.streams.levels import COMMITTED_1, SETTLED
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.replication.accepted_loss import AcceptedLoss
-from exchange.streams.local.replication.repair import LogLostError
-from exchange.streams.local.storage.disk import Disk
-from exchange.streams.local.storage.log_reader import open_log
+from ordinal.exchange.records.positions import Nanoseconds, Position
+from ordinal.exchange.streams.api import LogError, Publication, StreamClient
+from ordinal.exchange.streams.levels import COMMITTED_1, SETTLED
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.replication.accepted_loss import AcceptedLoss
+from ordinal.exchange.streams.local.replication.repair import LogLostError
+from ordinal.exchange.streams.local.storage.disk import Disk
+from ordinal.exchange.streams.local.storage.log_reader import open_log
 from tests.exchange.streams.local.harness import Recorder, client, committer, sequencer, until, written_size
 from tests.exchange.streams.local.storage.test_log import DeferredDisk, FullDisk
 from tests.exchange.streams.local.test_lagging_readers import HeldDisk

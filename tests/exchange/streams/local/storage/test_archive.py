@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from exchange.streams.api import HistoryRemovedError, LogError
-from exchange.streams.local.storage.archive import CHUNK_BYTES, Archive, write_archive
-from exchange.streams.local.storage.disk import DISK
-from exchange.streams.local.storage.segment import SegmentBytes
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError
+from ordinal.exchange.streams.local.storage.archive import CHUNK_BYTES, Archive, write_archive
+from ordinal.exchange.streams.local.storage.disk import DISK
+from ordinal.exchange.streams.local.storage.segment import SegmentBytes
 
 SIZE = 2 * CHUNK_BYTES + 1000
 

@@ -9,17 +9,22 @@ from queue import SimpleQueue
 
 import pytest
 
-from exchange.records.codec import encode
-from exchange.records.platform.bindings import StreamBound
-from exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamPosition
-from exchange.streams.api import LogError
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.protocol.block import checked_header, make_run, parse_runs, place_run, seal_block
-from exchange.streams.local.storage.committer import Committed, Committer, Job, Seal
-from exchange.streams.local.storage.disk import DISK, Disk, Worker
-from exchange.streams.local.storage.log import Log, create_segment
-from exchange.streams.local.storage.log_reader import LogReader, load_log, open_log
-from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, list_segments, segment_header, segment_path
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.platform.bindings import StreamBound
+from ordinal.exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamPosition
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.protocol.block import checked_header, make_run, parse_runs, place_run, seal_block
+from ordinal.exchange.streams.local.storage.committer import Committed, Committer, Job, Seal
+from ordinal.exchange.streams.local.storage.disk import DISK, Disk, Worker
+from ordinal.exchange.streams.local.storage.log import Log, create_segment
+from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, open_log
+from ordinal.exchange.streams.local.storage.segment import (
+    SEGMENT_HEADER_SIZE,
+    list_segments,
+    segment_header,
+    segment_path,
+)
 from tests.simulation.machines import Machine
 from tests.simulation.world import KilledError, World
 

@@ -7,19 +7,19 @@ from types import SimpleNamespace
 
 import pytest
 
-from exchange.records.positions import Position
-from exchange.records.record import Record
-from exchange.streams.access import Access
-from exchange.streams.api import HistoryRemovedError
-from exchange.streams.levels import COMMITTED_1
-from exchange.streams.limits import StreamLimits
-from exchange.streams.local.storage.archive import CHUNK_BYTES, write_archive
-from exchange.streams.local.storage.disk import Disk
-from exchange.streams.local.storage.log_reader import open_log
-from exchange.streams.local.storage.retainer import Retainer
-from exchange.streams.local.storage.segment import SegmentBytes
-from exchange.streams.retention import ARCHIVE, REMOVE, Retention
-from exchange.telemetry.status import RetentionStatus
+from ordinal.exchange.records.positions import Position
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.streams.access import Access
+from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.exchange.streams.levels import COMMITTED_1
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.storage.archive import CHUNK_BYTES, write_archive
+from ordinal.exchange.streams.local.storage.disk import Disk
+from ordinal.exchange.streams.local.storage.log_reader import open_log
+from ordinal.exchange.streams.local.storage.retainer import Retainer
+from ordinal.exchange.streams.local.storage.segment import SegmentBytes
+from ordinal.exchange.streams.retention import ARCHIVE, REMOVE, Retention
+from ordinal.exchange.telemetry.status import RetentionStatus
 from tests.exchange.streams.local.harness import Recorder, client, sequencer, until
 
 LIMITS = StreamLimits(segment_bytes=3 * CHUNK_BYTES, recent_bytes=CHUNK_BYTES)
@@ -75,7 +75,7 @@ async def test_archived_history_reads_back_unchanged(tmp_path: Path) -> None:
 async def test_each_archived_segment_is_logged_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     events: list[tuple[str, dict[str, str]]] = []
     log = SimpleNamespace(info=lambda event, **values: events.append((event, values)))
-    monkeypatch.setattr("exchange.streams.local.storage.retainer.log", log)
+    monkeypatch.setattr("ordinal.exchange.streams.local.storage.retainer.log", log)
     await write(tmp_path)
     await retain(tmp_path, ARCHIVE, SEALED)
     await retain(tmp_path, ARCHIVE, SEALED)  # finds nothing to do

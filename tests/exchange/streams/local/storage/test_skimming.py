@@ -3,13 +3,13 @@
 from collections.abc import Iterator
 from pathlib import Path
 
-from exchange.records.positions import Position
-from exchange.streams.api import LogError
-from exchange.streams.local.protocol.block import BlockHeader
-from exchange.streams.local.storage.log_reader import open_log
-from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
+from ordinal.exchange.records.positions import Position
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.local.protocol.block import BlockHeader
+from ordinal.exchange.streams.local.storage.log_reader import open_log
+from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
 from tests.exchange.streams.local.storage.bit_rot import flip_bit
-from tests.operations.written_log import write_log
+from tests.ordinal.written_log import write_log
 
 
 def read(blocks: Iterator[tuple[BlockHeader, bytes]]) -> list[int | str]:

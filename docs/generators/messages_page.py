@@ -1,0 +1,176 @@
+"""Generate docs/reference/messages.md from the message table."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import product
+from typing import Final
+
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.message_table import (
+    APPLICATION_MESSAGES,
+    HEADER,
+    TRAILER,
+    Message,
+    Part,
+    Port,
+    fields,
+    inbound_messages,
+    messages,
+    parts,
+)
+
+_INTRODUCTION = """\
+# Messages
+
+Every message between a member and the venue, with its fields in the order in which the venue sends them. Members may
+send the fields of a body in any order. [fix.md](../members/fix.md) describes the session protocol, and
+[engines.md](../members/engines.md) explains how to configure a FIX engine.
+
+A *required* field is present in every message of its type. For when the venue sends the optional fields, see
+[fix.md](../members/fix.md#what-the-venue-sends). *Only in* lists the FIX versions that have a field, and
+brackets list those that have a value; the default is all versions. The extended dialect applies to drop-copy and market
+data sessions [configured for it](../members/drop-copy.md#the-extended-dialect). The
+[quickfixj dialect](../members/engines.md#the-quickfixj-dialect) omits LastUpdateTime(779), and 532=99 in FIX 4.4.
+
+Other tags are accepted if they are informational, and rejected otherwise: see
+[rules.md](../members/rules.md#other-tags).
+`ordinal dictionary` prints this page as a data dictionary for QuickFIX.
+
+The page is generated from [`message_table.py`](../../gateway/messages/dictionary/message_table.py) by
+`python -m docs.generators.messages_page > docs/reference/messages.md`.
+"""
+_FRAME = """\
+## Header and trailer
+"""
+_SESSION = """\
+## Session messages
+
+Both sides send these. A member's Logon has its password in Password(554); the venue's has none of 464, 553, 554, 925
+and 8013.
+"""
+_INBOUND = """\
+## From members
+
+In addition to the required fields, an order needs OrderQty(38), a limit order needs Price(44), and a cancel or replace
+request needs OrigClOrdID(41) or OrderID(37).
+"""
+_OUTBOUND = """\
+## From the venue
+"""
+
+_NAMES: Final = {Version.FIX_4_2: "4.2", Version.FIX_4_4: "4.4", Version.FIX_5_0_SP2: "5.0 SP2"}
+_PORTS: Final = {port: port.replace("_", " ").capitalize() for port in Port}
+_TYPES: Final = {
+    "BOOLEAN": "`Y` or `N`",
+    "CHAR": "a character",
+    "FLOAT": "a decimal number",
+    "INT": "an integer",
+    "LENGTH": "an integer",
+    "LOCALMKTDATE": "a date",
+    "NUMINGROUP": "number of entries",
+    "PRICE": "a decimal number",
+    "QTY": "a decimal number",
+    "SEQNUM": "an integer",
+    "STRING": "text",
+    "UTCDATEONLY": "a date in UTC",
+    "UTCTIMEONLY": "a time of day in UTC",
+    "UTCTIMESTAMP": "a time in UTC",
+}
+
+Edition = tuple[Version, Dialect]
+Path = tuple[int, ...]
+"""The location of a field in a message: the count tags of its enclosing groups, then its own tag."""
+
+_EDITIONS: Final = list(product(Version, (Dialect.STRICT, Dialect.EXTENDED)))
+_FIELDS: Final = {edition: {field.number: field for field in fields(*edition)} for edition in _EDITIONS}
+
+
+def messages_page() -> str:
+    """Return the page as Markdown."""
+    inbound = {message.msg_type for message in inbound_messages(Version.FIX_4_4, Dialect.EXTENDED)}
+    by_type: dict[str, dict[Edition, Message]] = {}
+    for edition in _EDITIONS:
+        for message in messages(*edition):
+            by_type.setdefault(message.msg_type, {})[edition] = message
+    sections: dict[str, list[str]] = {_SESSION: [], _INBOUND: [], _OUTBOUND: []}
+    for msg_type, editions in by_type.items():
+        is_admin = next(iter(editions.values())).is_admin
+        section = _SESSION if is_admin else _INBOUND if msg_type in inbound else _OUTBOUND
+        sections[section].append(_message(editions, is_outbound=section is not _INBOUND))
+    frame = {edition: (*parts(HEADER, edition[0]), *parts(TRAILER, edition[0])) for edition in _EDITIONS}
+    written = (part for section, texts in sections.items() for part in (section, *texts))
+    return "\n".join([_INTRODUCTION, _FRAME, _table(frame, is_outbound=True), *written])
+
+
+def _message(editions: Mapping[Edition, Message], is_outbound: bool) -> str:
+    """Render one message with its ports and fields. `is_outbound` is true if the venue sends it."""
+    message = next(iter(editions.values()))
+    ports = [name for port, name in _PORTS.items() if message.msg_type in APPLICATION_MESSAGES[port]]
+    only = _describe_editions(editions, _EDITIONS)
+    names = " and ".join(ports).replace(" and ", ", ", len(ports) - 2).capitalize()
+    where = [names] * bool(ports) + [f"only in {only}"] * bool(only)
+    heading = f"### {message.name}({message.msg_type})\n\n" + f"{', '.join(where)}.\n\n" * bool(where)
+    return heading + _table({edition: it.parts for edition, it in editions.items()}, is_outbound)
+
+
+def _table(editions: Mapping[Edition, tuple[Part, ...]], is_outbound: bool) -> str:
+    paths = {edition: dict(_walk_fields(entries)) for edition, entries in editions.items()}
+    rows = ["| tag | field | required | value | only in |", "|---|---|---|---|---|"]
+    for path in _merge_paths(paths.values()):
+        supported = [edition for edition, entries in paths.items() if path in entries]
+        field = _FIELDS[supported[0]][path[-1]]
+        name = field.name + "".join(f", in each entry of {group}" for group in path[-2:-1])
+        required = "yes" if paths[supported[0]][path] else ""
+        value = _values(path[-1], supported, is_outbound) or _TYPES[field.type]
+        rows.append(f"| {path[-1]} | {name} | {required} | {value} | {_describe_editions(supported, editions)} |")
+    return "\n".join(rows) + "\n"
+
+
+def _walk_fields(entries: Iterable[Part], above: Path = ()) -> Iterator[tuple[Path, bool]]:
+    """Yield the path of each field and whether it is required. A group's fields follow its count."""
+    for part in entries:
+        yield (*above, part.tag), part.required
+        yield from _walk_fields(part.parts, (*above, part.tag))
+
+
+def _merge_paths(editions: Iterable[Iterable[Path]]) -> list[Path]:
+    """Merge the paths of all editions. A field that only some have keeps its predecessor from those editions."""
+    found: list[Path] = []
+    for paths in editions:
+        insert_at = 0
+        for path in paths:
+            if path not in found:
+                found.insert(insert_at, path)
+            insert_at = found.index(path) + 1
+    return found
+
+
+def _values(tag: int, editions: Iterable[Edition], is_outbound: bool) -> str:
+    """Render a tag's enumerated values, if any. Inbound messages omit the values that only the venue sends."""
+    supported: dict[tuple[str, str], list[Edition]] = {}
+    editions = list(editions)
+    for edition in editions:
+        field = _FIELDS[edition][tag]
+        for value, name in field.values.items():
+            if is_outbound or value not in field.outbound_only:
+                supported.setdefault((value, name), []).append(edition)
+    descriptions = []
+    for (value, name), entries in supported.items():
+        only = _describe_editions(entries, editions)
+        descriptions.append(f"`{value}` {name.replace('_', ' ').lower()}" + f" ({only})" * bool(only))
+    return ", ".join(descriptions)
+
+
+def _describe_editions(supported: Iterable[Edition], among: Iterable[Edition]) -> str:
+    """Name the versions and dialect in `supported`, or return "" if they are the same as in `among`."""
+    own, others = set(supported), set(among)
+    versions, all_versions = ({version for version, _ in editions} for editions in (own, others))
+    only = [_NAMES[version] for version in Version if version in versions] if versions != all_versions else []
+    is_extended = {dialect for _, dialect in own} != {dialect for _, dialect in others}
+    if not is_extended and (some := [it for it in Version if it in versions and (it, Dialect.STRICT) in others - own]):
+        only = [_NAMES[it] + " extended" * (it in some) for it in Version if it in versions]
+    return " and ".join(only) + (", extended" if only else "extended") * is_extended
+
+
+if __name__ == "__main__":
+    print(messages_page(), end="")

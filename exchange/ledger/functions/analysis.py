@@ -1,0 +1,246 @@
+"""Restricts a module to the deterministic subset of WebAssembly (decision 52).
+
+wasmtime's C API cannot disable floats, and its stack limit is in bytes, which differ between CPUs. So this module
+reads the binary (WebAssembly Core Specification, chapter 5) and accepts only the sections and instructions it lists.
+"""
+
+import graphlib
+from typing import NamedTuple
+
+from ordinal.exchange.ledger.functions import limits
+from ordinal.exchange.ledger.functions.errors import InvalidFunctionError
+from ordinal.exchange.ledger.functions.host import IMPORT_MODULE, IMPORTS, Signature
+from ordinal.exchange.records.ledger.functions import MAX_ARGUMENTS
+
+ENTRY_POINT = "execute"
+WIDE_ENTRY_POINT = "execute_128"
+
+_HEADER_BYTES = 8
+_CUSTOM, _TYPE, _IMPORT, _FUNCTION, _TABLE, _MEMORY, _GLOBAL, _EXPORT = range(8)
+_START, _ELEMENT, _CODE, _DATA, _DATA_COUNT = range(8, 13)
+_FUNCTION_KIND, _FUNCTION_TYPE, _FUNCREF = 0x00, 0x60, 0x70
+_VALUE_TYPES = {0x7F: "i32", 0x7E: "i64"}
+_EMPTY_BLOCK_TYPE = 0x40
+_OBSOLETE_SECTIONS = ("webidl-bindings", "wasm-interface-types")
+"""Custom sections that wasmtime validates but does not compile."""
+
+_LOOP, _END, _BR_TABLE, _CALL, _GLOBAL_SET, _PREFIX = 0x03, 0x0B, 0x0E, 0x10, 0x24, 0xFC
+_MEMORY_COPY, _MEMORY_FILL = 0xFC0A, 0xFC0B
+_BLOCKS = (0x02, _LOOP, 0x04)
+_BRANCHES = (0x0C, 0x0D)
+_LOADS = (0x28, 0x29, *range(0x2C, 0x36))
+_STORES = (0x36, 0x37, *range(0x3A, 0x3F))
+_ARITHMETIC = (*range(0x45, 0x5B), *range(0x67, 0x8B), 0xA7, 0xAC, 0xAD, *range(0xC0, 0xC5))
+_WRITES = frozenset((*_STORES, _GLOBAL_SET, _MEMORY_COPY, _MEMORY_FILL))
+_IMMEDIATES = {
+    # unreachable, nop, else, end, return, drop, select
+    **dict.fromkeys((0x00, 0x01, 0x05, _END, 0x0F, 0x1A, 0x1B, *_ARITHMETIC), 0),
+    # local.get, local.set, local.tee, global.get, memory.size, i32.const, i64.const
+    **dict.fromkeys((0x20, 0x21, 0x22, 0x23, 0x3F, 0x41, 0x42, _GLOBAL_SET, _MEMORY_FILL, *_BRANCHES), 1),
+    **dict.fromkeys((*_LOADS, *_STORES, _MEMORY_COPY), 2),
+}
+"""The number of integers that follow each permitted opcode, except for blocks, br_table and call."""
+_REMEDIES = {
+    0x11: "call_indirect is not allowed; call functions directly",
+    0x40: "memory.grow is not allowed; declare all the memory that the function needs",
+}
+
+
+class ModuleSummary(NamedTuple):
+    """The facts needed to run a module. `stateless` means that no instruction writes memory or a global."""
+
+    entry_point: str
+    argument_count: int
+    stateless: bool
+
+
+def analyse_module(binary: bytes) -> ModuleSummary:
+    """Check a module that wasmtime has validated. Raise InvalidFunctionError if it is outside the subset."""
+    return _ModuleReader(binary).read()
+
+
+class _ModuleReader:
+    """Reads a well-formed module once, from start to end."""
+
+    def __init__(self, binary: bytes) -> None:
+        self._binary = binary
+        self._offset = _HEADER_BYTES
+        self._types: list[Signature] = []
+        self._signatures: list[Signature] = []
+        self._callees: list[list[int]] = []
+        self._entry_points: list[tuple[str, Signature]] = []
+        self._branches = 0
+        self._opcodes: list[int] = []
+
+    def read(self) -> ModuleSummary:
+        while self._offset < len(self._binary):
+            self._read_section()
+        _check_limit("blocks and branches", self._branches, limits.MAX_BRANCHES)
+        _check_limit("instructions", len(self._opcodes), limits.MAX_INSTRUCTIONS)
+        _check_limit("loops", self._opcodes.count(_LOOP), limits.MAX_LOOPS)
+        try:
+            graphlib.TopologicalSorter(dict(enumerate(self._callees))).prepare()
+        except graphlib.CycleError:
+            raise InvalidFunctionError("recursion is not allowed; use a loop") from None
+        if len(self._entry_points) != 1:
+            raise InvalidFunctionError(f"the module must export one function named {ENTRY_POINT} or {WIDE_ENTRY_POINT}")
+        name, signature = self._entry_points[0]
+        width = 2 if name == WIDE_ENTRY_POINT else 1
+        arguments, remainder = divmod(len(signature.parameters.split()), width)
+        if remainder or "i32" in signature.parameters or signature.result != "i32":
+            raise InvalidFunctionError(f"{name} must take {width} i64 per argument and return i32")
+        _check_limit("arguments", arguments, MAX_ARGUMENTS)
+        return ModuleSummary(name, arguments, _WRITES.isdisjoint(self._opcodes))
+
+    def _read_section(self) -> None:
+        readers = {
+            _TYPE: self._read_type,
+            _IMPORT: self._read_import,
+            _FUNCTION: self._read_function,
+            _TABLE: self._read_table,
+            _MEMORY: self._read_memory,
+            _GLOBAL: self._read_global,
+            _EXPORT: self._read_export,
+            _CODE: self._read_code,
+            _DATA: self._read_data,
+        }
+        section, size = self._read_byte(), self._read_integer()
+        end = self._offset + size
+        if section in readers:
+            count = self._read_integer()
+            _check_limit(f"definitions in section {section}", count, limits.MAX_DEFINITIONS)
+            for _ in range(count):
+                readers[section]()
+        elif section == _CUSTOM and (name := self._read_bytes().decode()) in _OBSOLETE_SECTIONS:
+            raise InvalidFunctionError(f"the custom section {name} is not allowed; remove it")
+        elif section not in (_CUSTOM, _DATA_COUNT):
+            name = {_START: "a start function", _ELEMENT: "an element segment"}.get(section, f"section {section}")
+            raise InvalidFunctionError(f"{name} is not allowed; remove it")
+        self._offset = end
+
+    def _read_type(self) -> None:
+        self._expect(_FUNCTION_TYPE, "a plain function type")
+        parameters = [self._read_value_type() for _ in range(self._read_integer())]
+        results = [self._read_value_type() for _ in range(self._read_integer())]
+        _check_limit("parameters in one type", len(parameters), 2 * MAX_ARGUMENTS)
+        self._types.append(Signature(" ".join(parameters), " ".join(results)))
+
+    def _read_import(self) -> None:
+        module, name = self._read_bytes().decode(), self._read_bytes().decode()
+        if module != IMPORT_MODULE or name not in IMPORTS or self._read_byte() != _FUNCTION_KIND:
+            remedy = f"import it as a function from {IMPORT_MODULE!a}" if name in IMPORTS else "remove it"
+            raise InvalidFunctionError(f"import {module!a:.40} {name!a:.40} is not a ledger function; {remedy}")
+        self._read_function()
+        if self._signatures[-1] != IMPORTS[name]:
+            raise InvalidFunctionError(f"import {name} must have the type {IMPORTS[name]}")
+        self._callees.append([])
+
+    def _read_function(self) -> None:
+        self._signatures.append(self._types[self._read_integer()])
+
+    def _read_table(self) -> None:
+        # Linkers emit a table with one null element even if nothing uses it. No permitted instruction can reach it.
+        self._expect(_FUNCREF, "a table of funcref")
+        _check_limit("table elements", self._read_initial_size(), 1)
+
+    def _read_memory(self) -> None:
+        _check_limit("memory pages", self._read_initial_size(), limits.MAX_MEMORY_PAGES)
+
+    def _read_global(self) -> None:
+        self._read_value_type()
+        self._read_byte()  # mutability
+        self._read_expression()
+
+    def _read_export(self) -> None:
+        name, kind, index = self._read_bytes().decode(), self._read_byte(), self._read_integer()
+        if kind == _FUNCTION_KIND and name in (ENTRY_POINT, WIDE_ENTRY_POINT):
+            self._entry_points.append((name, self._signatures[index]))
+
+    def _read_code(self) -> None:
+        self._read_integer()  # size
+        count = len(self._signatures[len(self._callees)].parameters.split())
+        for _ in range(self._read_integer()):
+            count += self._read_integer()
+            self._read_value_type()
+        _check_limit("locals and parameters in one function", count, limits.MAX_LOCALS)
+        self._callees.append(self._read_expression())
+
+    def _read_data(self) -> None:
+        self._expect(0, "an active data segment")
+        self._read_expression()
+        self._read_bytes()
+
+    def _read_expression(self) -> list[int]:
+        """Read instructions up to the matching `end`, and return the indexes of the functions that they call."""
+        callees = []
+        depth = 1
+        while depth:
+            opcode = self._read_byte()
+            if opcode == _PREFIX:
+                opcode = (_PREFIX << 8) | self._read_integer()
+            self._opcodes.append(opcode)
+            if opcode in _IMMEDIATES:
+                self._skip_integers(_IMMEDIATES[opcode])
+                depth -= opcode == _END
+                self._branches += opcode in _BRANCHES
+            elif opcode in _BLOCKS:
+                self._read_block_type()
+                self._branches += 1
+                depth += 1
+            elif opcode == _BR_TABLE:
+                targets = self._read_integer() + 1
+                self._skip_integers(targets)
+                self._branches += targets
+            elif opcode == _CALL:
+                callees.append(self._read_integer())
+            else:
+                default = f"opcode {opcode:#x} at offset {self._offset - 1} is not allowed; use integer instructions"
+                raise InvalidFunctionError(_REMEDIES.get(opcode, default))
+        return callees
+
+    def _read_block_type(self) -> None:
+        if self._binary[self._offset] == _EMPTY_BLOCK_TYPE:
+            self._offset += 1
+        else:
+            self._read_value_type()
+
+    def _read_value_type(self) -> str:
+        code = self._read_byte()
+        if code not in _VALUE_TYPES:
+            raise InvalidFunctionError(f"type {code:#x} at offset {self._offset - 1} is not allowed; use i32 or i64")
+        return _VALUE_TYPES[code]
+
+    def _read_initial_size(self) -> int:
+        has_maximum, initial = self._read_byte(), self._read_integer()
+        self._skip_integers(has_maximum)
+        return initial
+
+    def _read_bytes(self) -> bytes:
+        size = self._read_integer()
+        self._offset += size
+        return self._binary[self._offset - size : self._offset]
+
+    def _skip_integers(self, count: int) -> None:
+        for _ in range(count):
+            self._read_integer()
+
+    def _read_integer(self) -> int:
+        """Read an unsigned LEB128 integer. A signed one has the same framing."""
+        value = shift = 0
+        while (byte := self._read_byte()) & 0x80:
+            value |= (byte & 0x7F) << shift
+            shift += 7
+        return value | (byte << shift)
+
+    def _expect(self, code: int, description: str) -> None:
+        if self._read_byte() != code:
+            raise InvalidFunctionError(f"the definition at offset {self._offset - 1} must be {description}")
+
+    def _read_byte(self) -> int:
+        self._offset += 1
+        return self._binary[self._offset - 1]
+
+
+def _check_limit(subject: str, count: int, limit: int) -> None:
+    if count > limit:
+        raise InvalidFunctionError(f"the module has {count} {subject}; use at most {limit}")

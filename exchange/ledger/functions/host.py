@@ -1,0 +1,150 @@
+"""The host functions that a module can import, and the changes that one call collects through them.
+
+Only integers cross the boundary: the host never reads or writes guest memory.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple, Protocol
+
+from ordinal.exchange.ledger.functions.errors import TrapError
+from ordinal.exchange.ledger.functions.limits import MAX_WRITES
+
+StateKey = tuple[str, str, str, int]
+"""Function, account, asset and key. The account or asset is empty if the value does not belong to one."""
+
+_SIGN_BIT = 1 << 63
+_LOW_BITS = (1 << 64) - 1
+_NONE = -1
+
+
+class LedgerReader(Protocol):
+    """The ledger as a call sees it, including earlier operations of the same transaction."""
+
+    def available(self, account: str, asset: str) -> int:
+        """Return the total minus the amount held, in minor units."""
+
+    def value(self, key: StateKey) -> int:
+        """Return a value of the key-value state, or 0 if there is none."""
+
+
+class HostCall:
+    """The environment of one call. It buffers all changes, so a failed call has nothing to undo.
+
+    `changes` holds the net amount per (account, asset) and `writes` the last value per key, both in order of first
+    use. The public methods are the imports. They take indexes into `accounts` and `assets`, and raise TrapError.
+    """
+
+    __slots__ = ("_accounts", "_assets", "_function", "_ledger", "changes", "writes")
+
+    def __init__(self, function: str, accounts: Sequence[str], assets: Sequence[str], ledger: LedgerReader) -> None:
+        self._function = function
+        self._accounts = accounts
+        self._assets = assets
+        self._ledger = ledger
+        self.changes: dict[tuple[str, str], int] = {}
+        self.writes: dict[StateKey, int] = {}
+
+    def credit(self, account: int, asset: int, amount: int) -> None:
+        self._add(account, asset, amount, 1)
+
+    def debit(self, account: int, asset: int, amount: int) -> None:
+        self._add(account, asset, amount, -1)
+
+    def get_balance(self, account: int, asset: int) -> int:
+        return narrow("balance", self._read_balance(account, asset), "get_balance_128")
+
+    def get_state(self, account: int, asset: int, key: int) -> int:
+        return narrow("state value", self._read_state(account, asset, key), "get_state_128")
+
+    def set_state(self, account: int, asset: int, key: int, value: int) -> None:
+        self.writes[self._resolve_key(account, asset, key)] = value
+        if len(self.writes) > MAX_WRITES:
+            raise TrapError(f"more than {MAX_WRITES} keys written")
+
+    def credit_128(self, account: int, asset: int, low: int, high: int) -> None:
+        self.credit(account, asset, _join(low, high))
+
+    def debit_128(self, account: int, asset: int, low: int, high: int) -> None:
+        self.debit(account, asset, _join(low, high))
+
+    def get_balance_128(self, account: int, asset: int, half: int) -> int:
+        return split(self._read_balance(account, asset))[half != 0]
+
+    def get_state_128(self, account: int, asset: int, key: int, half: int) -> int:
+        return split(self._read_state(account, asset, key))[half != 0]
+
+    def set_state_128(self, account: int, asset: int, key: int, low: int, high: int) -> None:
+        self.set_state(account, asset, key, _join(low, high))
+
+    def _add(self, account: int, asset: int, amount: int, sign: int) -> None:
+        if amount < 0:
+            raise TrapError(f"amount {amount} is negative")
+        names = _select("account", self._accounts, account), _select("asset", self._assets, asset)
+        self.changes[names] = self.changes.get(names, 0) + sign * amount
+
+    def _read_balance(self, account: int, asset: int) -> int:
+        names = _select("account", self._accounts, account), _select("asset", self._assets, asset)
+        return self._ledger.available(*names) + self.changes.get(names, 0)
+
+    def _read_state(self, account: int, asset: int, key: int) -> int:
+        state_key = self._resolve_key(account, asset, key)
+        return self.writes.get(state_key, self._ledger.value(state_key))
+
+    def _resolve_key(self, account: int, asset: int, key: int) -> StateKey:
+        return (
+            self._function,
+            "" if account == _NONE else _select("account", self._accounts, account),
+            "" if asset == _NONE else _select("asset", self._assets, asset),
+            key,
+        )
+
+
+class Signature(NamedTuple):
+    """The type of a WebAssembly function, as space-separated value types."""
+
+    parameters: str
+    result: str = ""
+
+    def __str__(self) -> str:
+        return f"(param {self.parameters})" + (f" (result {self.result})" if self.result else "")
+
+
+IMPORT_MODULE = "ledger"
+IMPORTS = {
+    "credit": Signature("i32 i32 i64"),
+    "debit": Signature("i32 i32 i64"),
+    "get_balance": Signature("i32 i32", "i64"),
+    "get_state": Signature("i32 i32 i64", "i64"),
+    "set_state": Signature("i32 i32 i64 i64"),
+    "credit_128": Signature("i32 i32 i64 i64"),
+    "debit_128": Signature("i32 i32 i64 i64"),
+    "get_balance_128": Signature("i32 i32 i32", "i64"),
+    "get_state_128": Signature("i32 i32 i64 i32", "i64"),
+    "set_state_128": Signature("i32 i32 i64 i64 i64"),
+}
+"""The methods of HostCall that a module may import."""
+
+
+def narrow(field: str, value: int, remedy: str) -> int:
+    """Return `value` if it fits an i64. Otherwise raise TrapError, because truncation would corrupt an amount."""
+    if not -_SIGN_BIT <= value < _SIGN_BIT:
+        raise TrapError(f"{field} {value} exceeds 64 bits; use {remedy}")
+    return value
+
+
+def split(value: int) -> tuple[int, int]:
+    """Return the low and high halves of a two's complement value as signed integers. Raise TrapError above 128 bits."""
+    high = value >> 64
+    if not -_SIGN_BIT <= high < _SIGN_BIT:
+        raise TrapError(f"value {value} exceeds 128 bits")
+    return ((value + _SIGN_BIT) & _LOW_BITS) - _SIGN_BIT, high
+
+
+def _join(low: int, high: int) -> int:
+    return (high << 64) | (low & _LOW_BITS)
+
+
+def _select(field: str, names: Sequence[str], index: int) -> str:
+    if not 0 <= index < len(names):
+        raise TrapError(f"{field} index {index} is out of range; the call passed {len(names)}")
+    return names[index]

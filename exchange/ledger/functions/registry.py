@@ -1,0 +1,62 @@
+"""The binaries of the registered functions. Their versions and digests are in LedgerState."""
+
+from collections.abc import Iterator, Mapping
+from functools import partial
+from hashlib import sha256
+from typing import TYPE_CHECKING
+
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.records.ledger.functions import FunctionChanged
+
+if TYPE_CHECKING:
+    from ordinal.exchange.ledger.functions.sandbox import Sandbox
+
+
+class FunctionRegistry:
+    """Holds the current binary of each function, and compiles it on its first call."""
+
+    def __init__(self) -> None:
+        self._binaries: dict[str, bytes] = {}
+        self._sandboxes: dict[str, Sandbox] = {}
+
+    def __contains__(self, name: str) -> bool:
+        return name in self._binaries
+
+    def replace(self, name: str, binary: bytes | None) -> None:
+        """Install a validated binary, or remove the function if it is None."""
+        self._sandboxes.pop(name, None)
+        if binary is None:
+            del self._binaries[name]
+        else:
+            self._binaries[name] = binary
+
+    def load(self, name: str) -> "Sandbox":
+        """Return the compiled module of a registered function."""
+        if name not in self._sandboxes:
+            self._sandboxes[name] = compile_module(self._binaries[name])
+        return self._sandboxes[name]
+
+    def snapshot(self, versions: Mapping[str, FunctionChanged]) -> Iterator[Part]:
+        """Yield one immutable part per binary. Encoding it does not use wasmtime, so it is safe after a fork."""
+        for name, binary in sorted(self._binaries.items()):
+            yield Part(_format_part_name(versions[name]), True, partial(bytes, binary))
+
+    def restore(self, versions: Mapping[str, FunctionChanged], parts: Mapping[str, bytes]) -> None:
+        """Restore a new registry. Raises ValueError if a binary is missing or does not have its digest."""
+        for name, version in versions.items():
+            if version.digest is not None:
+                binary = parts.get(_format_part_name(version), b"")
+                if sha256(binary).digest() != version.digest:
+                    raise ValueError(f"snapshot part {_format_part_name(version)} is missing or damaged")
+                self._binaries[name] = binary
+
+
+def compile_module(binary: bytes) -> "Sandbox":
+    """Validate and compile a binary, importing wasmtime on first use. Raises InvalidFunctionError."""
+    from ordinal.exchange.ledger.functions.sandbox import Sandbox
+
+    return Sandbox(binary)
+
+
+def _format_part_name(version: FunctionChanged) -> str:
+    return f"function/{version.name}/{version.version}"

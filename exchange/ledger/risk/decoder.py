@@ -1,0 +1,143 @@
+"""The risk decoder: follows settled transactions, grants allocated budgets to the matchers and runs the policy."""
+
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.ledger.risk.policy import Funds
+from ordinal.exchange.records.codec import DECODE_ERRORS, encode
+from ordinal.exchange.records.ledger.amounts import pack_amount
+from ordinal.exchange.records.ledger.credit import (
+    CREDIT,
+    RISK,
+    AllocateBudget,
+    BudgetChanged,
+    BudgetExceeded,
+    BudgetOpened,
+    BudgetReturned,
+    GrantBudget,
+    SetAsideChanged,
+)
+from ordinal.exchange.records.ledger.streams import TRADES_PREFIX, TRANSACTIONS
+from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
+from ordinal.exchange.records.record import Destination, Outputs
+from ordinal.exchange.records.trading import clock
+
+VERSION = 3
+"""Increment when the output or snapshot bytes of the risk decoder change (docs/internals/decoder-versions.md)."""
+
+ROUND_TIMEOUT_NS = 2_000_000_000
+"""How long a round waits for responses, so that a stopped partition cannot block the budgets of the others."""
+
+_STATE = "state"
+_Key = tuple[str, str]
+"""An account and an asset."""
+_Output = tuple[Destination, bytes]
+
+
+class Round(msgspec.Struct, gc=False, forbid_unknown_fields=True):
+    """Requests in flight: when they were sent, and the partitions whose responses are missing."""
+
+    started: int
+    waiting: list[str]
+    funds_changed: bool = False
+
+
+_decode_state = msgspec.msgpack.Decoder(tuple[list[Funds], list[tuple[_Key, Round]]]).decode
+
+
+class RiskDecoder:
+    """The decoder of kind `risk` for the clearing partition; see ordinal.exchange.decoding.decoder.Decoder."""
+
+    kind = "risk"
+    version = str(VERSION)
+
+    def __init__(self, partition: str) -> None:
+        self._to_transactor = (partition, RISK)
+        self._funds: dict[_Key, Funds] = {}
+        self._rounds: dict[_Key, Round] = {}
+
+    def reads(self, stream: str) -> bool:
+        """Return True for transactions and clock ticks."""
+        return stream in (TRANSACTIONS, clock.STREAM)
+
+    def apply(
+        self, position: int, stream: str, stream_position: int, event_time: int, now: int, payload: bytes
+    ) -> Outputs:
+        """Return the grants, recalls and allocations that a record causes. Ignore a malformed record."""
+        if stream == clock.STREAM:
+            return list(self._expire_rounds(now))
+        try:
+            transaction = decode_transaction(payload)
+            if not (self._funds or transaction.details.effects):
+                return ()
+            available = {
+                (entry.account, entry.asset): int(entry.total) - int(entry.held) for entry in transaction.entries
+            }
+        except (*DECODE_ERRORS, ValueError):
+            return ()
+        return list(self._on_transaction(transaction, available, now))
+
+    def reject_quarantined(
+        self, position: int, stream: str, stream_position: int, event_time: int, now: int, payload: bytes
+    ) -> Outputs:
+        """Return nothing, because a transaction has no sender to notify."""
+        return ()
+
+    def snapshot(self) -> Iterator[Part]:
+        """Yield the funds and the open rounds, each in creation order."""
+        yield Part(_STATE, False, lambda: encode((list(self._funds.values()), list(self._rounds.items()))))
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Restore the state from a snapshot. Raises ValueError if it is malformed."""
+        funds, rounds = _decode_state(parts[_STATE])
+        self._funds = {(each.account, each.asset): each for each in funds}
+        self._rounds = dict(rounds)
+
+    def _on_transaction(self, transaction: Transaction, available: Mapping[_Key, int], now: int) -> Iterator[_Output]:
+        operation = transaction.operation
+        is_response = isinstance(operation, AllocateBudget | BudgetReturned)
+        changed: dict[_Key, Funds] = {}
+        for effect in transaction.details.effects:
+            if isinstance(effect, BudgetChanged):
+                key = effect.account, effect.asset
+                changed[key] = self._funds.setdefault(key, Funds(*key))
+                changed[key].budgets[effect.partition] = effect.amount
+                if isinstance(operation, BudgetOpened) or int(effect.change) > 0:
+                    yield (effect.partition, CREDIT), encode(GrantBudget(*key, effect.change, effect.scale))
+                if is_response and key in self._rounds and effect.partition in self._rounds[key].waiting:
+                    self._rounds[key].waiting.remove(effect.partition)
+            elif isinstance(effect, SetAsideChanged) and (key := (effect.account, effect.asset)) in self._funds:
+                changed[key] = self._funds[key]
+                changed[key].set_aside = effect.amount
+        for key, amount in available.items():
+            if key in self._funds:
+                changed[key] = self._funds[key]
+                changed[key].available = pack_amount(amount)
+        if isinstance(operation, BudgetExceeded):
+            key, partition = (operation.account, operation.asset), transaction.source.removeprefix(TRADES_PREFIX)
+            if key in self._funds and partition in self._funds[key].budgets:
+                changed[key] = self._funds[key]
+                changed[key].demands[partition] = operation.amount
+        for key, funds in changed.items():
+            if not is_response:
+                funds.deficit_recalled = False
+            if key in self._rounds and self._rounds[key].waiting:
+                self._rounds[key].funds_changed = True
+            else:
+                yield from self._start_round(key, now)
+
+    def _expire_rounds(self, now: int) -> Iterator[_Output]:
+        # A round that starts in the future began before venue time was set back.
+        for key in [key for key, each in self._rounds.items() if not 0 <= now - each.started < ROUND_TIMEOUT_NS]:
+            # Streams lose nothing, so unchanged funds need no second request: the late response starts a round.
+            if self._rounds.pop(key).funds_changed:
+                yield from self._start_round(key, now)
+
+    def _start_round(self, key: _Key, now: int) -> Iterator[_Output]:
+        self._rounds.pop(key, None)
+        if requests := self._funds[key].plan_round():
+            self._rounds[key] = Round(now, list(requests))
+        for partition, request in requests.items():
+            yield self._to_transactor if isinstance(request, AllocateBudget) else (partition, CREDIT), encode(request)

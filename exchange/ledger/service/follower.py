@@ -1,0 +1,67 @@
+"""Follows the `transactions` stream at the live edge and at the settled level, and tracks the pipeline's indexes."""
+
+from collections.abc import Callable
+
+from ordinal.exchange.ledger.service.activity import Activity
+from ordinal.exchange.ledger.service.pipeline import Pipeline
+from ordinal.exchange.ledger.service.view import LedgerView
+from ordinal.exchange.records.ledger.streams import TRANSACTIONS
+from ordinal.exchange.records.positions import End, Position, StreamEnd
+from ordinal.exchange.streams.api import ReadGapError, ReadRun
+
+
+class ComputeFollower:
+    """Handles the subscription to sequenced transactions. `index` counts them."""
+
+    def __init__(self, pipeline: Pipeline) -> None:
+        self._pipeline = pipeline
+        self.index = 0
+
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Take the index from the sequencer. It may be lower in a new epoch."""
+        self.index = ends.get(TRANSACTIONS, 0)
+
+    def on_truncated(self, cut: Position) -> None:
+        """Drop the provisional results, and continue at the live edge."""
+        self._pipeline.on_truncated()
+
+    def on_records(self, run: ReadRun) -> None:
+        """Advance the index and give provisional answers."""
+        self.index = max(self.index, run.first + len(run.payloads))
+        self._pipeline.on_computed(run.payloads)
+
+    def on_level(self, end: End) -> None:
+        """Do nothing: the index depends only on records."""
+
+
+class CommitFollower:
+    """Handles the subscription to settled transactions. Calls `on_progress` after each delivery."""
+
+    def __init__(self, view: LedgerView, pipeline: Pipeline, on_progress: Callable[[], None]) -> None:
+        self._view = view
+        self._pipeline = pipeline
+        self._on_progress = on_progress
+        self.activity = Activity()
+        self.initial_index = 0
+        """The number of committed transactions when the process started. They are not reported as activity again."""
+        self.required_index = 0
+        """The stream's end at the latest connect. Queries could be stale until the view reaches it."""
+
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Note how far the view must catch up."""
+        self.required_index = ends.get(TRANSACTIONS, 0)
+
+    def on_truncated(self, cut: Position) -> Position:
+        """Fail the process, so that it restores again. Only a loss that the operator accepted cuts settled records."""
+        raise ReadGapError(f"{TRANSACTIONS}: settled records from position {cut} on were lost")
+
+    def on_records(self, run: ReadRun) -> None:
+        """Apply transactions to the view, then answer their requests."""
+        already_reported = max(0, self.initial_index - self._view.state.count)
+        transactions = self._view.apply(run.first, run.payloads)
+        self._pipeline.on_committed(transactions)
+        self.activity.observe(transactions[already_reported:])
+
+    def on_level(self, end: End) -> None:
+        """Report progress."""
+        self._on_progress()

@@ -1,0 +1,240 @@
+"""The ledger service without its transport. It needs only stream clients and an event loop."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from ordinal.exchange.ledger.service.errors import (
+    InvalidRequestError,
+    LedgerError,
+    OutcomeUnknownError,
+    OverloadedError,
+    TooLargeError,
+    UnavailableError,
+)
+from ordinal.exchange.ledger.service.follower import CommitFollower, ComputeFollower
+from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
+from ordinal.exchange.ledger.service.pipeline import Pipeline, WaitLevel
+from ordinal.exchange.ledger.service.queries import LedgerQueries
+from ordinal.exchange.ledger.service.reader import BackwardCursor, PacedReader
+from ordinal.exchange.ledger.service.recovery import restore_view
+from ordinal.exchange.ledger.service.reversals import find_original_ids, replace_reversals
+from ordinal.exchange.ledger.service.view import LedgerView
+from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
+from ordinal.exchange.records.ledger.operations import Chain, Reversal, Submission
+from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.streams import TRANSACTIONS, operations_stream
+from ordinal.exchange.records.ledger.transactions import Transaction
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.streams.api import StreamClient, Subscription, retry_until_connected
+from ordinal.exchange.streams.levels import SEQUENCED, SETTLED
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import LedgerIndexes, LedgerStatus
+
+_SHUTTING_DOWN = "the ledger service is shutting down"
+
+
+class Receipt(NamedTuple):
+    """One transaction for each submitted operation, in order. A `provisional` outcome may not be durable yet."""
+
+    transactions: list[Transaction]
+    provisional: bool
+
+
+class LedgerService:
+    """Writes the stream `operations/<process>` and maintains a view of the committed transactions.
+
+    `clients` maps each partition to a client, which the caller starts, watches for failure and closes. `clock` returns
+    monotonic seconds, and defaults to the event loop's.
+    """
+
+    def __init__(
+        self,
+        clients: Mapping[str, StreamClient],
+        process: str,
+        limits: LedgerServiceLimits,
+        clock: Callable[[], float] | None = None,
+    ) -> None:
+        self._clients = clients
+        self._client = clients[CLEARING]
+        self._limits = limits
+        self.page_size = limits.ledger_page_size
+        self._clock = clock or asyncio.get_running_loop().time
+        self._publication = self._client.publication(CLEARING, operations_stream(process), None, from_end=True)
+        self._pipeline = Pipeline(self._publication, limits)
+        self._reader = PacedReader(self._client, limits, self._clock)
+        self._view = LedgerView()
+        self._progress = asyncio.Event()
+        self._computed = ComputeFollower(self._pipeline)
+        self._committed = CommitFollower(self._view, self._pipeline, self._progress.set)
+        self._subscription: Subscription | None = None
+        self._admission = asyncio.Lock()
+        self._waiting = 0
+        self._is_closing = False
+        self._failures = Counter({error.code: 0 for error in (UnavailableError, OverloadedError, OutcomeUnknownError)})
+
+    async def start(self) -> None:
+        """Restore the view and subscribe. The service is ready once it has caught up, even without a transactor."""
+        first = await retry_until_connected(lambda: restore_view(self._view, self._clients))
+        streams = (TRANSACTIONS,)
+        state = await retry_until_connected(lambda: self._client.state(CLEARING, streams))
+        self._committed.initial_index = state.settled_stream_ends.get(TRANSACTIONS, 0)
+        self._client.subscribe(CLEARING, self._computed, SEQUENCED, None, streams, TRANSACTIONS.__eq__)
+        self._subscription = self._client.subscribe(
+            CLEARING, self._committed, SETTLED, first, streams, TRANSACTIONS.__eq__
+        )
+
+    async def drain(self) -> None:
+        """Reject further requests, and wait until the operations in flight are committed."""
+        self._reject_new_requests()
+        while self._pipeline.in_flight:
+            await self._wait_for_progress()
+
+    def close(self) -> None:
+        """Reject further requests, and fail those in flight with OutcomeUnknownError."""
+        self._reject_new_requests()
+        self._pipeline.abandon(_SHUTTING_DOWN)
+
+    def _reject_new_requests(self) -> None:
+        self._is_closing = True
+        self._progress.set()
+
+    async def _wait_for_progress(self) -> None:
+        self._progress.clear()
+        await self._progress.wait()
+
+    # --- reading
+
+    @property
+    def not_ready_reason(self) -> str:
+        """Why the service is not ready, or "" if it is."""
+        if self._is_closing:
+            return _SHUTTING_DOWN
+        if not self._client.connected:
+            return "the ledger service is not connected to its sequencer"
+        if self._subscription is None:
+            return "the ledger service is loading a checkpoint"
+        if (applied := self._view.state.count) < self._committed.required_index:
+            return f"the ledger service is catching up: transaction {applied} of {self._committed.required_index}"
+        return "" if self._publication.is_open else f"the ledger service is opening {self._publication.name}"
+
+    def _check_ready(self) -> None:
+        if reason := self.not_ready_reason:
+            raise UnavailableError(f"{reason}; retry later")
+
+    @property
+    def queries(self) -> LedgerQueries:
+        """The queries for one request. Raises UnavailableError unless the service is ready."""
+        self._check_ready()
+        return LedgerQueries(self._view.state, self._reader.read, self._limits)
+
+    @property
+    def indexes(self) -> LedgerIndexes:
+        """The pipeline's progress. The view applies a transaction as it arrives, so it lags only after a restart."""
+        state = self._view.state
+        commit = max(state.last_id, state.find_last_id(self._committed.initial_index))
+        return LedgerIndexes(max(commit, state.find_last_id(self._computed.index)), commit, state.last_id)
+
+    def status(self) -> LedgerStatus:
+        """Return the service's status, without the fields that its process adds."""
+        state, oldest = self._view.state, self._pipeline.oldest_submitted_at
+        return LedgerStatus(
+            ready=not self.not_ready_reason,
+            reason=self.not_ready_reason,
+            indexes=self.indexes,
+            position=0 if self._subscription is None else self._subscription.end,
+            in_flight=self._pipeline.in_flight,
+            in_flight_age_ns=0 if oldest is None else int((self._clock() - oldest) * 1e9),
+            waiting_requests=self._waiting,
+            accounts=len(state.accounts),
+            holds=len(state.holds),
+            transactions={status.name.lower(): self._committed.activity.statuses[status] for status in Status},
+            alerts=state.count_alerts(),
+            failed_submissions=dict(self._failures),
+            log_reads=self._reader.reads,
+        )
+
+    # --- submitting
+
+    async def submit(self, submissions: Sequence[Submission], wait: WaitLevel = WaitLevel.READABLE) -> Receipt:
+        """Submit operations in order, and return their transactions once all have reached `wait`.
+
+        Each operation succeeds or is rejected on its own. Waits while the pipeline is full. After OutcomeUnknownError
+        or a cancellation, any prefix of the batch may be executed. After any other LedgerError, none of it is.
+        """
+        try:
+            return Receipt(await self._submit(submissions, wait), wait is WaitLevel.COMPUTED)
+        except LedgerError as error:
+            self._failures[error.code] += 1
+            raise
+
+    async def _submit(self, submissions: Sequence[Submission], wait: WaitLevel) -> list[Transaction]:
+        answer, count = None, _count_operations(submissions)
+        try:
+            async with asyncio.timeout(self._limits.ledger_timeout_ms / 1000):
+                payloads = await self._admit(submissions, count)
+                answer = self._pipeline.publish(payloads, wait, self._clock(), count)
+                return await answer
+        except TimeoutError:
+            limit = f"within {self._limits.ledger_timeout_ms} ms (ledger_timeout_ms)"
+            if answer is None:
+                raise OverloadedError(f"nothing was submitted {limit}; retry later, or with a smaller batch") from None
+            raise OutcomeUnknownError(f"the operations were not {wait} {limit}") from None
+
+    async def _admit(self, submissions: Sequence[Submission], count: int) -> list[bytes]:
+        """Return the records once the pipeline has room. The caller must publish them before it yields."""
+        allowed = self._limits.ledger_batch_operations
+        if not 1 <= count <= allowed:
+            error = TooLargeError if submissions else InvalidRequestError
+            raise error(f"operations: {count} in one request; allowed: 1 to {allowed}")
+        self._check_ready()
+        if self._waiting >= self._limits.ledger_waiting_requests:
+            raise OverloadedError(f"{self._waiting} requests are waiting (ledger_waiting_requests); retry later")
+        self._waiting += 1
+        try:
+            payloads = _encode_submissions(await self._complete_reversals(submissions))
+            if (size := sum(map(len, payloads))) > (allowed := self._limits.ledger_in_flight_bytes):
+                raise TooLargeError(f"operations: {size} bytes in one request; allowed: {allowed}")
+            async with self._admission:  # first come, first served, so that small batches do not starve a large one
+                while not self._is_closing and not self._pipeline.has_room(count, size):
+                    await self._wait_for_progress()
+        finally:
+            self._waiting -= 1
+        self._check_ready()
+        return payloads
+
+    async def _complete_reversals(self, submissions: Sequence[Submission]) -> Sequence[Submission]:
+        ids = find_original_ids(submissions)
+        if not ids:
+            return submissions
+        state, cursor, reversals = self._view.state, BackwardCursor(self._view.state, self._reader.read), {}
+        size, allowed = 0, self._limits.ledger_in_flight_bytes
+        for original, repeats in sorted(Counter(ids).items(), reverse=True):
+            # Wait for a computed original to commit. Otherwise the reversal is rejected, and so is every retry.
+            while not self._is_closing and state.last_id < original <= state.find_last_id(self._computed.index):
+                await self._wait_for_progress()
+            exists = state.find_position(original) is not None
+            reversals[original] = (await cursor.fetch(original)).reversal() if exists else Reversal(original)
+            # Legs can make a request a thousand times larger, so check its size before it is built.
+            size += repeats * len(encode(reversals[original]))
+            if size > allowed:
+                raise TooLargeError(f"operations: the reversed entries exceed {allowed} bytes; send smaller batches")
+        return [replace_reversals(submission, reversals) for submission in submissions]
+
+
+def _count_operations(submissions: Sequence[Submission]) -> int:
+    """Count each link of a chain, because the limits bound the work that trades may have to wait for."""
+    return sum([len(each.operation.operations) or 1 if type(each.operation) is Chain else 1 for each in submissions])
+
+
+def _encode_submissions(submissions: Sequence[Submission]) -> list[bytes]:
+    try:
+        payloads = list(map(encode, submissions))
+    except (OverflowError, UnicodeEncodeError) as error:
+        raise InvalidRequestError(f"operations: a value cannot be stored: {reason_of(error)}") from error
+    if len(largest := max(payloads, key=len)) > MAX_PAYLOAD_BYTES:
+        raise TooLargeError(
+            f"operations[{payloads.index(largest)}]: {len(largest)} bytes; allowed: {MAX_PAYLOAD_BYTES}"
+        )
+    return payloads

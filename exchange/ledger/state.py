@@ -1,0 +1,161 @@
+"""The ledger's tables, which the transactor and the view both maintain by applying transactions. Sans-I/O."""
+
+from collections.abc import Mapping
+from typing import assert_never
+
+import msgspec
+
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.records.ledger.amounts import Amount
+from ordinal.exchange.records.ledger.credit import BudgetChanged, SetAsideChanged
+from ordinal.exchange.records.ledger.functions import FunctionChanged, ValueSet
+from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS
+from ordinal.exchange.records.ledger.statuses import AlertReason
+from ordinal.exchange.records.ledger.trades import Remainder
+from ordinal.exchange.records.ledger.transactions import (
+    AccountOpened,
+    AssetDefined,
+    Effect,
+    Hold,
+    HoldClosed,
+    Transaction,
+    TransactionReversed,
+)
+from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.records.platform.venue_time import ClockAccepted
+from ordinal.exchange.records.positions import skip_lost
+
+STATE_PART = "state"
+"""The only part of the transactor's snapshot that the view needs."""
+
+
+class Account(msgspec.Struct, array_like=True, gc=False):
+    """An account's (total, held) by asset, and the id of its latest transaction with an entry, or 0."""
+
+    balances: dict[str, tuple[Amount, Amount]] = {}
+    last_id: int = 0
+
+
+class AssetCredit(msgspec.Struct, array_like=True, gc=False):
+    """One asset of a credit-checked account: the amount held for each symbol partition, and the amount set aside."""
+
+    budgets: dict[str, Amount] = {}
+    set_aside: Amount = 0
+
+
+class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+    """The state after transaction `last_id`. Only `apply` changes it. Tables are in order of insertion."""
+
+    last_id: int = 0
+    assets: dict[str, int] = {}
+    """The scale of each asset."""
+    accounts: dict[str, Account] = msgspec.field(default_factory=lambda: {name: Account() for name in SYSTEM_ACCOUNTS})
+    holds: dict[str, Hold] = {}
+    """The open holds that submitters placed. Those of budgets are in `credit`."""
+    functions: dict[str, FunctionChanged] = {}
+    """The latest version of each function, including removed ones."""
+    values: dict[str, dict[tuple[str, str, int], Amount]] = {}
+    """The key-value state of each function, by (account, asset, key)."""
+    alert_counts: dict[int, int] = {}
+    """The number of alerts ever raised, by AlertReason."""
+    last_alert: int = 0
+    """The id of the latest transaction with alerts, or 0."""
+    credit: dict[str, dict[str, AssetCredit]] = {}
+    """By account and asset, for credit-checked participants."""
+    remainders: dict[tuple[str, str, str], Remainder] = {}
+    """By account, symbol and asset, unless all amounts are 0."""
+    lost_ids: list[tuple[int, int]] = []
+    """The half-open ranges of ids that accepted losses have skipped, in ascending order."""
+
+    @property
+    def count(self) -> int:
+        """The number of transactions applied, which is the end of their stream."""
+        return self.last_id - sum(end - first for first, end in self.lost_ids) if self.lost_ids else self.last_id
+
+    def find_position(self, transaction_id: int) -> int | None:
+        """Return the stream position of an applied transaction, or None if there is none with that id."""
+        if not 1 <= transaction_id <= self.last_id or skip_lost(self.lost_ids, transaction_id) > transaction_id:
+            return None
+        return transaction_id - 1 - sum(end - first for first, end in self.lost_ids if end <= transaction_id)
+
+    def find_last_id(self, stream_end: int) -> int:
+        """Return the id of the last transaction below a stream end, which may be beyond the applied ones."""
+        last_id = stream_end
+        for first, end in self.lost_ids:
+            if last_id >= first:
+                last_id += end - first
+        return last_id
+
+    def find_credit(self, account: str, asset: str) -> AssetCredit | None:
+        """Return an account's budgets in an asset, or None if it has none."""
+        return self.credit[account].get(asset) if account in self.credit else None
+
+    def count_alerts(self) -> dict[str, int]:
+        """Return the number of alerts ever raised, by the lowercase name of every reason."""
+        return {reason.name.lower(): self.alert_counts.get(reason, 0) for reason in AlertReason}
+
+    def apply(self, transaction: Transaction) -> None:
+        """Apply the next transaction, whatever its status."""
+        if type(transaction.operation) is RecordsLost:
+            self.lost_ids.append((self.last_id + 1, transaction.id))
+        elif type(transaction.operation) is ClockAccepted:
+            self._limit_holds(transaction.time)
+        self.last_id = last_id = transaction.id
+        details = transaction.details
+        for effect in details.effects:
+            self._apply_effect(effect)
+        for entry in transaction.entries:
+            account = self.accounts[entry.account]
+            account.balances[entry.asset] = entry.total, entry.held
+            account.last_id = last_id
+        for alert in details.alerts:
+            self.alert_counts[alert.reason] = self.alert_counts.get(alert.reason, 0) + 1
+            self.last_alert = last_id
+
+    def _limit_holds(self, now: int) -> None:
+        """Let no hold last longer than its timeout from `now`, as one would that was placed while time was ahead."""
+        for name, hold in self.holds.items():
+            latest = now + hold.timeout_s * 1_000_000_000
+            if hold.expires_at > latest:
+                self.holds[name] = msgspec.structs.replace(hold, expires_at=latest)
+
+    def _apply_effect(self, effect: Effect) -> None:
+        match effect:
+            case AccountOpened():
+                self.accounts[effect.account] = Account()
+            case AssetDefined():
+                self.assets[effect.asset] = effect.scale
+            case Hold():
+                self.holds[effect.name] = effect
+            case HoldClosed():
+                del self.holds[effect.name]
+            case FunctionChanged():
+                self.functions[effect.name] = effect
+            case ValueSet():
+                values = self.values.setdefault(effect.function, {})
+                if effect.value:
+                    values[effect.account, effect.asset, effect.key] = effect.value
+                else:
+                    values.pop((effect.account, effect.asset, effect.key), None)
+            case BudgetChanged():
+                credit = self.credit.setdefault(effect.account, {}).setdefault(effect.asset, AssetCredit())
+                credit.budgets[effect.partition] = effect.amount
+            case SetAsideChanged():
+                self.credit[effect.account][effect.asset].set_aside = effect.amount
+            case Remainder() if effect.owed or effect.prepaid:
+                self.remainders[effect.key] = effect
+            case Remainder():
+                del self.remainders[effect.key]
+            case TransactionReversed():
+                pass
+            case _:
+                assert_never(effect)
+
+    def snapshot(self) -> Part:
+        """Return the state as a snapshot part."""
+        return Part(STATE_PART, False, lambda: msgspec.msgpack.encode(self))
+
+
+def restore_state(parts: Mapping[str, bytes]) -> LedgerState:
+    """Return the state in a transactor's uncompressed snapshot. Raises ValueError if it has another format."""
+    return msgspec.msgpack.decode(parts.get(STATE_PART, b""), type=LedgerState)

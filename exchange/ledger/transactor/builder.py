@@ -1,0 +1,182 @@
+"""Builds one transaction, and enforces the rules that built-in operations, functions and trades share."""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from ordinal.exchange.ledger.state import Account
+from ordinal.exchange.ledger.transactor.ledger import Ledger
+from ordinal.exchange.records.codec import MAX_INT
+from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.ledger.amounts import MAX_AMOUNT, pack_amount
+from ordinal.exchange.records.ledger.functions import FunctionRun
+from ordinal.exchange.records.ledger.names import RESERVED_ACCOUNTS
+from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.transactions import (
+    MAX_ENTRIES,
+    NO_DETAILS,
+    AccountOpened,
+    Alert,
+    AssetDefined,
+    Details,
+    Effect,
+    Entry,
+)
+
+_NEW_ACCOUNT = Account()
+
+
+class RejectedError(Exception):
+    """An operation is rejected. `text` is stored in the transaction, so changing it changes the decoder's output."""
+
+    def __init__(self, status: Status, text: str) -> None:
+        super().__init__(text)
+        self.status = status
+        self.text = text
+        self.failed_index: int | None = None
+
+
+class Savepoint(NamedTuple):
+    """The numbers of entries and effects at some point of a transaction."""
+
+    entries: int
+    effects: int
+
+
+START = Savepoint(0, 0)
+
+
+class TransactionBuilder:
+    """The pending entries and effects of the next transaction.
+
+    The builder never changes the ledger. Its queries include the pending changes, and a rollback discards them.
+    `functions` and `alerts` survive a rollback, because they explain it. Amounts are in minor units.
+    """
+
+    __slots__ = ("_balances", "_in_bounds", "alerts", "effects", "entries", "functions", "ledger", "state", "time")
+
+    def __init__(self, ledger: Ledger, time: int) -> None:
+        self.ledger = ledger
+        self.state = ledger.state
+        self.time = time
+        self.entries: list[Entry] = []
+        self.effects: list[Effect] = []
+        self.functions: list[FunctionRun] = []
+        self.alerts: list[Alert] = []
+        self._balances: dict[tuple[str, str], tuple[int, int]] = {}
+        # True while no available balance is negative and every number fits in 64 bits, which skips the slow checks.
+        self._in_bounds = True
+
+    def has_account(self, account: str) -> bool:
+        """Return whether an account exists."""
+        return account in self.state.accounts or AccountOpened(account) in self.effects
+
+    def require_account(self, account: str) -> None:
+        """Raise RejectedError unless an account exists."""
+        if not self.has_account(account):
+            raise RejectedError(Status.UNKNOWN_ACCOUNT, f"account {account!a} does not exist; open it first")
+
+    def require_asset(self, asset: str) -> None:
+        """Raise RejectedError unless an asset is defined."""
+        if asset not in self.state.assets:
+            self.scale(asset)  # this transaction may define it
+
+    def scale(self, asset: str) -> int:
+        """Return the scale of an asset. Raises RejectedError if it is not defined."""
+        if asset in self.state.assets:
+            return self.state.assets[asset]
+        for effect in self.effects:
+            if isinstance(effect, AssetDefined) and effect.asset == asset:
+                return effect.scale
+        raise RejectedError(Status.UNKNOWN_ASSET, f"asset {asset!a} does not exist; define it first")
+
+    def format_amount(self, amount: int, asset: str) -> str:
+        """Format an amount for a reject or an alert: `10.50 USD`."""
+        return f"{decimal_text(amount, self.scale(asset)).decode()} {asset}"
+
+    def balance(self, account: str, asset: str) -> tuple[int, int]:
+        """Return (total, held). The available balance is their difference."""
+        return self._balances.get((account, asset)) or self._stored_balance(account, asset)
+
+    def _stored_balance(self, account: str, asset: str) -> tuple[int, int]:
+        total, held = self.state.accounts.get(account, _NEW_ACCOUNT).balances.get(asset, (0, 0))
+        return int(total), int(held)
+
+    def add_entry(self, account: str, asset: str, amount: int, held_change: int = 0) -> None:
+        """Add an entry with signed changes, without checking it. The account and the asset must exist."""
+        key, stored = (account, asset), self.state.accounts.get(account, _NEW_ACCOUNT)
+        before = self._balances.get(key) or stored.balances.get(asset, (0, 0))
+        self._balances[key] = total, held = int(before[0]) + amount, int(before[1]) + held_change
+        if held <= total <= MAX_INT and abs(amount) <= MAX_INT:
+            entry = Entry(account, asset, amount, total, held, stored.last_id)
+        else:
+            self._in_bounds = False
+            entry = Entry(account, asset, pack_amount(amount), pack_amount(total), pack_amount(held), stored.last_id)
+        self.entries.append(entry)
+
+    def savepoint(self) -> Savepoint:
+        """Return the current point, for `check` or `rollback`."""
+        return Savepoint(len(self.entries), len(self.effects))
+
+    def rollback(self, to: Savepoint = START) -> None:
+        """Discard the entries and effects after a savepoint."""
+        del self.entries[to.entries :]
+        del self.effects[to.effects :]
+        self._balances = self._balances_at(to)
+
+    def _balances_at(self, point: Savepoint) -> dict[tuple[str, str], tuple[int, int]]:
+        return {(each.account, each.asset): (int(each.total), int(each.held)) for each in self.entries[: point.entries]}
+
+    def check(self, since: Savepoint = START) -> None:
+        """Raise RejectedError if the entries after a savepoint are unbalanced, overdraw, overflow or are too many."""
+        self.check_balanced(since)
+        if not self._in_bounds:
+            for account, asset, shortfall in self.find_overdrafts(since):
+                text = f"the available balance of {account} is {self.format_amount(shortfall, asset)} too low"
+                if self.state.find_credit(account, asset):
+                    text += "; to free funds from credit budgets, set them aside first"
+                raise RejectedError(Status.INSUFFICIENT_FUNDS, text)
+            for entry in self.find_overflows(since):
+                text = f"the {entry.asset} balance of {entry.account} would leave the 128-bit range"
+                raise RejectedError(Status.OVERFLOW, text)
+        if len(self.entries) > MAX_ENTRIES:
+            raise RejectedError(Status.LIMIT_EXCEEDED, f"the transaction has over {MAX_ENTRIES} entries; split it")
+
+    def check_balanced(self, since: Savepoint = START) -> None:
+        """Raise RejectedError unless the entries after a savepoint sum to zero in every asset."""
+        if sums := self.find_excess(since):
+            asset, excess = min(sums.items())
+            raise RejectedError(Status.UNBALANCED, f"the entries sum to {self.format_amount(excess, asset)}, not zero")
+
+    def find_excess(self, since: Savepoint = START) -> dict[str, int]:
+        """Return the sum of the entries after a savepoint, for each asset in which it is not zero."""
+        sums: dict[str, int] = {}
+        for entry in self.entries[since.entries :]:
+            if excess := sums.pop(entry.asset, 0) + int(entry.amount):
+                sums[entry.asset] = excess
+        return sums
+
+    def find_overdrafts(self, since: Savepoint = START) -> Iterator[tuple[str, str, int]]:
+        """Yield (account, asset, shortfall) for each available balance that is negative and lower than at a savepoint.
+
+        An account that a trade has overdrawn can therefore still receive funds and post its holds.
+        """
+        for account, asset in dict.fromkeys((each.account, each.asset) for each in self.entries[since.entries :]):
+            total, held = self._balances[account, asset]
+            if total < held and account not in RESERVED_ACCOUNTS:
+                before = self._balances_at(since).get((account, asset)) or self._stored_balance(account, asset)
+                if total - held < before[0] - before[1]:
+                    yield account, asset, held - total
+
+    def find_overflows(self, since: Savepoint = START) -> Iterator[Entry]:
+        """Yield the entries after a savepoint whose amount is out of range, or that move a total further out of it."""
+        for entry in self.entries[since.entries :]:
+            amount, total = int(entry.amount), int(entry.total)
+            if abs(amount) > MAX_AMOUNT or (abs(total) > MAX_AMOUNT and amount * total > 0):
+                yield entry
+
+    def details(self) -> Details:
+        """Return the pending effects, functions and alerts in their stored form."""
+        if not (self.effects or self.functions or self.alerts):
+            return NO_DETAILS
+        previous_alert = self.state.last_alert if self.alerts else None
+        return Details(tuple(self.effects), tuple(self.functions), tuple(self.alerts), previous_alert)

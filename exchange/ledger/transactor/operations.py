@@ -1,0 +1,149 @@
+"""Executes submitted operations and reference data. Each function adds to a builder or raises RejectedError."""
+
+from dataclasses import fields
+from typing import assert_never
+
+from ordinal.exchange.ledger.limits import LedgerLimits
+from ordinal.exchange.ledger.transactor.budgets import reduce_set_aside, set_aside
+from ordinal.exchange.ledger.transactor.builder import START, RejectedError, Savepoint, TransactionBuilder
+from ordinal.exchange.ledger.transactor.functions import call_function, register_function, remove_function
+from ordinal.exchange.ledger.transactor.holds import place_hold, post_hold, release_hold
+from ordinal.exchange.ledger.transactor.validation import (
+    check_capacity,
+    check_movement,
+    check_name,
+    check_not_reserved,
+    read_amount,
+)
+from ordinal.exchange.records.ledger.credit import SetAside
+from ordinal.exchange.records.ledger.functions import CallFunction, RegisterFunction, RemoveFunction
+from ordinal.exchange.records.ledger.names import EXTERNAL, SYSTEM_ACCOUNTS
+from ordinal.exchange.records.ledger.operations import (
+    Chain,
+    DefineAsset,
+    Deposit,
+    LedgerRefdata,
+    OpenAccount,
+    Operation,
+    PlaceHold,
+    PostHold,
+    ReleaseHold,
+    Reversal,
+    Transfer,
+    Withdrawal,
+)
+from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.transactions import AccountOpened, AssetDefined, TransactionReversed
+from ordinal.exchange.records.positions import skip_lost
+from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES
+
+_LIMIT_NAMES = (*(field.name for field in fields(LedgerLimits)), REMEMBERED_TRADES)
+
+
+def execute_operation(builder: TransactionBuilder, operation: Operation, since: Savepoint = START) -> None:
+    """Execute an operation and check its entries. `since` is the builder's current savepoint."""
+    match operation:
+        case Transfer():
+            amount = read_amount(operation.amount)
+            check_not_reserved(operation.source, operation.target)
+            _move(builder, operation.source, operation.target, operation.asset, amount)
+        case Deposit() | Withdrawal():
+            _move_external(builder, operation)
+        case CallFunction():
+            call_function(builder, operation)
+        case PlaceHold():
+            place_hold(builder, operation)
+        case PostHold():
+            post_hold(builder, operation)
+        case ReleaseHold():
+            release_hold(builder, operation)
+        case OpenAccount():
+            _open_account(builder, operation.account)
+        case Reversal():
+            _reverse(builder, operation)
+        case Chain():
+            _execute_chain(builder, operation)
+        case RegisterFunction():
+            register_function(builder, operation)
+        case RemoveFunction():
+            remove_function(builder, operation.name)
+        case DefineAsset():
+            check_name("asset", operation.asset)
+            _define_asset(builder, operation)
+        case SetAside():
+            set_aside(builder, operation)
+        case _:
+            assert_never(operation)
+    builder.check(since)
+
+
+def execute_refdata(builder: TransactionBuilder, record: LedgerRefdata) -> None:
+    """Define a configured asset, which may have any name that a symbol can have, or set a limit."""
+    if isinstance(record, DefineAsset):
+        _define_asset(builder, record)
+    elif record.name in _LIMIT_NAMES:
+        builder.ledger.set_limit(record.name, record.value)
+    else:
+        raise RejectedError(Status.INVALID_NAME, f"{record.name!a:.128} is not a limit of the ledger")
+
+
+def _move(builder: TransactionBuilder, source: str, target: str, asset: str, amount: int) -> None:
+    check_movement(builder, source, target, asset)
+    builder.add_entry(source, asset, -amount)
+    builder.add_entry(target, asset, amount)
+
+
+def _move_external(builder: TransactionBuilder, operation: Deposit | Withdrawal) -> None:
+    amount, account = read_amount(operation.amount), operation.account
+    check_not_reserved(account)
+    source, target = (EXTERNAL, account) if isinstance(operation, Deposit) else (account, EXTERNAL)
+    _move(builder, source, target, operation.asset, amount)
+    if isinstance(operation, Withdrawal):
+        reduce_set_aside(builder, account, operation.asset, amount)
+
+
+def _open_account(builder: TransactionBuilder, account: str) -> None:
+    check_name("account", account)
+    if builder.has_account(account):
+        raise RejectedError(Status.ACCOUNT_EXISTS, f"account {account!a} already exists")
+    pending = sum(isinstance(effect, AccountOpened) for effect in builder.effects)
+    count = len(builder.state.accounts) - len(SYSTEM_ACCOUNTS) + pending
+    check_capacity(count, builder.ledger.limits.ledger_accounts, "ledger_accounts")
+    builder.effects.append(AccountOpened(account))
+
+
+def _define_asset(builder: TransactionBuilder, operation: DefineAsset) -> None:
+    scale = builder.state.assets.get(operation.asset)
+    if scale is None:
+        check_capacity(len(builder.state.assets), builder.ledger.limits.ledger_assets, "ledger_assets")
+        builder.effects.append(AssetDefined(operation.asset, operation.scale))
+    elif scale != operation.scale:
+        raise RejectedError(Status.ASSET_EXISTS, f"asset {operation.asset!a} has scale {scale}, which cannot change")
+
+
+def _reverse(builder: TransactionBuilder, operation: Reversal) -> None:
+    original, reversed_ids = operation.transaction, builder.ledger.reversed
+    for leg in operation.legs:
+        builder.require_account(leg.account)
+        builder.require_asset(leg.asset)
+    if original > builder.state.last_id or skip_lost(builder.state.lost_ids, original) > original:
+        raise RejectedError(Status.UNKNOWN_TRANSACTION, f"transaction {original} does not exist")
+    if not operation.legs:
+        raise RejectedError(Status.NOT_REVERSIBLE, f"transaction {original} moved nothing, or is a trade")
+    if original <= reversed_ids.forgotten_through:
+        raise RejectedError(Status.TOO_OLD_TO_REVERSE, f"transaction {original} is too old; correct it with a transfer")
+    effect = TransactionReversed(original)
+    if original in reversed_ids or effect in builder.effects:
+        raise RejectedError(Status.ALREADY_REVERSED, f"transaction {original} is already reversed")
+    builder.effects.append(effect)
+    for leg in reversed(operation.legs):
+        builder.add_entry(leg.account, leg.asset, -int(leg.amount))
+
+
+def _execute_chain(builder: TransactionBuilder, chain: Chain) -> None:
+    for index, operation in enumerate(chain.operations):
+        try:
+            execute_operation(builder, operation, builder.savepoint())
+        except RejectedError as reject:
+            reject.failed_index = index
+            raise

@@ -1,0 +1,204 @@
+"""The transactor: turns each input record of the clearing partition into one transaction."""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.ledger.transactor.budgets import allocate_budget
+from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
+from ordinal.exchange.ledger.transactor.deduplication import FirstUse
+from ordinal.exchange.ledger.transactor.holds import close_hold
+from ordinal.exchange.ledger.transactor.ledger import Ledger
+from ordinal.exchange.ledger.transactor.operations import execute_operation, execute_refdata
+from ordinal.exchange.ledger.transactor.plain_transfer import build_plain_transfer
+from ordinal.exchange.ledger.transactor.trades import book_market_record
+from ordinal.exchange.records.codec import encode, try_decode
+from ordinal.exchange.records.ledger.credit import RISK, decode_allocation
+from ordinal.exchange.records.ledger.operations import Transfer, decode_ledger_refdata, decode_submission
+from ordinal.exchange.records.ledger.statuses import AlertReason, Status
+from ordinal.exchange.records.ledger.streams import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS, TRANSACTOR
+from ordinal.exchange.records.ledger.trades import decode_market_record
+from ordinal.exchange.records.ledger.transactions import (
+    MAX_TRANSACTION_BYTES,
+    NO_DETAILS,
+    Alert,
+    AnyOperation,
+    Details,
+    Entry,
+    ExpireHold,
+    Transaction,
+    next_transaction_id,
+)
+from ordinal.exchange.records.platform import epochs, venue_time
+from ordinal.exchange.records.record import Destination, Outputs
+from ordinal.exchange.records.trading import clock, reference_data
+
+VERSION = 4
+"""Increment this when output or snapshot bytes change for any input (docs/internals/decoder-versions.md)."""
+
+_Record = TypeVar("_Record")
+_Outcome = tuple[Status, Details]
+_OK = Status.OK  # looking up an enum member is slow
+
+_NAMED_INPUTS = (RISK, clock.STREAM, reference_data.STREAM, epochs.LOSS_STREAM, venue_time.STREAM)
+_MALFORMED = Status.MALFORMED, "the record is malformed, or does not belong in its stream"
+_QUARANTINED = Status.QUARANTINED, "the operator quarantined the record, which had no effect"
+_TOO_LARGE = f"the transaction exceeds {MAX_TRANSACTION_BYTES} bytes; split it"
+
+
+class Transactor:
+    """Implements Decoder. `ledger` is its state, for read-only use."""
+
+    kind = TRANSACTOR
+    version = str(VERSION)
+
+    def __init__(self, partition: str) -> None:
+        self.ledger = Ledger()
+        self._destination = (partition, TRANSACTIONS)
+
+    def reads(self, stream: str) -> bool:
+        """Return whether a stream holds operations, trades, allocations, reference data, losses or time."""
+        return stream.startswith((OPERATIONS_PREFIX, TRADES_PREFIX)) or stream in _NAMED_INPUTS
+
+    def apply(
+        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+    ) -> Outputs:
+        """Execute a record and return its transaction, or the expiries that a clock tick causes."""
+        if stream.startswith(OPERATIONS_PREFIX):
+            return self._on_submission(stream, stream_position, sequencing_time, payload)
+        if stream == clock.STREAM:
+            return list(self._expire_holds(stream_position, sequencing_time))
+        builder = TransactionBuilder(self.ledger, sequencing_time)
+        record: AnyOperation | None = None
+        try:
+            if stream.startswith(TRADES_PREFIX):
+                record = _decode(decode_market_record, payload)
+                book_market_record(builder, stream.removeprefix(TRADES_PREFIX), record)
+            elif stream == RISK:
+                record = _decode(decode_allocation, payload)
+                allocate_budget(builder, record)
+            elif stream == epochs.LOSS_STREAM:
+                record = _decode(epochs.decode_records_lost, payload)
+            elif stream == venue_time.STREAM:
+                record = _decode(venue_time.decode_clock_accepted, payload)
+            else:
+                record = _decode(decode_ledger_refdata, payload)
+                execute_refdata(builder, record)
+            outcome = _OK, builder.details()
+        except RejectedError as reject:
+            outcome = _reject(builder, stream, reject)
+        output = self._emit(builder, stream, stream_position, record, outcome)
+        if stream == venue_time.STREAM:
+            self.ledger.expiries.rebuild()
+        return (output,)
+
+    def reject_quarantined(
+        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+    ) -> Outputs:
+        """Reject a record without executing it. The holds that a skipped tick would expire are left to the next one.
+
+        Like any reject, this uses a transaction id and the reference, so a retry cannot crash the transactor again.
+        """
+        if stream.startswith(OPERATIONS_PREFIX):
+            return self._on_submission(stream, stream_position, sequencing_time, payload, is_quarantined=True)
+        if stream == clock.STREAM:
+            return ()
+        return self._reject_unread(stream, stream_position, sequencing_time, _QUARANTINED)
+
+    def snapshot(self) -> Iterator[Part]:
+        """Yield the parts of a snapshot."""
+        return self.ledger.snapshot()
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Restore a new transactor from a snapshot. Raises ValueError if it has another format."""
+        self.ledger.restore(parts)
+
+    def _on_submission(
+        self, stream: str, stream_position: int, now: int, payload: bytes, is_quarantined: bool = False
+    ) -> Outputs:
+        ledger, submission = self.ledger, try_decode(decode_submission, payload)
+        if submission is None:
+            return self._reject_unread(stream, stream_position, now, _MALFORMED)
+        operation, key = submission.operation, encode((submission.submitter, submission.reference))
+        entries: tuple[Entry, ...] = ()
+        if first := ledger.window.find_reference(key, operation):
+            status, details = _report_repeat(first)
+        elif is_quarantined:
+            status, details = _reject(TransactionBuilder(ledger, now), stream, RejectedError(*_QUARANTINED))
+        elif type(operation) is Transfer and (entries := build_plain_transfer(ledger.state, operation)):
+            status, details = _OK, NO_DETAILS
+        else:
+            builder = TransactionBuilder(ledger, now)
+            try:
+                execute_operation(builder, operation)
+                status, entries, details = _OK, tuple(builder.entries), builder.details()
+            except RejectedError as reject:
+                status, details = _reject(builder, stream, reject)
+        transaction = Transaction(
+            ledger.state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
+            operation, status, entries, details,
+        )  # fmt: skip
+        output = encode(transaction)
+        if len(output) > MAX_TRANSACTION_BYTES:
+            details = Details(functions=details.functions, text=_TOO_LARGE)
+            transaction = replace(transaction, status=Status.LIMIT_EXCEEDED, entries=(), details=details)
+            output = encode(transaction)
+        if first is None and submission.reference:
+            ledger.window.add_reference(key, operation, transaction.id, transaction.status)
+        ledger.apply(transaction)
+        return ((self._destination, output),)
+
+    def _reject_unread(self, stream: str, stream_position: int, now: int, reason: tuple[Status, str]) -> Outputs:
+        """Reject a record that was not decoded."""
+        builder = TransactionBuilder(self.ledger, now)
+        return (self._emit(builder, stream, stream_position, None, _reject(builder, stream, RejectedError(*reason))),)
+
+    def _expire_holds(self, tick: int, now: int) -> Iterator[tuple[Destination, bytes]]:
+        for _ in range(self.ledger.limits.hold_expiries_per_tick):
+            hold = self.ledger.expiries.pop_due(now)
+            if hold is None:
+                return
+            builder = TransactionBuilder(self.ledger, now)
+            close_hold(builder, hold, Status.HOLD_EXPIRED)
+            yield self._emit(builder, clock.STREAM, tick, ExpireHold(hold.name), (_OK, builder.details()))
+
+    def _emit(
+        self,
+        builder: TransactionBuilder,
+        stream: str,
+        stream_position: int,
+        operation: AnyOperation | None,
+        outcome: _Outcome,
+    ) -> tuple[Destination, bytes]:
+        """Apply and encode a transaction that has no submitter."""
+        builder.check_balanced()  # only a defect can fail this, and then the replica must stop
+        status, details = outcome
+        transaction = Transaction(
+            next_transaction_id(self.ledger.state.last_id, operation), builder.time, stream, stream_position, "", "",
+            operation, status, tuple(builder.entries), details,
+        )  # fmt: skip
+        self.ledger.apply(transaction)
+        return self._destination, encode(transaction)
+
+
+def _decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record:
+    record = try_decode(decoder, payload)
+    if record is None:
+        raise RejectedError(*_MALFORMED)
+    return record
+
+
+def _reject(builder: TransactionBuilder, stream: str, reject: RejectedError) -> _Outcome:
+    builder.rollback()
+    if stream.startswith(TRADES_PREFIX):
+        builder.alerts.append(Alert(AlertReason.NOT_BOOKED, "", "", f"a trade may be missing: {reject.text}"))
+    return reject.status, replace(builder.details(), text=reject.text, failed_index=reject.failed_index)
+
+
+def _report_repeat(first: FirstUse) -> _Outcome:
+    if first.is_same_operation:
+        return Status.DUPLICATE, Details(first_id=first.id, first_status=first.status)
+    text = f"transaction {first.id} used this reference for a different operation; choose a new reference"
+    return Status.REFERENCE_CONFLICT, Details(text=text, first_id=first.id, first_status=first.status)

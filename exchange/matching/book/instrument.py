@@ -1,0 +1,186 @@
+"""The matcher's state for one instrument."""
+
+from collections.abc import Iterator
+from itertools import chain
+
+import msgspec
+
+from ordinal.exchange.matching.auction_price import AuctionPrice
+from ordinal.exchange.matching.book.order_book import Book, Order
+from ordinal.exchange.matching.book.waiting_orders import WaitingOrders
+from ordinal.exchange.records.codec import MAX_INT
+from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, Side
+from ordinal.exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, Listing, Units
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+
+_BUY = int(Side.BUY)
+_SELL = int(Side.SELL)
+
+BASIS_POINTS = 10_000
+"""100%, in basis points."""
+
+
+class Starter(msgspec.Struct, array_like=True, gc=False):
+    """The order that caused a volatility auction on the trading day `date`, which is a number YYYYMMDD."""
+
+    participant: str
+    position: int
+    date: int
+    met_own_order: bool
+    """Whether the order that it met was the same participant's."""
+    was_replaced: bool = False
+
+
+class Auction(msgspec.Struct, gc=False):
+    """An auction in progress. `end` is its time limit in nanoseconds UTC, and `indicated` its last published price."""
+
+    end: int | None = None
+    indicated: AuctionPrice | None = None
+    starter: Starter | None = None
+
+
+class Instrument:
+    """One instrument of the partition with its book."""
+
+    __slots__ = (
+        "auction",
+        "band_center",
+        "band_start",
+        "barred",
+        "base_asset",
+        "book",
+        "has_auction_orders",
+        "has_stops",
+        "highest_price",
+        "is_revised",
+        "last_trade_price",
+        "lowest_price",
+        "max_order_qty",
+        "min_notional",
+        "original_units",
+        "phase",
+        "price_band",
+        "prices_start",
+        "protection",
+        "quote_asset",
+        "reference_price",
+        "sides",
+        "symbol",
+        "units",
+        "volatility_auction_s",
+        "waiting",
+    )  # fmt: skip
+
+    def __init__(self, symbol: str, units: Units, max_order_qty: int, price_band: int | None) -> None:
+        self.symbol = symbol
+        self.base_asset, self.quote_asset = symbol, DEFAULT_QUOTE_ASSET
+        self.units = units
+        self.original_units = units
+        """The units of the first listing in this partition, which apply to a request that does not name its units."""
+        self.is_revised = False
+        """Whether the instrument is delisted or has other units than the original ones. Derived, for speed."""
+        self.max_order_qty = max_order_qty
+        """In lots."""
+        self.price_band = price_band
+        """In basis points of the last trade price; None for no band."""
+        self.band_center: int | None
+        """In ticks. None if there is no band, or no trade since listing or resumption."""
+        self.last_trade_price: int | None = None
+        """In ticks. None until the first trade since the instrument was listed or its units or assets changed."""
+        self.prices_start = 0
+        """The position from which trades count for `last_trade_price`."""
+        self.band_start: int
+        """The position from which trades count for `band_center`."""
+        self.protection: int | None = None
+        """The distance of price protection, in ticks."""
+        self.reference_price: int | None = None
+        """The configured reference price, in ticks."""
+        self.volatility_auction_s: int | None = None
+        self.barred: dict[str, int] = {}
+        """The trading day, as YYYYMMDD, on which a participant may start no further volatility auction."""
+        self.min_notional: tuple[int, int] | None = None
+        """In the quote asset, as (mantissa, decimals)."""
+        self.waiting = WaitingOrders()
+        self.has_stops = False
+        """False only if no stop has yet to execute. Derived, for speed."""
+        self.lowest_price: int
+        self.highest_price: int
+        """The lowest and the highest limit price that the band allows now, in ticks."""
+        self.lift_band(0)
+        self.phase = TradingPhase.CONTINUOUS
+        self.auction: Auction | None = None
+        """None unless the phase is an auction."""
+        self.has_auction_orders = False
+        """False only if the book holds no market, at-the-opening or at-the-close order. Derived, for speed."""
+        self.book = book = Book()
+        sides = {_BUY: (book.bids, book.asks), _SELL: (book.asks, book.bids)}
+        self.sides = {side: sides[book_side] for side, book_side in BOOK_SIDES.items()}
+        """Maps an order's side to (the book side it rests on, the book side it matches against)."""
+
+    def orders(self) -> Iterator[Order]:
+        """Iterate over all live orders: the bids and the asks in price-time priority, then the others by OrderID."""
+        return chain(self.book.orders(), self.waiting.orders())
+
+    def apply_listing(self, listing: Listing, position: int) -> None:
+        """Take the settings of the listing at a position. Before a change of units, empty the book and clear prices."""
+        self.units, self.max_order_qty = listing.units, listing.max_order_qty
+        self.base_asset, self.quote_asset = listing.base_asset, listing.quote_asset
+        self.is_revised = self.units != self.original_units
+        options = listing.options
+        self.min_notional = options.min_notional
+        self.protection, self.reference_price = options.protection_ticks, options.reference_price
+        self.book.bids.is_changed = True  # the reference price affects the indicative price
+        self.price_band, self.volatility_auction_s = options.price_band_bps, options.volatility_auction_s
+        if self.price_band is None or self.band_center is None:
+            self.lift_band(position)
+        else:
+            self.move_band(self.band_center)
+
+    def enter_phase(self, phase: TradingPhase, end: int | None = None) -> None:
+        """Change the trading phase, but no order. `end` is the time limit of an auction, in nanoseconds UTC."""
+        self.phase = phase
+        self.is_revised = phase is TradingPhase.DELISTED or self.units != self.original_units
+        self.auction = Auction(end) if phase.is_auction else None
+        self.has_auction_orders |= phase in (TradingPhase.OPENING_AUCTION, TradingPhase.CLOSING_AUCTION)
+        self.book.bids.is_changed = True  # a new auction has published no indicative price
+
+    def move_band(self, price: int) -> None:
+        """Center the price band on the last trade price."""
+        assert self.price_band is not None
+        width = price * self.price_band // BASIS_POINTS or 1  # at least one tick, so that a low price can move
+        self.band_center = price
+        self.lowest_price = max(1, price - width)
+        self.highest_price = min(MAX_INT, price + width)
+
+    def is_through_band(self, order: Order) -> bool:
+        """Return whether an order is a bid above the band or an offer below it."""
+        price = order.attributes.price
+        if price is None:
+            return False
+        return price > self.highest_price if order.attributes.side is Side.BUY else price < self.lowest_price
+
+    def band_limit(self, side: Side) -> int | None:
+        """Return the highest price that the band allows for a buy, the lowest for a sell, or None without a band."""
+        if self.band_center is None:
+            return None
+        return self.highest_price if side is Side.BUY else self.lowest_price
+
+    def restate_last_trade(self, cause: int, price: int | None) -> None:
+        """Set the prices that follow from the last trade that stands, given its cause and its price, or None."""
+        self.last_trade_price = price if cause >= self.prices_start else None
+        if price is not None and self.price_band is not None and cause >= self.band_start:
+            self.move_band(price)
+        else:
+            self.lift_band(self.band_start)
+        self.book.bids.is_changed = True  # the last trade price affects the indicative price
+
+    def clear_prices(self, position: int) -> None:
+        """Disregard the trades before a position, so that there is no last trade price and no band."""
+        self.last_trade_price, self.prices_start = None, position
+        self.lift_band(position)
+
+    def lift_band(self, position: int) -> None:
+        """Allow any price until there is a trade at or after a position."""
+        self.band_center, self.band_start = None, position
+        self.lowest_price = 1
+        self.highest_price = MAX_INT

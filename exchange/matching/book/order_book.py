@@ -1,0 +1,353 @@
+"""The order book of one instrument: price-time priority over integer ticks and lots.
+
+Each side keeps a circular doubly linked list of orders per price, oldest first, and a sorted ladder of prices with the
+best last. The cost of adding, removing or matching an order is independent of the number of resting orders. Each level
+tracks its total lots, so a liquidity check visits levels rather than orders.
+
+The level is the sentinel node of its list, so the first and last orders need no special case. Orders and levels are
+unlinked when they leave the book, because the matcher's process does not collect reference cycles.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, insort
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice
+
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, Route
+
+MAX_RUN_LENGTH = 512
+"""The maximum number of prices in a ladder run before it is split. Bounds the cost of an insertion."""
+
+
+class Order:
+    """An accepted order. `position` is the log position of the record that entered it, and forms the OrderID.
+
+    `price` is the limit in ticks: for a stop or market order its price bound, and 0 if there is none. `leaves` is
+    the unfilled lots, and `notional` the sum of price times quantity over its fills. While the order rests, only the
+    book may change these.
+    """
+
+    __slots__ = (
+        "attributes", "cl_ord_id", "leaves", "level", "next", "notional", "participant", "peak", "position", "prev",
+        "price", "route", "session",
+    )  # fmt: skip
+
+    prev: Order
+    next: Order
+    level: Level
+    peak: int
+    """The lots that an iceberg in the book may trade before its next refill. Other orders leave it unset."""
+
+    def __init__(
+        self, participant: str, session: str, route: Route, position: int, cl_ord_id: str, attributes: OrderAttributes
+    ) -> None:
+        self.participant = participant
+        self.session = session
+        self.route = route
+        self.position = position
+        self.cl_ord_id = cl_ord_id
+        self.attributes = attributes
+        self.price = attributes.price or 0
+        self.leaves = attributes.quantity
+        self.notional = 0
+
+    @property
+    def cum_qty(self) -> int:
+        """The filled lots."""
+        return self.attributes.quantity - self.leaves
+
+    @property
+    def max_floor(self) -> int:
+        """The most lots that the order displays, or 0 if it is not an iceberg."""
+        options = self.attributes.options
+        return 0 if options is None else options.max_floor
+
+    @property
+    def displayed(self) -> int:
+        """The lots that an order in the book displays."""
+        return min(self.peak, self.leaves) if self.max_floor else self.leaves
+
+    def keeps_priority(self, new: OrderAttributes) -> bool:
+        """Return whether a replace with these attributes keeps the order's place in its queue, or ends the order."""
+        old = self.attributes
+        if new.quantity <= self.cum_qty:
+            return True
+        before, after = old.options, new.options
+        if before and after and (after.stop_price != before.stop_price or 0 < before.max_floor < after.max_floor):
+            return False
+        return new.price == old.price and new.quantity <= old.quantity
+
+
+MakerFill = tuple[Order, int, int, int, int]
+"""One fill of a resting order: (maker, price, lots, the maker's leaves after it, the maker's notional after it).
+
+The maker itself shows only its state after the whole match, so reports use the quantities in the fill.
+"""
+
+
+class Level(Order):
+    """A price level and list sentinel: `next` is the oldest order, `prev` the newest, `lots` the total quantity.
+
+    Orders refer to their level, so a removed level must drop its links to avoid a reference cycle.
+    """
+
+    __slots__ = ("lots", "side")
+
+    def __init__(self, side: BookSide, price: int) -> None:
+        self.side = side
+        self.price = price
+        self.lots = 0
+        self.prev = self.next = self
+
+
+class PriceLadder:
+    """A sorted set of ints that scales to one price per order.
+
+    Insertion into a single sorted list becomes slow at around ten thousand prices, so the values are split into runs of
+    bounded length. Most ladders have one run.
+    """
+
+    __slots__ = ("_lowest", "last_run", "runs")
+
+    def __init__(self) -> None:
+        self.last_run: list[int] = []
+        """Its last entry is the highest; it is empty only when the ladder is."""
+        self.runs = [self.last_run]
+        self._lowest = [0]
+        """The lower bound of each run. The first run also holds any lower values."""
+
+    def insert(self, value: int) -> None:
+        """Add a value that is not present."""
+        runs = self.runs
+        index = self._run_of(value) if len(runs) > 1 else 0
+        run = runs[index]
+        run.insert(bisect_left(run, value), value)
+        if len(run) > MAX_RUN_LENGTH:
+            self._split_run(index)
+
+    def delete(self, value: int) -> None:
+        """Remove a value that is present."""
+        runs = self.runs
+        index = self._run_of(value) if len(runs) > 1 else 0
+        run = runs[index]
+        del run[bisect_left(run, value)]
+        if not run and len(runs) > 1:
+            del runs[index]
+            del self._lowest[index]
+            self.last_run = runs[-1]
+
+    def _run_of(self, value: int) -> int:
+        index = bisect_left(self._lowest, value + 1) - 1
+        return max(index, 0)  # a value below every bound belongs to the first run
+
+    def _split_run(self, index: int) -> None:
+        run = self.runs[index]
+        middle = len(run) // 2
+        upper = run[middle:]
+        del run[middle:]
+        self.runs.insert(index + 1, upper)
+        self._lowest.insert(index + 1, upper[0])
+        self.last_run = self.runs[-1]
+
+    def find_at_most(self, value: int) -> int | None:
+        """Return the highest value that does not exceed `value`, or None."""
+        for index in range(self._run_of(value), -1, -1):  # at most two runs
+            if count := bisect_left(self.runs[index], value + 1):
+                return self.runs[index][count - 1]
+        return None
+
+    def descending(self) -> Iterator[int]:
+        """Yield all values, highest first."""
+        for run in reversed(self.runs):
+            yield from reversed(run)
+
+
+class BookSide:
+    """The bids or the asks of one instrument.
+
+    Prices are ranked by `sign * price`, so that the higher rank is the better price on either side and one piece of
+    code serves both.
+    """
+
+    __slots__ = ("_ladder", "_levels", "icebergs", "is_changed", "sign")
+
+    def __init__(self, sign: int) -> None:
+        self.sign = sign
+        """1 for bids, -1 for asks."""
+        self._levels: dict[int, Level] = {}
+        self._ladder = PriceLadder()
+        self.icebergs: set[Order] = set()
+        """The orders that were given a peak with `show`. Their order in the set is not deterministic."""
+        self.is_changed = False
+        """Set by `add`, `remove` and `reduce`, so that an auction can tell when its indicative price is outdated."""
+
+    def add(self, order: Order) -> None:
+        """Add an order at the back of its price level's queue."""
+        self.is_changed = True
+        price = order.price
+        level = self._levels.get(price)
+        if level is None:
+            level = self._levels[price] = Level(self, price)
+            rank = self.sign * price
+            run = self._ladder.last_run
+            if run and run[0] < rank and len(run) < MAX_RUN_LENGTH:
+                insort(run, rank)  # fast path: most new prices are near the best, in the last run
+            else:
+                self._ladder.insert(rank)
+        level.lots += order.leaves
+        newest = level.prev
+        order.level = level
+        order.prev = newest
+        order.next = level
+        newest.next = level.prev = order
+
+    def remove(self, order: Order) -> None:
+        """Remove a resting order. Raises KeyError if it was the only order at its price and is already removed."""
+        self.is_changed = True
+        if self.icebergs:
+            self.icebergs.discard(order)
+        prev_order = order.prev
+        next_order = order.next
+        order.prev = order.next = _UNLINKED
+        if prev_order is next_order:  # only a level can be both neighbours: the order was alone
+            prev_order.prev = prev_order.next = _UNLINKED
+            price = prev_order.price
+            del self._levels[price]
+            self._ladder.delete(self.sign * price)
+        else:
+            prev_order.next = next_order
+            next_order.prev = prev_order
+            order.level.lots -= order.leaves
+
+    def reduce(self, order: Order, lots: int) -> None:
+        """Reduce a resting order by `lots`, which must be less than its leaves. It keeps its time priority."""
+        self.is_changed = True
+        order.leaves -= lots
+        order.level.lots -= lots
+
+    def show(self, order: Order, peak: int) -> None:
+        """Set the peak of a resting iceberg, in lots."""
+        order.peak = peak
+        self.icebergs.add(order)
+
+    def fill(self, order: Order, price: int, lots: int) -> MakerFill:
+        """Fill `lots` of one resting order at `price`. A completely filled order leaves the book."""
+        if lots == order.leaves:
+            self.remove(order)
+            order.leaves = 0
+        else:
+            self.reduce(order, lots)
+        order.notional += price * lots
+        return order, price, lots, order.leaves, order.notional
+
+    def search(self, limit: int | None, quantity: int, max_levels: int) -> tuple[bool, int]:
+        """Return whether `match` would fill `quantity` lots within `max_levels` levels, and the levels read."""
+        visits = 0
+        for level in islice(self.levels(), max_levels):
+            if not self.is_within(level.price, limit):
+                break
+            visits += 1
+            quantity -= level.lots
+            if quantity <= 0:
+                return True, visits
+        return False, visits
+
+    def match(self, limit: int | None, quantity: int) -> Sequence[MakerFill]:
+        """Match up to `quantity` lots against this side in price-time priority.
+
+        `limit` is the worst price the taker accepts, or None for any. Returns the fills in execution order. A
+        completely filled maker has left the book; a partially filled one keeps its time priority. Icebergs trade as
+        if they were displayed in full.
+        """
+        sign = self.sign
+        levels = self._levels
+        ladder = self._ladder
+        best = ladder.last_run
+        if not best or (limit is not None and best[-1] < sign * limit):
+            return ()
+        fills: list[MakerFill] = []
+        while True:
+            price = sign * best[-1]
+            level = levels[price]
+            wanted = quantity
+            maker = level.next
+            while maker is not level:
+                lots = maker.leaves
+                if quantity < lots:
+                    if quantity:
+                        maker.leaves = lots - quantity
+                        maker.notional += price * quantity
+                        fills.append((maker, price, quantity, maker.leaves, maker.notional))
+                    level.next = maker  # unlinks the filled orders ahead of it
+                    maker.prev = level
+                    level.lots -= wanted
+                    return fills
+                quantity -= lots
+                maker.leaves = 0
+                maker.notional += price * lots
+                fills.append((maker, price, lots, 0, maker.notional))
+                if self.icebergs:
+                    self.icebergs.discard(maker)
+                following = maker.next
+                maker.prev = maker.next = _UNLINKED
+                maker = following
+            level.prev = level.next = _UNLINKED
+            del levels[price]
+            if len(best) > 1:
+                best.pop()
+            else:
+                ladder.delete(sign * price)
+                best = ladder.last_run
+            if not quantity or not best or (limit is not None and best[-1] < sign * limit):
+                return fills
+
+    def is_within(self, price: int, limit: int | None) -> bool:
+        """Return whether an incoming order with this limit, or None for any, accepts a price of this side."""
+        return limit is None or self.sign * price >= self.sign * limit
+
+    def best(self) -> int | None:
+        """Return the best price in ticks, or None if this side is empty."""
+        run = self._ladder.last_run
+        return self.sign * run[-1] if run else None
+
+    def best_from(self, price: int) -> int | None:
+        """Return the best price in ticks that is no better than `price`, or None."""
+        rank = self._ladder.find_at_most(self.sign * price)
+        return None if rank is None else self.sign * rank
+
+    def first(self) -> Order | None:
+        """Return the order that is next to trade, or None if this side is empty."""
+        run = self._ladder.last_run
+        return self._levels[self.sign * run[-1]].next if run else None
+
+    def orders(self) -> Iterator[Order]:
+        """Yield all resting orders in price-time priority."""
+        for level in self.levels():
+            order = level.next
+            while order is not level:
+                yield order
+                order = order.next
+
+    def levels(self) -> Iterator[Level]:
+        """Yield the price levels, best first."""
+        for rank in self._ladder.descending():
+            yield self._levels[self.sign * rank]
+
+
+_UNLINKED = Level(BookSide(0), 0)
+"""The link target of removed orders and levels, so that they keep no other object alive."""
+
+
+class Book:
+    """The bids and asks. To enter an order, match it against the opposite side and then add the remainder."""
+
+    __slots__ = ("asks", "bids")
+
+    def __init__(self) -> None:
+        self.bids = BookSide(1)
+        self.asks = BookSide(-1)
+
+    def orders(self) -> Iterator[Order]:
+        """Iterate over the bids and then the asks, each in price-time priority."""
+        return chain(self.bids.orders(), self.asks.orders())

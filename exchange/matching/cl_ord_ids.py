@@ -1,0 +1,250 @@
+"""Tracks the ClOrdIDs that a participant has used: those of all live orders, and a bounded history of the rest.
+
+ClOrdIDs are unique per participant, across its sessions. The history covers terminal orders, rejected orders, other
+requests and IDs superseded by a replace. It lets the matcher detect duplicates (FIX 4.4 vol. 1, ClOrdID(11) is unique)
+and report an order's final status to a late cancel.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Reversible
+from itertools import compress, islice, repeat
+from typing import NamedTuple, TypeVar
+
+import msgspec
+
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.matching.book.order_book import Order
+from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrdStatus
+from ordinal.exchange.records.trading.trade_tape import Notional
+
+REMEMBERED_ORDERS = 100_000
+"""The minimum number of ClOrdIDs remembered per participant (limit `remembered_orders`)."""
+
+MOVED_ORDER = -2
+"""The order position of a ClOrdID whose order was entered in another partition, before its instrument moved."""
+
+PAGE = 512
+"""ClOrdIDs per snapshot page. Changing it changes the snapshot format."""
+
+OrderGroup = tuple[str, str, int]
+"""The session, symbol and side of an order, by which mass requests select."""
+
+_Entry = TypeVar("_Entry")
+
+
+class AmendedTotals(NamedTuple):
+    """The state of a terminal order after a bust or correction. It overrides that of the order's terminal record."""
+
+    cum_qty: int
+    notional: Notional
+    ord_status: OrdStatus
+
+
+class Page(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """Consecutive entries of a Generation, as parallel lists."""
+
+    cl_ord_ids: list[str]
+    positions: list[int]
+    terminal_records: list[bytes | None]
+
+
+class GenerationSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """A Generation without the content of its closed pages, which are separate snapshot parts."""
+
+    number: int
+    closed_pages: int
+    unpaged: Page
+
+
+class Generation:
+    """An append-only batch of remembered ClOrdIDs, in insertion order.
+
+    `number` counts the participant's generations.
+    """
+
+    __slots__ = ("_paged_count", "adopted", "amended", "number", "pages", "positions", "terminal_records")
+
+    def __init__(self, number: int) -> None:
+        self.number = number
+        self.positions: dict[str, int] = {}
+        """ClOrdID to order position, NO_ORDER for a rejected order or request and for a mass cancel."""
+        self.terminal_records: dict[int, bytes] = {}
+        """Maps order position to the encoded tape record that made the order terminal."""
+        self.amended: dict[int, AmendedTotals] = {}
+        """By order position, for orders in `terminal_records`. Pages are immutable, so these are saved separately."""
+        self.pages: list[bytes] = []
+        """The encoded snapshot pages, which hold all but the newest entries of both maps."""
+        self.adopted = 0
+        """The number of entries that came from other partitions. They do not count towards the limit."""
+        self._paged_count = 0
+
+    def close_page(self) -> None:
+        """Encode the entries that are not yet in a page.
+
+        This is done eagerly, while they are in the CPU cache. The forked snapshot process would pay several times as
+        much in cache misses and copy-on-write.
+        """
+        page = msgspec.msgpack.encode(self._unpaged_entries())
+        self.pages.append(bytes(memoryview(page)))  # the copy drops the encoder's spare capacity
+        self._paged_count = len(self.positions)
+
+    def parts(self, participant: str) -> Iterator[Part]:
+        """Yield one snapshot part per page."""
+        for page, data in enumerate(self.pages):
+            yield Part(f"{participant}/{self.number}/{page}", True, data.__bytes__)
+
+    def state(self) -> GenerationSnapshot:
+        """Return the snapshot state that is not in a page."""
+        return GenerationSnapshot(self.number, len(self.pages), self._unpaged_entries())
+
+    def restore(self, participant: str, state: GenerationSnapshot, parts: Mapping[str, bytes]) -> None:
+        """Restore from the results of `state` and `parts`."""
+        self.number = state.number
+        self.pages = [parts[f"{participant}/{self.number}/{page}"] for page in range(state.closed_pages)]
+        for page in self.pages:
+            self._add(msgspec.msgpack.decode(page, type=Page))
+        self._paged_count = len(self.positions)
+        self._add(state.unpaged)
+
+    def _unpaged_entries(self) -> Page:
+        """Return the unpaged ClOrdIDs, their order positions and their terminal records."""
+        count = len(self.positions) - self._paged_count
+        positions = _last(self.positions.values(), count)
+        # An order has one ID per replace and cancel. Store its record only with the first of them in the page.
+        records = dict(zip(positions, map(self.terminal_records.get, positions), strict=True))
+        return Page(_last(self.positions, count), positions, [*map(records.pop, positions, repeat(None))])
+
+    def _add(self, page: Page) -> None:
+        positions, records = page.positions, page.terminal_records
+        self.positions.update(zip(page.cl_ord_ids, positions, strict=True))
+        self.terminal_records.update(zip(compress(positions, records), filter(None, records), strict=True))
+
+
+def _last(entries: Reversible[_Entry], count: int) -> list[_Entry]:
+    last = [*islice(reversed(entries), count)]
+    last.reverse()
+    return last
+
+
+def _group_of(order: Order) -> OrderGroup:
+    return order.session, order.attributes.symbol, order.attributes.side
+
+
+class ClOrdIds:
+    """The ClOrdIDs of one participant.
+
+    The history has two generations. When the younger reaches the limit N, it replaces the older, which is evicted. This
+    keeps N to 2N IDs at the cost of one insertion each. An evicted generation is freed one entry at a time, because
+    freeing it at once would stall the matcher for tens of milliseconds.
+    """
+
+    __slots__ = ("_evicted", "_groups", "live", "live_positions", "older", "younger")
+
+    def __init__(self) -> None:
+        self.live: dict[str, Order] = {}
+        self.live_positions: dict[int, Order] = {}
+        self.younger = Generation(1)
+        self.older = Generation(0)
+        self._evicted = Generation(0)
+        self._groups: dict[OrderGroup, dict[int, Order]] | None = None
+
+    def is_used(self, cl_ord_id: str) -> bool:
+        """Return whether a live or remembered order or request has this ClOrdID."""
+        return cl_ord_id in self.live or cl_ord_id in self.younger.positions or cl_ord_id in self.older.positions
+
+    def add_live(self, order: Order) -> None:
+        """Register a resting order. Its ClOrdID must be unused."""
+        self.live[order.cl_ord_id] = self.live_positions[order.position] = order
+        if self._groups is not None:
+            self._groups.setdefault(_group_of(order), {})[order.position] = order
+
+    def remove_live(self, order: Order) -> None:
+        """Unregister an order that has the attributes with which it was registered."""
+        del self.live[order.cl_ord_id]
+        del self.live_positions[order.position]
+        if self._groups is not None:
+            group = _group_of(order)
+            del self._groups[group][order.position]
+            if not self._groups[group]:
+                del self._groups[group]
+
+    def retire(self, order: Order, terminal_record: bytes | None, limit: int) -> None:
+        """Unregister an order that is terminal or being replaced, and `remember` its ClOrdID."""
+        self.remove_live(order)
+        self.remember(order.cl_ord_id, order.position, terminal_record, limit)
+
+    def group_live_orders(self) -> Mapping[OrderGroup, Mapping[int, Order]]:
+        """Return the live orders by group and position, in no defined order.
+
+        A mass cancel is never throttled, so it must not visit the orders that it leaves alone. The index is built on
+        first use, so that it costs nothing for a participant that sends no mass requests.
+        """
+        if self._groups is None:
+            self._groups = {}
+            for order in self.live_positions.values():
+                self._groups.setdefault(_group_of(order), {})[order.position] = order
+        return self._groups
+
+    def remember(self, cl_ord_id: str, order_position: int, terminal_record: bytes | None, limit: int) -> None:
+        """Add a new ClOrdID to the history. `limit` is the generation size N.
+
+        `terminal_record` is the tape record that made the order terminal, or None if there is no order or it is still
+        live.
+        """
+        younger = self.younger
+        younger.positions[cl_ord_id] = order_position
+        if terminal_record is not None:
+            younger.terminal_records[order_position] = terminal_record
+        evicted = self._evicted
+        if evicted.positions:
+            evicted.positions.popitem()
+            if evicted.terminal_records:
+                evicted.terminal_records.popitem()
+        remembered = len(younger.positions)
+        if not remembered % PAGE or remembered - younger.adopted >= limit:
+            self._close_page(remembered - younger.adopted >= limit)
+
+    def adopt(self, cl_ord_ids: Iterable[str], order_position: int) -> None:
+        """Add ClOrdIDs from another partition with MOVED_ORDER or NO_ORDER. This evicts nothing.
+
+        Each is remembered for at least N further IDs. One that identifies an order here continues to do so.
+        """
+        younger = self.younger
+        for cl_ord_id in cl_ord_ids:
+            if cl_ord_id not in self.live and cl_ord_id not in younger.positions:
+                known = self.older.positions.get(cl_ord_id, NO_ORDER)
+                younger.positions[cl_ord_id] = order_position if known == NO_ORDER else known
+                younger.adopted += 1
+                if not len(younger.positions) % PAGE:
+                    younger.close_page()
+
+    def _close_page(self, full: bool) -> None:
+        """Close a page of the younger generation, which becomes the older one when it is full."""
+        self.younger.close_page()
+        if self._evicted.pages:
+            self._evicted.pages.pop()
+        if full:
+            self._evicted = self.older
+            self.older = self.younger
+            self.younger = Generation(self.older.number + 1)
+
+    def position_of(self, cl_ord_id: str) -> int:
+        """Return the position of the order that a remembered ClOrdID refers to, MOVED_ORDER or NO_ORDER."""
+        for generation in (self.younger, self.older):
+            position = generation.positions.get(cl_ord_id)
+            if position is not None:
+                return position
+        return NO_ORDER
+
+    def amend_terminal_order(self, order_position: int, totals: AmendedTotals) -> None:
+        """Override the totals of a terminal order for as long as it is remembered."""
+        for generation in (self.younger, self.older):
+            if order_position in generation.terminal_records:
+                generation.amended[order_position] = totals
+
+    def find_amended_totals(self, order_position: int) -> AmendedTotals | None:
+        """Return the totals of a remembered terminal order if they were amended after it ended."""
+        return self.younger.amended.get(order_position) or self.older.amended.get(order_position)
+
+    def find_terminal_record(self, order_position: int) -> bytes | None:
+        """Return the tape record that made a remembered order terminal, or None."""
+        return self.younger.terminal_records.get(order_position) or self.older.terminal_records.get(order_position)

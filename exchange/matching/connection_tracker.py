@@ -1,0 +1,209 @@
+"""Tracks session connections from sequenced records and decides when to cancel on disconnect.
+
+A session is disconnected by a SessionDisconnected record, or when its gateway times out or restarts. Time is counted in
+base ticks of 100 ms, which clock ticks advance (architecture, rule 1). Timers restart with each epoch: gateways cannot
+send heartbeats while the partition is down, and a recovery must not cancel every session's orders.
+
+Partitions interleave ticks and records differently, so one may cancel for a disconnect that a new logon has voided in
+another. The gateway detects this from `canceled_for` and makes the others follow, so the cancel runs exactly once in
+every partition or in none.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from ordinal.exchange.records.trading.clock import BASE_TICK_MS
+from ordinal.exchange.records.trading.connection_state import (
+    GATEWAY_TIMEOUT_TICKS,
+    DisconnectCompleted,
+    SessionConnected,
+    SessionDisconnected,
+)
+
+MAX_TRACKED_CONNECTIONS = 16
+"""Connection start positions kept per session. Completing the disconnect of an older connection cancels nothing."""
+
+SessionKey = tuple[str, str]
+"""Participant and session."""
+
+
+class Disconnect(NamedTuple):
+    """A cancel on disconnect that is due. It covers the session's orders below position `before` (None for all)."""
+
+    participant: str
+    session: str
+    before: int | None
+    good_till_cancel: bool
+
+
+class ConnectionState(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+    """This partition's view of one session's connection.
+
+    `disconnected_at` is the tick count at the disconnect, or None while connected. `connections` holds (fencing token,
+    start position) for each connection since the last one whose orders were canceled.
+    """
+
+    fencing_token: int = 0
+    gateway: str = ""
+    instance_id: int = 0
+    cancels: bool = False
+    grace_ticks: int = 0
+    good_till_cancel: bool = False
+    disconnected_at: int | None = None
+    connections: list[tuple[int, int]] = msgspec.field(default_factory=list)
+    evicted_token: int = 0
+    canceled_for: int = 0
+    canceled_good_till_cancel: bool = False
+    canceled_at: int = 0
+
+    def on_connected(self, position: int, connected: SessionConnected) -> None:
+        """Record a new connection, which voids a pending cancel on disconnect. Ignore a stale fencing token."""
+        if connected.fencing_token <= max(self.fencing_token, self.canceled_for):
+            return
+        self.connections.append((connected.fencing_token, position))
+        if len(self.connections) > MAX_TRACKED_CONNECTIONS:
+            self.evicted_token, _ = self.connections.pop(0)
+        self.disconnected_at = None
+        self.fencing_token = connected.fencing_token
+        self.gateway, self.instance_id = connected.gateway, connected.instance_id
+        self.cancels, self.grace_ticks = connected.cancels, connected.grace_ticks
+        self.good_till_cancel = connected.good_till_cancel
+
+    def on_disconnected(self, record: SessionDisconnected, ticks: int) -> None:
+        """Record the end of the current connection. Ignore any other fencing token."""
+        if record.fencing_token != self.fencing_token:
+            return
+        if not record.cancels:
+            self.cancels = False
+        elif self.disconnected_at is None:
+            self.disconnected_at = ticks
+
+    def mark_canceled(self, fencing_token: int, good_till_cancel: bool) -> int | None:
+        """Mark connections up to `fencing_token` as canceled. Return the position to cancel below, or None for all."""
+        before = None
+        if fencing_token < self.evicted_token:
+            before = 0
+        elif fencing_token < self.fencing_token:
+            before = next(position for token, position in self.connections if token > fencing_token)
+        else:
+            self.cancels = False
+        self.canceled_for, self.canceled_good_till_cancel = fencing_token, good_till_cancel
+        self.connections = [(token, position) for token, position in self.connections if token > fencing_token]
+        return before
+
+
+class GatewayState(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+    """A gateway's current instance, the tick count at its last heartbeat, and the instance before it.
+
+    Instances are named by the gateway's clock, which may have been set back, so their order means nothing.
+    """
+
+    instance_id: int
+    last_heartbeat: int
+    previous_id: int | None = None
+
+
+class ConnectionTracker(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+    """The connection state of all sessions and gateways of one partition. Snapshots store it by field name."""
+
+    ticks: int = 0
+    ticks_before_epoch: int = 0
+    gateways: dict[str, GatewayState] = msgspec.field(default_factory=dict)
+    sessions: dict[SessionKey, ConnectionState] = msgspec.field(default_factory=dict)
+    tick_interval_ms: int = BASE_TICK_MS
+    lost_at: int = 0
+    """The time at which an accepted loss last canceled the orders of all sessions, or 0."""
+
+    def state_of(self, participant: str, session: str) -> ConnectionState:
+        """Return a session's connection state, creating it if necessary."""
+        connection = self.sessions.get((participant, session))
+        if connection is None:
+            connection = self.sessions[participant, session] = ConnectionState()
+        return connection
+
+    def canceled_at(self, participant: str, session: str) -> int:
+        """Return when a disconnect or an accepted loss last canceled the session's orders, or 0 if none has."""
+        connection = self.sessions.get((participant, session))
+        return self.lost_at if connection is None else max(self.lost_at, connection.canceled_at)
+
+    def set_back(self, now: int) -> None:
+        """Date no cancel later than `now`, to which venue time was set back, or every resent order would be stale."""
+        self.lost_at = min(self.lost_at, now)
+        for connection in self.sessions.values():
+            connection.canceled_at = min(connection.canceled_at, now)
+
+    def on_epoch_began(self) -> None:
+        """Restart all grace periods and gateway timeouts."""
+        self.ticks_before_epoch = self.ticks
+
+    def on_gateway_alive(self, name: str, instance_id: int) -> None:
+        """Record a gateway heartbeat. Sessions on an earlier instance of the gateway become disconnected."""
+        gateway = self.gateways.get(name)
+        if gateway is None:
+            gateway = self.gateways[name] = GatewayState(instance_id, self.ticks)
+        elif instance_id != gateway.previous_id:
+            gateway.last_heartbeat = self.ticks
+            if instance_id != gateway.instance_id:
+                gateway.previous_id, gateway.instance_id = gateway.instance_id, instance_id
+                for connection in self.sessions.values():
+                    self._disconnect_if_gateway_restarted(connection)
+
+    def on_connected(self, position: int, participant: str, session: str, connected: SessionConnected) -> None:
+        """Record a session's logon, which also counts as a heartbeat of its gateway."""
+        self.on_gateway_alive(connected.gateway, connected.instance_id)
+        connection = self.state_of(participant, session)
+        connection.on_connected(position, connected)
+        self._disconnect_if_gateway_restarted(connection)
+
+    def _disconnect_if_gateway_restarted(self, connection: ConnectionState) -> None:
+        gateway = self.gateways.get(connection.gateway)
+        if gateway is not None and connection.instance_id != gateway.instance_id and connection.disconnected_at is None:
+            connection.disconnected_at = self.ticks
+
+    def on_disconnected(self, participant: str, session: str, record: SessionDisconnected) -> None:
+        """Record a session's disconnect."""
+        connection = self.state_of(participant, session)
+        connection.on_disconnected(record, self.ticks)
+
+    def complete(
+        self, participant: str, session: str, completed: DisconnectCompleted, requested_at: int
+    ) -> Disconnect | None:
+        """Apply a cancel on disconnect that is due, as of `requested_at`. Return None if it already ran here."""
+        connection = self.state_of(participant, session)
+        if completed.fencing_token <= connection.canceled_for:
+            return None
+        before = connection.mark_canceled(completed.fencing_token, completed.good_till_cancel)
+        connection.canceled_at = requested_at
+        return Disconnect(participant, session, before, completed.good_till_cancel)
+
+    def tick(self, now: int) -> Sequence[Disconnect]:
+        """Advance by one clock tick, sequenced at `now`.
+
+        Returns the disconnects whose grace period has expired, in the order in which the sessions were first seen.
+        """
+        self.ticks += self.tick_interval_ms // BASE_TICK_MS
+        timed_out = {
+            name: deadline for name, gateway in self.gateways.items() if (deadline := self._timed_out_at(gateway))
+        }
+        due = []
+        for (participant, session), connection in self.sessions.items():
+            if not connection.cancels:
+                continue
+            disconnected_at = (
+                timed_out.get(connection.gateway) if connection.disconnected_at is None else connection.disconnected_at
+            )
+            if (
+                disconnected_at is not None
+                and self.ticks - max(disconnected_at, self.ticks_before_epoch) > connection.grace_ticks
+            ):
+                before = connection.mark_canceled(connection.fencing_token, connection.good_till_cancel)
+                connection.canceled_at = now
+                due.append(Disconnect(participant, session, before, connection.good_till_cancel))
+        return due
+
+    def _timed_out_at(self, gateway: GatewayState) -> int | None:
+        """Return the tick count at which a gateway timed out, or None. A new heartbeat clears the timeout."""
+        deadline = max(gateway.last_heartbeat, self.ticks_before_epoch) + GATEWAY_TIMEOUT_TICKS
+        return deadline if self.ticks > deadline else None

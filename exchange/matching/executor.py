@@ -1,0 +1,467 @@
+"""The life cycle of a valid order: matching, resting, replacement, cancellation and expiry.
+
+Orders match in price-time priority and trade at the resting order's price. The full rules are in docs/members/rules.md.
+"""
+
+from collections.abc import Sequence
+
+from msgspec import structs
+from msgspec.structs import force_setattr
+
+from ordinal.exchange.matching.acceptance import IMMEDIATE
+from ordinal.exchange.matching.book.instrument import Instrument
+from ordinal.exchange.matching.book.order_book import BookSide, MakerFill, Order
+from ordinal.exchange.matching.book.waiting_orders import OrderQueue
+from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.order_rules import (
+    AT_THE_CLOSE,
+    FILL_OR_KILL,
+    GOOD_TILL_CANCEL,
+    IMMEDIATE_OR_CANCEL,
+    LIMIT,
+    MARKET,
+    OVERNIGHT,
+    STOP,
+    STOP_TYPES,
+    validate_market_state,
+)
+from ordinal.exchange.matching.price_protection import find_price_bound
+from ordinal.exchange.matching.quotas import REFILL_RECORDS, VISITS_PER_RECORD, Work
+from ordinal.exchange.matching.self_trade import (
+    FILL_OR_KILL_ORDERS,
+    find_mode,
+    has_same_owner,
+    list_own_orders,
+    search_minimum,
+)
+from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.matching.volatility import (
+    is_barred,
+    may_start_auction,
+    note_replace,
+    restrict_to_band,
+    start_auction,
+)
+from ordinal.exchange.records.codec import MAX_INT
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, SelfTradeMode
+from ordinal.exchange.records.trading.trade_tape import AuctionTrade, Requester, TradingPhase
+
+MAX_STOPS_PER_RECORD = 1_000
+"""The maximum number of triggered stops that one input record executes. The rest stay queued."""
+
+SCANNING_STOP_WEIGHT = 20
+"""The number of stops that one counts as if its self-trade prevention may visit every resting order."""
+
+SHORT_SEARCH = VISITS_PER_RECORD
+"""The orders or price levels that a search may visit while its participant's quota for searches is used up."""
+
+MAX_REFILLS = 100
+"""The number of iceberg refills in one input record after which orders trade with hidden quantity directly."""
+
+_CONTINUOUS = TradingPhase.CONTINUOUS
+
+
+class Executor:
+    """Makes every change to an order, and keeps the book, ClOrdIDs, budgets and the tape consistent."""
+
+    def __init__(self, market: Market, tape: TapeWriter) -> None:
+        self._market = market
+        self._tape = tape
+        self._cause = -1
+        self._stops = self._refills = 0
+        """The stops and refills that the input record at position `_cause` has caused."""
+
+    def execute(self, order: Order) -> None:
+        """Match an order, then rest or cancel its remainder. An order that cannot trade yet only rests.
+
+        The order is new, triggered, or was replaced and lost time priority. It is neither in the book nor registered as
+        live. The caller must call `run_stops` afterwards.
+        """
+        attributes = order.attributes
+        instrument = self._market.instruments[attributes.symbol]
+        limit, time_in_force = attributes.price, attributes.time_in_force
+        if attributes.order_type != LIMIT:
+            is_triggered = attributes.order_type == MARKET and attributes.options and attributes.options.stop_price
+            if limit is None and not is_triggered:  # a triggered stop keeps the bound at which it reserved credit
+                order.price = find_price_bound(attributes, instrument, order.participant in self._market.budgets) or 0
+            limit = order.price or None
+            if attributes.order_type in STOP_TYPES:
+                self.rest(instrument, order)
+                return
+        if instrument.phase is not _CONTINUOUS or time_in_force == AT_THE_CLOSE:
+            if _can_join_auction(attributes):
+                self.rest(instrument, order)
+            else:  # a triggered stop, because such an order is otherwise rejected
+                self._cancel_remainder(order, _find_shortfall_reason(attributes))
+            return
+        _, opposite = instrument.sides[attributes.side]
+        band_limit, has_canceled = limit, False
+        if instrument.volatility_auction_s:
+            has_canceled = self._cancel_through_band(instrument, order, opposite, limit)
+            band_limit = restrict_to_band(instrument, opposite, limit)
+        options, traded = attributes.options, 0
+        minimum = order.leaves if time_in_force == FILL_OR_KILL else 0 if options is None else options.min_qty
+        if minimum and self._cancel_unless_fillable(order, opposite, band_limit, min(minimum, order.leaves)):
+            return
+        if options is None and not opposite.icebergs:
+            if fills := opposite.match(band_limit, order.leaves):
+                self._apply_fills(instrument, order, fills)
+        else:
+            cum_qty = order.cum_qty
+            if not self._match_singly(instrument, order, opposite, limit):
+                return
+            traded = order.cum_qty - cum_qty
+        if not order.leaves:
+            return
+        interrupts = instrument.volatility_auction_s and _can_join_auction(attributes)
+        if interrupts and not self._interrupt_if_crossing(instrument, order, opposite, limit):
+            return
+        if attributes.order_type == MARKET and instrument.phase is _CONTINUOUS:
+            self._cancel_remainder(order, CancelReason.MARKET_REMAINDER)
+        elif time_in_force == IMMEDIATE_OR_CANCEL:
+            self._cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
+        else:
+            self.rest(instrument, order, traded)
+            if has_canceled and instrument.phase is _CONTINUOUS and _is_plain(order.attributes):
+                self._tape.write_displayed(order)  # it crossed the book on arrival, so readers cannot infer this
+
+    def execute_plain(self, instrument: Instrument, order: Order) -> None:
+        """Execute a new Day or GTC limit order without options in continuous trading. This is `execute`, but faster."""
+        attributes, market = order.attributes, self._market
+        own, opposite = instrument.sides[attributes.side]
+        if opposite.icebergs or instrument.volatility_auction_s or market.budgets:
+            self.execute(order)
+            return
+        if fills := opposite.match(order.price, order.leaves):
+            self._apply_fills(instrument, order, fills)
+            if not order.leaves:
+                return
+        force_setattr(attributes, "symbol", instrument.symbol)  # see `rest`
+        market.participants[order.participant].add_live(order)
+        own.add(order)
+
+    def rest(self, instrument: Instrument, order: Order, traded: int = 0) -> None:
+        """Register an order as live, reserve its credit and `place` it."""
+        market, attributes = self._market, order.attributes
+        # Share the instrument's equal string. The decoded one would cost 64 bytes per resting order.
+        force_setattr(attributes, "symbol", instrument.symbol)
+        market.participants[order.participant].add_live(order)
+        if market.budgets:
+            market.reserve(order, 0, order.leaves)
+        if (
+            attributes.options is None
+            and attributes.order_type == LIMIT
+            and attributes.time_in_force <= GOOD_TILL_CANCEL
+            and instrument.phase is _CONTINUOUS
+        ):
+            instrument.sides[attributes.side][0].add(order)
+        else:
+            market.track_expiry(order)
+            self.place(instrument, order, traded)
+
+    def place(self, instrument: Instrument, order: Order, traded: int = 0) -> None:
+        """Add a live order that is in no queue to the back of the one that its attributes and the phase select.
+
+        `traded` is the lots that it has just traded on entry, which count against an iceberg's peak.
+        """
+        attributes = order.attributes
+        if attributes.order_type in STOP_TYPES:
+            instrument.waiting.add_stop(order)
+            instrument.has_stops = True
+        elif attributes.time_in_force == AT_THE_CLOSE and instrument.phase is not TradingPhase.CLOSING_AUCTION:
+            instrument.waiting.at_the_close.append(order)
+        elif not order.price:
+            instrument.waiting.add_market_order(order)
+        else:
+            if attributes.order_type == MARKET:  # it joins an auction with its price bound as its limit
+                instrument.has_auction_orders = True
+            side, _ = instrument.sides[attributes.side]
+            side.add(order)
+            if max_floor := order.max_floor:
+                side.show(order, max_floor - traded % max_floor)
+            if instrument.phase is not _CONTINUOUS or not _is_plain(order.attributes):
+                self._tape.write_displayed(order)
+
+    def trade_in_auction(self, instrument: Instrument, buy: Order, sell: Order, price: int, lots: int) -> None:
+        """Trade `lots` between two live orders, and move a completely filled one to the history."""
+        market = self._market
+        fill = buy.level.side.fill(buy, price, lots)
+        sell.level.side.fill(sell, price, lots)
+        trade = self._tape.write_trade(fill, sell, instrument.units, AuctionTrade)
+        for order in (buy, sell):
+            if market.budgets:
+                market.reserve(order, order.leaves + lots, order.leaves)
+                market.spend(order, price, lots)
+            if not order.leaves:
+                market.participants[order.participant].retire(order, trade, market.remembered_orders)
+
+    def show_full_peak(self, order: Order) -> None:
+        """Refill an iceberg in the book without moving it."""
+        order.peak = order.max_floor
+        self._tape.write_displayed(order)
+
+    def run_stops(self, instrument: Instrument) -> None:
+        """Execute the triggered stops in order, including those that they trigger. In an auction, they join it."""
+        if instrument.phase is not _CONTINUOUS and instrument.auction is None:
+            return
+        self._reset_counts()
+        triggered = instrument.waiting.triggered
+        while self._stops < MAX_STOPS_PER_RECORD and (order := triggered.first()) is not None:
+            self._stops += SCANNING_STOP_WEIGHT if _scans_orders(order, instrument) else 1
+            triggered.remove(order)
+            self._market.reserve(order, order.leaves, 0)
+            self._market.participants[order.participant].remove_live(order)
+            order_type = MARKET if order.attributes.order_type == STOP else LIMIT
+            order.attributes = structs.replace(order.attributes, order_type=order_type)
+            self._tape.write_triggered(order)
+            if instrument.auction is not None or validate_market_state(order.attributes.price, instrument) is None:
+                self.execute(order)
+            else:
+                self._cancel_remainder(order, CancelReason.STOP_OUTSIDE_BAND)
+        instrument.has_stops = instrument.waiting.has_stops()
+
+    def replace(self, order: Order, attributes: OrderAttributes, requester: Requester) -> None:
+        """Give a live order new attributes and the requester's ClOrdID. The quantity must cover its fills."""
+        ids, side = self._market.participants[order.participant], order.level.side
+        orig_cl_ord_id, keeps_priority = order.cl_ord_id, order.keeps_priority(attributes)
+        leaves = attributes.quantity - order.cum_qty
+        displayed = order.displayed if attributes.options is not None and not isinstance(side, OrderQueue) else 0
+        note_replace(self._market.instruments[attributes.symbol], order)
+        ids.retire(order, None, self._market.remembered_orders)
+        if self._market.budgets:
+            self._market.reserve(order, order.leaves, leaves if keeps_priority else 0)
+        if keeps_priority and leaves:
+            side.reduce(order, order.leaves - leaves)
+        else:
+            side.remove(order)
+            order.price, order.leaves = attributes.price or 0, leaves
+        order.cl_ord_id, order.attributes = requester.cl_ord_id, attributes
+        report = self._tape.write_replaced(order, requester, orig_cl_ord_id, keeps_priority)
+        if not leaves:
+            self._remember(order, report)
+        elif keeps_priority:
+            ids.add_live(order)
+            if attributes.options is not None:
+                self._market.track_expiry(order)
+            if displayed and order.max_floor:
+                side.show(order, min(displayed, order.max_floor))
+            self._redisplay(order)
+        else:
+            self.execute(order)
+
+    def cancel(self, order: Order, reason: CancelReason, requester: Requester | None = None) -> None:
+        """Cancel a live order. `requester` is None for an unsolicited cancel."""
+        self._remove(order, self._tape.write_canceled(order, reason, requester))
+
+    def expire_good_till_date(self, now: int) -> None:
+        """Expire the GTD orders that are due."""
+        for order in self._market.pop_expired_orders(now):
+            self._remove(order, self._tape.write_expired(order))
+
+    def end_day(self) -> None:
+        """Expire the orders that end with the day, then restate the orders that carry over."""
+        past_dates = self._market.pop_past_dates(self._tape.now)
+        for order in list(self._market.live_orders()):
+            if order.attributes.time_in_force not in OVERNIGHT or order.position in past_dates:
+                self._remove(order, self._tape.write_expired(order))
+        for order in self._market.live_orders():
+            self._tape.write_restated(order)
+
+    def _reset_counts(self) -> None:
+        """Start the counts of stops and refills again if this is a new input record."""
+        if self._cause != self._tape.cause:
+            self._cause, self._stops, self._refills = self._tape.cause, 0, 0
+
+    def _cancel_through_band(self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None) -> bool:
+        """Cancel the orders through the band that `taker` reaches without an auction. Return whether there were any.
+
+        They cannot trade, and would otherwise block the orders behind them.
+        """
+        market, now, attributes = self._market, self._tape.now, taker.attributes
+        is_post_only = attributes.options is not None and attributes.options.post_only
+        has_canceled = False
+        while (maker := opposite.first()) is not None and instrument.is_through_band(maker):
+            if not opposite.is_within(maker.price, limit):
+                break
+            if not is_post_only:
+                if find_mode(taker) is not None and has_same_owner(taker, maker):
+                    break  # self-trade prevention comes first
+                can_start = _can_join_auction(attributes) and may_start_auction(market, instrument, taker, now)
+                if can_start and not is_barred(market, instrument, maker, now):
+                    break
+            self.cancel(maker, CancelReason.THROUGH_BAND)
+            has_canceled = True
+        return has_canceled
+
+    def _cancel_unless_fillable(self, taker: Order, opposite: BookSide, limit: int | None, lots: int) -> bool:
+        """Cancel an order that cannot trade `lots` at once. Return whether it was canceled."""
+        max_visits = self._find_search_limit(taker)
+        can_fill, visits = search_minimum(taker, opposite, limit, lots, max_visits)
+        if can_fill:  # it has visited only orders that now end, and those have paid for that
+            return False
+        self._charge_search(taker, visits)
+        was_cut_short = visits == max_visits == SHORT_SEARCH
+        self._cancel_remainder(
+            taker, CancelReason.THROTTLED if was_cut_short else _find_shortfall_reason(taker.attributes)
+        )
+        return True
+
+    def _find_search_limit(self, taker: Order) -> int:
+        is_used_up = self._market.quotas.is_used_up(taker.participant, Work.SEARCHES, self._tape.now)
+        return SHORT_SEARCH if is_used_up else FILL_OR_KILL_ORDERS
+
+    def _charge_search(self, taker: Order, visits: int) -> None:
+        if visits > SHORT_SEARCH:
+            self._market.quotas.charge(taker.participant, Work.SEARCHES, visits // VISITS_PER_RECORD, self._tape.now)
+
+    def _admit_refill(self, maker: Order) -> bool:
+        """Charge for a refill of an iceberg and return True, or return False if it must trade its hidden quantity."""
+        if self._refills >= MAX_REFILLS:
+            return False
+        return self._market.quotas.admit(maker.participant, Work.REFILLS, REFILL_RECORDS, self._tape.now) is None
+
+    def _match_singly(self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None) -> bool:
+        """Match one resting order at a time, with refills and self-trade prevention. Return False if it cancels."""
+        self._reset_counts()
+        mode = find_mode(taker)
+        lowest, highest = 1, MAX_INT
+        if instrument.volatility_auction_s:  # the band as it is now, because each trade moves it
+            lowest, highest = instrument.lowest_price, instrument.highest_price
+        while taker.leaves and (maker := opposite.first()) is not None and opposite.is_within(maker.price, limit):
+            if mode is not None and has_same_owner(taker, maker):
+                if not self._prevent_self_trade(taker, maker, mode):
+                    return False
+                continue
+            if not lowest <= maker.price <= highest:
+                break
+            displayed = maker.displayed
+            lots = min(taker.leaves, maker.leaves)
+            if displayed < lots and self._admit_refill(maker):
+                lots = displayed
+            self._apply_fills(instrument, taker, (opposite.fill(maker, maker.price, lots),))
+            if maker.leaves and maker.max_floor:
+                maker.peak = displayed - lots
+                if maker.peak <= 0:
+                    self._refills += 1
+                    opposite.remove(maker)
+                    self.place(instrument, maker)
+        return True
+
+    def _interrupt_if_crossing(
+        self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None
+    ) -> bool:
+        """Start a volatility auction if only the band has stopped the order. Return False if it is canceled instead."""
+        maker = opposite.first()
+        if maker is None or not opposite.is_within(maker.price, limit):
+            return True
+        if not may_start_auction(self._market, instrument, taker, self._tape.now):
+            self._cancel_remainder(taker, CancelReason.AUCTION_NOT_STARTED)
+            return False
+        if (mode := find_mode(taker)) is not None:  # now, because the uncross prevents no self-trade
+            max_visits = self._find_search_limit(taker)
+            own_orders, visits = list_own_orders(taker, opposite, limit, max_visits)
+            self._charge_search(taker, visits)
+            if visits == max_visits == SHORT_SEARCH:
+                self._cancel_remainder(taker, CancelReason.THROTTLED)
+                return False
+            for own, ahead in own_orders:
+                if ahead < taker.leaves and not self._prevent_self_trade(taker, own, mode):
+                    return False
+        start_auction(self._market, instrument, taker, maker, self._tape)
+        return True
+
+    def _prevent_self_trade(self, taker: Order, maker: Order, mode: SelfTradeMode) -> bool:
+        """Cancel or decrement the orders, the resting one first. Return whether the incoming order remains."""
+        lots = min(taker.leaves, maker.leaves)
+        if mode is SelfTradeMode.DECREMENT and lots < maker.leaves:
+            self._market.reserve(maker, maker.leaves, maker.leaves - lots)
+            maker.level.side.reduce(maker, lots)
+            self._report_decrement(maker, lots)
+            self._redisplay(maker)
+        elif mode is not SelfTradeMode.CANCEL_NEWEST:
+            self.cancel(maker, CancelReason.SELF_TRADE)
+        if mode is SelfTradeMode.DECREMENT and lots < taker.leaves:
+            taker.leaves -= lots
+            self._report_decrement(taker, lots)
+        elif mode is not SelfTradeMode.CANCEL_OLDEST:
+            self._cancel_remainder(taker, CancelReason.SELF_TRADE)
+            return False
+        return True
+
+    def _report_decrement(self, order: Order, lots: int) -> None:
+        order.attributes = structs.replace(order.attributes, quantity=order.attributes.quantity - lots)
+        self._tape.write_reduced(order)
+
+    def _redisplay(self, order: Order) -> None:
+        """Write the displayed quantity of an order that changed in place, unless readers can infer it."""
+        if not _is_plain(order.attributes) and not isinstance(order.level.side, OrderQueue):
+            self._tape.write_displayed(order)
+
+    def _apply_fills(self, instrument: Instrument, taker: Order, fills: Sequence[MakerFill]) -> None:
+        """Write a Trade for each of one or more fills, and move the completely filled orders to the history."""
+        market = self._market
+        price = 0
+        for fill in fills:
+            maker, price, lots, maker_leaves, _ = fill
+            taker.leaves -= lots
+            taker.notional += price * lots
+            trade = self._tape.write_trade(fill, taker, instrument.units)
+            if market.budgets:
+                market.reserve(maker, maker_leaves + lots, maker_leaves)
+                market.spend(maker, price, lots)
+                market.spend(taker, price, lots)
+            if not maker_leaves:
+                market.participants[maker.participant].retire(maker, trade, market.remembered_orders)
+            if not taker.leaves:
+                self._remember(taker, trade)
+            if instrument.has_stops:
+                instrument.waiting.trigger(price)
+        instrument.last_trade_price = price
+        if instrument.price_band is not None:
+            instrument.move_band(price)
+
+    def _cancel_remainder(self, order: Order, reason: CancelReason) -> None:
+        self._remember(order, self._tape.write_canceled(order, reason))
+
+    def _remove(self, order: Order, terminal_record: bytes) -> None:
+        """Move a resting order from the book to the history."""
+        order.level.side.remove(order)
+        if self._market.budgets:
+            self._market.reserve(order, order.leaves, 0)
+        self._market.participants[order.participant].retire(order, terminal_record, self._market.remembered_orders)
+
+    def _remember(self, order: Order, terminal_record: bytes) -> None:
+        """Add an order that is not resting to the history."""
+        ids = self._market.participants[order.participant]
+        ids.remember(order.cl_ord_id, order.position, terminal_record, self._market.remembered_orders)
+
+
+def _scans_orders(order: Order, instrument: Instrument) -> bool:
+    """Return whether self-trade prevention may check ahead, for a minimum quantity or for a volatility auction."""
+    options = order.attributes.options
+    has_minimum = order.attributes.time_in_force == FILL_OR_KILL or (options is not None and options.min_qty > 0)
+    may_interrupt = instrument.volatility_auction_s is not None and instrument.phase is _CONTINUOUS
+    return (has_minimum or may_interrupt) and find_mode(order) is not None
+
+
+def _can_join_auction(attributes: OrderAttributes) -> bool:
+    return attributes.time_in_force not in IMMEDIATE and not (attributes.options and attributes.options.min_qty)
+
+
+def _find_shortfall_reason(attributes: OrderAttributes) -> CancelReason:
+    """Return the reason for canceling an IOC, FOK or MinQty order that cannot trade."""
+    if attributes.time_in_force == FILL_OR_KILL:
+        return CancelReason.FILL_OR_KILL
+    has_minimum = attributes.options is not None and attributes.options.min_qty > 0
+    return CancelReason.MIN_QTY_NOT_MET if has_minimum else CancelReason.IMMEDIATE_REMAINDER
+
+
+def _is_plain(attributes: OrderAttributes) -> bool:
+    """Return whether readers of the tape can infer from an order's reports what it displays (decision 87)."""
+    options = attributes.options
+    return (
+        attributes.order_type == LIMIT
+        and attributes.time_in_force <= GOOD_TILL_CANCEL
+        and (options is None or options == OrderOptions(options.min_qty))
+    )

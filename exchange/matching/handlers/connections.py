@@ -1,0 +1,63 @@
+"""Handles connection state records, and cancels the orders of disconnected sessions."""
+
+from collections.abc import Sequence
+
+from ordinal.exchange.matching.connection_tracker import Disconnect
+from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.market import Market, OrderSource
+from ordinal.exchange.matching.order_rules import OVERNIGHT
+from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
+
+
+class ConnectionStateHandler:
+    """Carries out the decisions of the ConnectionTracker, and reports each session's resulting state."""
+
+    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
+        self._market = market
+        self._tape = tape
+        self._executor = executor
+
+    def on_record(
+        self, source: OrderSource, record: SessionConnected | SessionDisconnected | DisconnectCompleted, event_time: int
+    ) -> None:
+        """Apply a connection state record that a gateway wrote at `event_time`."""
+        tracker, participant, session = self._market.connections, source.participant, source.session
+        match record:
+            case SessionConnected():
+                tracker.on_connected(self._tape.cause, participant, session, record)
+            case SessionDisconnected():
+                tracker.on_disconnected(participant, session, record)
+            case DisconnectCompleted():
+                # Use the gateway's time: requests that the member sent while this partition was down are not stale.
+                if disconnect := tracker.complete(participant, session, record, min(event_time, self._tape.now)):
+                    self._cancel_orders([disconnect])
+        self._report(participant, session)
+
+    def on_tick(self, now: int) -> None:
+        """Cancel the orders of the sessions whose grace period ends with this clock tick."""
+        if disconnects := self._market.connections.tick(now):
+            self._cancel_orders(disconnects)
+            for disconnect in disconnects:
+                self._report(disconnect.participant, disconnect.session)
+
+    def _cancel_orders(self, disconnects: Sequence[Disconnect]) -> None:
+        # Scan each participant's orders once, however many of its sessions a failed gateway disconnected.
+        by_participant: dict[str, dict[str, Disconnect]] = {}
+        for disconnect in disconnects:
+            by_participant.setdefault(disconnect.participant, {})[disconnect.session] = disconnect
+        orders = self._market.sort_for_reporting(
+            order
+            for participant, sessions in by_participant.items()
+            if participant in self._market.participants
+            for order in self._market.participants[participant].live_positions.values()
+            if (due := sessions.get(order.session)) is not None
+            and (due.before is None or order.position < due.before)
+            and (due.good_till_cancel or order.attributes.time_in_force not in OVERNIGHT)
+        )
+        for order in orders:
+            self._executor.cancel(order, CancelReason.CANCEL_ON_DISCONNECT)
+
+    def _report(self, participant: str, session: str) -> None:
+        self._tape.write_connection_state(participant, session, self._market.connections.state_of(participant, session))

@@ -1,0 +1,321 @@
+"""Handles new orders, cancels and replaces.
+
+Checks follow the declaration order of `RejectReason`: if several fail, the first is reported (architecture, rule 10).
+"""
+
+from msgspec import structs
+
+from ordinal.exchange.matching.book.instrument import Instrument
+from ordinal.exchange.matching.book.order_book import Order
+from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.handlers.credit import CreditHandler
+from ordinal.exchange.matching.market import MILLISECOND, Market, OrderSource
+from ordinal.exchange.matching.order_lookup import ResolvedOrder, resolve_order
+from ordinal.exchange.matching.order_rules import (
+    DAY,
+    FILL_OR_KILL,
+    GOOD_TILL_CANCEL,
+    IMMEDIATE_OR_CANCEL,
+    LIMIT,
+    LIMIT_TYPES,
+    MARKET,
+    MARKET_TO_LIMIT,
+    STOP,
+    STOP_TYPES,
+    validate_listing,
+    validate_market_state,
+    validate_order_attributes,
+    validate_replace_attributes,
+)
+from ordinal.exchange.matching.order_terms import (
+    NO_OPTIONS,
+    drop_repeats,
+    merge_options,
+    validate_entry,
+    validate_terms,
+)
+from ordinal.exchange.matching.participant_limits import check_min_notional, check_notional, check_open_orders
+from ordinal.exchange.matching.quotas import ORDER_RECORDS, Work
+from ordinal.exchange.matching.rejects import Reject, build_reject
+from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.order_entry import (
+    CancelOrder,
+    ChangeRequest,
+    InvalidCancel,
+    InvalidOrder,
+    InvalidRequest,
+    NewOrder,
+    OrderAttributes,
+    OrderOptions,
+    ReplaceOrder,
+)
+from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, RejectReason
+from ordinal.exchange.records.trading.trade_tape import Requester, TradingPhase
+
+_ORDERS = Work.ORDERS
+_CONTINUOUS = TradingPhase.CONTINUOUS
+_PLAIN_TIMES_IN_FORCE = frozenset({DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL})
+"""A limit order with one of these and no options skips the checks of ordinal.exchange.matching.order_terms."""
+
+
+class OrderHandler:
+    """Validates the requests that enter or change one order.
+
+    `delay` is the time in nanoseconds from the gateway's receipt of a request to its sequencing. `stale` is whether it
+    is a resent request that is too old to execute.
+    """
+
+    def __init__(self, market: Market, tape: TapeWriter, executor: Executor, credit: CreditHandler) -> None:
+        self._market = market
+        self._tape = tape
+        self._executor = executor
+        self._credit = credit
+
+    def on_new_order(self, source: OrderSource, request: NewOrder, delay: int, stale: bool = False) -> None:
+        """Accept and execute a new order, or reject it."""
+        attributes = request.attributes
+        instrument = self._market.instruments.get(attributes.symbol)
+        if attributes.order_type not in LIMIT_TYPES:
+            price = None
+            if attributes.order_type == MARKET_TO_LIMIT and instrument is not None:
+                price = instrument.sides[attributes.side][1].best()
+            attributes = structs.replace(attributes, price=price)
+        reject = self._validate_request(source, request.cl_ord_id, delay, stale)
+        reject = reject or self._validate_order(source, request, attributes, instrument)
+        if reject is not None:
+            self._reject_order(source, request, reject)
+            return
+        assert instrument is not None
+        order = Order(
+            source.participant, source.session, request.route, self._tape.cause, request.cl_ord_id, attributes
+        )
+        self._tape.write_accepted(order, instrument.units, request)
+        if (
+            attributes.options is None
+            and attributes.order_type == LIMIT
+            and attributes.time_in_force <= GOOD_TILL_CANCEL
+            and instrument.phase is _CONTINUOUS
+        ):
+            self._executor.execute_plain(instrument, order)
+        else:
+            self._executor.execute(order)
+        if instrument.has_stops:
+            self._executor.run_stops(instrument)
+
+    def on_cancel(self, source: OrderSource, request: CancelOrder) -> None:
+        """Cancel an order, or reject the request. A cancel is never late or stale."""
+        target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
+        reject = self._validate_request(source, request.cl_ord_id, is_cancel=True) or _validate_target(request, target)
+        if reject is not None:
+            self._reject_change(source, request, target, reject)
+            return
+        assert source.ids is not None and target is not None
+        order = target.order
+        source.ids.remember(request.cl_ord_id, order.position, None, self._market.remembered_orders)
+        self._executor.cancel(order, CancelReason.REQUESTED, _accept_change(source, request, order))
+
+    def on_replace(self, source: OrderSource, request: ReplaceOrder, delay: int, stale: bool = False) -> None:
+        """Replace an order, or reject the request."""
+        target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
+        if target is not None:
+            request = drop_repeats(request, target.order.attributes)
+        reject = (
+            self._validate_request(source, request.cl_ord_id, delay, stale)
+            or self._validate_replace(request, target)
+            or _validate_target(request, target, request.account)
+        )
+        if reject is not None:
+            self._reject_change(source, request, target, reject)
+            return
+        assert target is not None
+        order, instrument = target.order, self._market.instruments[request.symbol]
+        attributes = _merge_attributes(order, request)
+        reject = self._validate_change(order, attributes, request, instrument)
+        if reject is None:
+            self._executor.replace(order, attributes, _accept_change(source, request, order))
+            if instrument.has_stops:
+                self._executor.run_stops(instrument)
+        else:
+            self._reject_change(source, request, target, reject)
+
+    def on_invalid(self, source: OrderSource, request: InvalidOrder | InvalidRequest, stale: bool = False) -> None:
+        """Reject a request with the gateway's reason, unless a reason of higher precedence applies."""
+        reject = Reject(request.reject_reason, request.detail)
+        if reject.reason not in ADMISSION_REJECTS:
+            instrument = self._market.instruments.get(request.symbol)
+            if instrument is not None and instrument.phase is TradingPhase.DELISTED and reject.reason in UNIT_REJECTS:
+                reject = Reject(RejectReason.INSTRUMENT_DELISTED)
+            is_cancel = isinstance(request, InvalidCancel)
+            reject = self._validate_request(source, request.cl_ord_id, stale=stale, is_cancel=is_cancel) or reject
+        if isinstance(request, InvalidOrder):
+            self._reject_order(source, request, reject)
+        else:
+            target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
+            self._reject_change(source, request, target, reject)
+
+    def _validate_request(
+        self, source: OrderSource, cl_ord_id: str, delay: int = 0, stale: bool = False, is_cancel: bool = False
+    ) -> Reject | None:
+        if source.ids is None:
+            return Reject(RejectReason.UNKNOWN_PARTICIPANT)
+        if source.ids.is_used(cl_ord_id):
+            return Reject(RejectReason.DUPLICATE_CL_ORD_ID)
+        quotas = self._market.quotas
+        if not is_cancel and (reject := quotas.admit(source.participant, _ORDERS, ORDER_RECORDS, self._tape.now)):
+            return reject
+        limit = self._market.stall_timeout_ns
+        if delay > limit:
+            return Reject(RejectReason.LATE_ORDER, f"delay {delay // MILLISECOND} ms, limit {limit // MILLISECOND} ms")
+        if delay < -MAX_CLOCK_STEP_NS:
+            return Reject(RejectReason.CLOCK_NOT_ACCEPTED)
+        if stale:
+            return Reject(RejectReason.STALE_ORDER)
+        if self._market.kill_switches and not is_cancel and (switch := self._market.find_kill_switch(source)):
+            return Reject(RejectReason.KILL_SWITCH, switch.target)
+        return None
+
+    def _validate_order(
+        self, source: OrderSource, request: NewOrder, attributes: OrderAttributes, instrument: Instrument | None
+    ) -> Reject | None:
+        if instrument is None:
+            return Reject(RejectReason.UNKNOWN_SYMBOL)
+        is_ordinary = type(request) is NewOrder and not instrument.is_revised  # avoids a call for most orders
+        if not is_ordinary and (reason := validate_listing(request, instrument)):
+            return build_reject(reason, instrument, None, None)
+        account, quantity, price = attributes.account, attributes.quantity, attributes.price
+        reason = validate_order_attributes(attributes.order_type, attributes.time_in_force, price, quantity, instrument)
+        is_plain = (
+            attributes.options is None
+            and attributes.order_type == LIMIT
+            and attributes.time_in_force in _PLAIN_TIMES_IN_FORCE
+            and instrument.phase is _CONTINUOUS
+        )
+        if not is_plain:
+            reason = reason or self._validate_terms(attributes, attributes.options)
+        if reason is None and account is not None and not self._market.accounts.allows(source.participant, account):
+            return Reject(RejectReason.UNKNOWN_ACCOUNT, account)
+        if reason is None:
+            reason = validate_market_state(price, instrument) if is_plain else validate_entry(attributes, instrument)
+        if reason is not None:
+            return build_reject(reason, instrument, quantity, price)
+        if instrument.min_notional is not None and (reject := check_min_notional(attributes, instrument)):
+            return reject
+        max_open_orders = self._market.max_open_orders
+        if self._market.limits and (limits := self._market.limits.get(source.participant)):
+            if reject := check_notional(limits, attributes, instrument):
+                return reject
+            max_open_orders = limits.max_open_orders or max_open_orders
+        assert source.ids is not None
+        if reject := check_open_orders(attributes, instrument, len(source.ids.live), max_open_orders):
+            return reject
+        return (
+            self._credit.check(source.participant, attributes) if source.participant in self._market.budgets else None
+        )
+
+    def _validate_terms(self, attributes: OrderAttributes, named: OrderOptions | None) -> RejectReason | None:
+        named, now = named or NO_OPTIONS, self._tape.now
+        return validate_terms(attributes, named, now, self._market.day.find_date(now) if named.expire_date else 0)
+
+    def _validate_change(
+        self, order: Order, attributes: OrderAttributes, request: ReplaceOrder, instrument: Instrument
+    ) -> Reject | None:
+        """Check the attributes that a replace would give a live order."""
+        is_plain = (
+            attributes.options is None
+            and attributes.order_type == LIMIT
+            and attributes.time_in_force in _PLAIN_TIMES_IN_FORCE
+            and instrument.phase is _CONTINUOUS
+        )
+        named = request.options
+        if named is not None and named.min_qty and attributes.order_type not in STOP_TYPES:
+            return Reject(RejectReason.UNSUPPORTED_TERM)  # a minimum applies on entry, which has passed
+        if is_plain:
+            reason = validate_market_state(attributes.price, instrument)
+        elif reason := self._validate_terms(attributes, named):
+            return Reject(reason)
+        elif attributes.order_type == MARKET_TO_LIMIT:
+            reason = validate_entry(structs.replace(attributes, order_type=LIMIT), instrument)
+        else:
+            reason = validate_entry(attributes, instrument)
+        # A replace that keeps time priority adds nothing to the book, so the phase, band and limits do not apply.
+        if reason is not None and not order.keeps_priority(attributes):
+            return build_reject(reason, instrument, request.quantity, request.price)
+        # The minimum applies even to a reduction, which could otherwise leave an order of any size.
+        is_reduced = order.cum_qty < attributes.quantity < order.attributes.quantity
+        reject = check_min_notional(attributes, instrument)
+        if reject is not None and (is_reduced or not order.keeps_priority(attributes)):
+            return reject
+        market, participant = self._market, order.participant
+        limits = market.limits.get(participant)
+        reject = None if limits is None else check_notional(limits, attributes, instrument)
+        if reject is not None and not order.keeps_priority(attributes):
+            return reject
+        return self._credit.check(participant, attributes, order) if participant in market.budgets else None
+
+    def _validate_replace(self, request: ReplaceOrder, target: ResolvedOrder | None) -> Reject | None:
+        instrument = self._market.instruments.get(request.symbol)
+        if instrument is None:
+            return None  # no order has this symbol, which `_validate_target` reports
+        quantity, price = request.quantity, None if request.order_type in (MARKET, STOP) else request.price
+        current = None if target is None else target.order.attributes
+        reason = validate_listing(request, instrument) or validate_replace_attributes(
+            request.order_type, request.time_in_force, price, quantity, instrument, current
+        )
+        return None if reason is None else build_reject(reason, instrument, quantity, price)
+
+    def _reject_order(self, source: OrderSource, request: NewOrder | InvalidOrder, reject: Reject) -> None:
+        self._market.consume_cl_ord_id(source, request.cl_ord_id, reject)
+        self._tape.write_order_rejected(source, request, reject)
+
+    def _reject_change(
+        self, source: OrderSource, request: ChangeRequest, target: ResolvedOrder | None, reject: Reject
+    ) -> None:
+        self._market.consume_cl_ord_id(source, request.cl_ord_id, reject)
+        self._tape.write_change_rejected(source, request, target, reject)
+
+
+def _validate_target(
+    request: CancelOrder | ReplaceOrder, target: ResolvedOrder | None, account: str | None = None
+) -> Reject | None:
+    """Return why the order cannot be canceled or replaced, or None. `account` is None if the request omits it."""
+    if target is None:
+        return Reject(RejectReason.UNKNOWN_ORDER)
+    attributes = target.order.attributes
+    if not target.matches(request.symbol, request.side) or account not in (None, attributes.account):
+        account_text = "no account" if attributes.account is None else f"account {attributes.account}"
+        detail = f"the order has symbol {attributes.symbol}, side {attributes.side}, {account_text}"
+        return Reject(RejectReason.ORDER_MISMATCH, detail)
+    if target.terminal_status is not None:
+        return Reject(RejectReason.ORDER_ENDED)
+    if request.order_position is None and request.orig_cl_ord_id != target.order.cl_ord_id:
+        return Reject(RejectReason.SUPERSEDED_CL_ORD_ID, f"use {target.order.cl_ord_id}")
+    return None
+
+
+def _merge_attributes(order: Order, request: ReplaceOrder) -> OrderAttributes:
+    """Return the order's attributes after a replace. It keeps the values that the request omits."""
+    current, options = order.attributes, request.options
+    time_in_force = current.time_in_force if request.time_in_force is None else request.time_in_force
+    if options is not None or current.options is not None:
+        options = merge_options(current.options, options, time_in_force)
+    return structs.replace(
+        current,
+        side=request.side,
+        time_in_force=time_in_force,
+        # Fills cannot be undone, so the new total is at least CumQty (docs/members/rules.md, replacing).
+        quantity=current.quantity if request.quantity is None else max(request.quantity, order.cum_qty),
+        price=current.price if request.price is None or current.price is None else request.price,
+        options=options,
+    )
+
+
+def _accept_change(source: OrderSource, request: ChangeRequest, order: Order) -> Requester:
+    """Give the order the route of a valid cancel or replace, and return the requester for the report.
+
+    A request from another session leaves the route unchanged, because a report carries only one route.
+    """
+    if source.session == order.session:
+        order.route = request.route
+    return Requester(source.session, request.sequence_index, request.msg_seq_num, request.cl_ord_id)

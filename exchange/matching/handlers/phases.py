@@ -1,0 +1,136 @@
+"""Changes trading phases: by the schedule, by operator command, and at an auction's time limit (decision 89).
+
+It also applies the other deadlines, the expiry of orders, because their order matters (decision 95).
+"""
+
+from ordinal.exchange.matching.auctions import cancel_collected, uncross
+from ordinal.exchange.matching.book.instrument import Instrument
+from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.order_rules import AT_THE_CLOSE, AT_THE_OPENING
+from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.matching.volatility import SECOND
+from ordinal.exchange.records.trading.operator_commands import PhaseSet
+from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.reference.phase_schedule import find_period
+
+_SUSPENDED = (TradingPhase.HALTED, TradingPhase.DELISTED)
+
+
+class PhaseHandler:
+    """Applies the phase rules of docs/members/rules.md."""
+
+    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
+        self._market = market
+        self._tape = tape
+        self._executor = executor
+
+    def on_schedule(self, schedule: Schedule | None) -> None:
+        """Set or remove the schedule. The operator's phases stay unless the scheduled phase changes."""
+        self.apply_deadlines()
+        market = self._market
+        previous = market.scheduled_phase
+        market.schedule = None if schedule is None else (schedule, find_period(schedule, self._tape.now))
+        if market.scheduled_phase is not previous:
+            self._enter_scheduled_phase()
+
+    def set_back(self, step: int) -> None:
+        """Follow venue time back by `step` nanoseconds. Auctions keep the time that they had left."""
+        for instrument in self._market.instruments.values():
+            if instrument.auction is not None and instrument.auction.end is not None:
+                instrument.auction.end = max(self._tape.now, instrument.auction.end - step)
+        if self._market.schedule is not None:
+            self.on_schedule(self._market.schedule[0])
+
+    def on_command(self, command: PhaseSet, named: Instrument | None) -> None:
+        """Apply or reject a command. `named` is its instrument, or None if it is for all."""
+        self.apply_deadlines()
+        phase = command.phase
+        instruments = [
+            each
+            for each in (self._list_active() if named is None else [named])
+            if each.phase is not phase or command.duration_s or _find_time_limit(each) is not None
+        ]
+        if not instruments:
+            subject = "every instrument that is not halted" if named is None else named.symbol
+            self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{subject} is in this phase already")
+        end = self._tape.now + command.duration_s * SECOND if command.duration_s else None
+        for instrument in instruments:
+            self._change(instrument, phase, end)
+
+    def halt(self, instrument: Instrument) -> None:
+        """Halt a listed instrument."""
+        self.apply_deadlines()
+        self._change(instrument, TradingPhase.HALTED)
+
+    def resume(self, instrument: Instrument) -> None:
+        """Take a halted instrument to the scheduled phase."""
+        self.apply_deadlines()
+        self._change(instrument, self._market.scheduled_phase)
+
+    def apply_deadlines(self) -> None:
+        """Apply everything that is due at the current record. Call this before anything that can trade.
+
+        Orders expire before phases change, so that an uncross fills no order after its expiry.
+        """
+        market, now = self._market, self._tape.now
+        self._executor.expire_good_till_date(now)
+        if market.day.roll_over(now):
+            self._executor.end_day()
+        self._apply_due_changes(now)
+        market.next_deadline = market.find_next_deadline(now)
+
+    def _apply_due_changes(self, now: int) -> None:
+        """Apply the transition that is due, or else end the auctions whose time limit has passed."""
+        market = self._market
+        if market.schedule is not None and market.schedule[1].end <= now:
+            schedule, _ = market.schedule
+            market.schedule = schedule, find_period(schedule, now)
+            self._enter_scheduled_phase()
+        for instrument in market.instruments.values():
+            if (end := _find_time_limit(instrument)) is not None and end <= now:
+                closes = instrument.phase is TradingPhase.CLOSING_AUCTION
+                self._change(instrument, TradingPhase.CLOSED if closes else TradingPhase.CONTINUOUS)
+
+    def _change(self, instrument: Instrument, phase: TradingPhase, end: int | None = None) -> None:
+        """Take an instrument to a phase, with any uncross. `end` is an auction's time limit, in nanoseconds UTC."""
+        executor, price = self._executor, None
+        if instrument.phase is TradingPhase.HALTED:
+            # Otherwise one outlier trade would block orders at the true price (docs/members/rules.md, halts).
+            instrument.lift_band(self._tape.cause)
+        if phase is TradingPhase.CONTINUOUS or (phase is TradingPhase.CLOSED and instrument.phase.is_auction):
+            price = uncross(self._market, instrument, executor)
+        elif phase.is_auction:
+            is_closing = phase is TradingPhase.CLOSING_AUCTION
+            cancel_collected(instrument, AT_THE_OPENING if is_closing else AT_THE_CLOSE, executor)
+        instrument.enter_phase(phase, end)
+        self._tape.write_phase(instrument)
+        if price is not None:
+            instrument.last_trade_price = price
+            if instrument.price_band is not None:
+                instrument.move_band(price)
+        waiting = instrument.waiting
+        if phase is TradingPhase.CLOSING_AUCTION:
+            while (order := waiting.at_the_close.first()) is not None:
+                waiting.at_the_close.remove(order)
+                executor.place(instrument, order)
+        if instrument.has_stops:
+            if price is not None:
+                waiting.trigger(price)
+            executor.run_stops(instrument)
+
+    def _enter_scheduled_phase(self) -> None:
+        phase = self._market.scheduled_phase
+        for instrument in self._list_active():
+            if instrument.phase is not phase:
+                self._change(instrument, phase)
+            elif instrument.auction is not None:
+                instrument.auction.end = None
+
+    def _list_active(self) -> list[Instrument]:
+        return [each for each in self._market.instruments.values() if each.phase not in _SUSPENDED]
+
+
+def _find_time_limit(instrument: Instrument) -> int | None:
+    return None if instrument.auction is None else instrument.auction.end

@@ -1,0 +1,24 @@
+"""The `[limits]` keys of the matcher, which receives them as records and never as config (architecture, rule 1)."""
+
+from dataclasses import dataclass
+
+from ordinal.exchange.decoding.trade_window import REMEMBERED_TRADES
+from ordinal.exchange.matching.cl_ord_ids import REMEMBERED_ORDERS
+
+
+@dataclass(frozen=True, slots=True)
+class MatcherLimits:
+    """Each limit is published as a LimitSet record with the field's name."""
+
+    remembered_orders: int = REMEMBERED_ORDERS
+    """Minimum number of used ClOrdIDs kept for duplicate detection, per participant and symbol partition."""
+    remembered_trades: int = REMEMBERED_TRADES
+    """Number of latest trades that can be busted or corrected, per symbol partition. The ledger gets it too."""
+    max_open_orders: int = 2_000
+    """Maximum open orders per symbol partition, for a participant that has no `max_open_orders` of its own."""
+    records_per_s: int = 5_000
+    """Records that a participant may cause per second and symbol partition. Further requests are THROTTLED."""
+    stall_timeout_ms: int = 3_000
+    """Maximum lag of a symbol partition. Beyond it, new orders and replaces are rejected."""
+    tick_interval_ms: int = 1_000
+    """Interval between clock ticks. It determines the CPU use and the log growth of an idle venue."""

@@ -1,0 +1,194 @@
+"""The state of a matcher, which its handlers share."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from operator import attrgetter
+
+import msgspec
+
+from ordinal.exchange.matching.accounts import Accounts
+from ordinal.exchange.matching.book.instrument import Instrument
+from ordinal.exchange.matching.book.order_book import Level, Order
+from ordinal.exchange.matching.book.waiting_orders import OrderQueue
+from ordinal.exchange.matching.budgets import Budgets
+from ordinal.exchange.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
+from ordinal.exchange.matching.connection_tracker import ConnectionTracker
+from ordinal.exchange.matching.expiries import Expiries
+from ordinal.exchange.matching.quotas import Quotas
+from ordinal.exchange.matching.rejects import Reject
+from ordinal.exchange.matching.trade_history import TradeHistory
+from ordinal.exchange.matching.trading_day import TradingDay
+from ordinal.exchange.records.codec import MAX_INT
+from ordinal.exchange.records.trading import reference_data
+from ordinal.exchange.records.trading.clock import TICK_INTERVALS_MS
+from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
+from ordinal.exchange.records.trading.order_entry import NO_ORDER
+from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
+from ordinal.exchange.records.trading.reference_data import (
+    AccountAdded,
+    CalendarSet,
+    DayEndSet,
+    LimitSet,
+    ParticipantAdded,
+    ParticipantLimitsSet,
+    RefdataRecord,
+)
+from ordinal.exchange.reference.phase_schedule import Period
+
+MILLISECOND = 1_000_000
+"""One millisecond, in nanoseconds."""
+
+_ORDER_ID = attrgetter("position")
+
+
+class OrderSource(msgspec.Struct, frozen=True):
+    """The participant and session of an order stream. `ids` is None if the participant is not in the reference data."""
+
+    participant: str
+    session: str
+    ids: ClOrdIds | None
+
+
+class Market:
+    """Everything that a matcher remembers between input records. `snapshot.py` must save every attribute."""
+
+    def __init__(self) -> None:
+        self.instruments: dict[str, Instrument] = {}
+        """By symbol, in creation order, including the delisted ones."""
+        self.participants: dict[str, ClOrdIds] = {}
+        """Each participant's orders, in creation order of the participants."""
+        self.budgets: dict[str, Budgets] = {}
+        """By participant, for those with credit checks."""
+        self.kill_switches: dict[str, KillSwitchSet] = {}
+        """The commands that activated them, by target, in order of activation."""
+        self.limits: dict[str, ParticipantLimitsSet] = {}
+        """By participant, for those with a limit."""
+        self.expire_times = Expiries(self.participants, "expire_time")
+        self.expire_dates = Expiries(self.participants, "expire_date")
+        self.accounts = Accounts()
+        self.trades = TradeHistory()
+        self.day = TradingDay(None, None)
+        self.schedule: tuple[Schedule, Period] | None = None
+        """The schedule, with the period that was last applied."""
+        self.connections = ConnectionTracker()
+        self.quotas = Quotas()
+        self.max_open_orders = MAX_INT
+        """For a participant whose `limits` have none."""
+        self.remembered_orders = REMEMBERED_ORDERS
+        self.stall_timeout_ns = MAX_INT
+        self.next_deadline = 0
+        """Nothing is due before this time, in nanoseconds UTC. An earlier value is only slower: snapshots omit it."""
+
+    @property
+    def scheduled_phase(self) -> TradingPhase:
+        """The phase of the last transition that was applied."""
+        return TradingPhase.CONTINUOUS if self.schedule is None else self.schedule[1].phase
+
+    def apply_reference_data(self, record: RefdataRecord | None, now: int) -> None:
+        """Apply a `refdata` record sequenced at `now`. Ignore listings, duplicates, gateway settings and None."""
+        match record:
+            case ParticipantAdded() if record.participant not in self.participants:
+                self.participants[record.participant] = ClOrdIds()
+                if record.options.credit_check:
+                    self.budgets[record.participant] = Budgets()
+            case ParticipantLimitsSet(max_notional=None, max_open_orders=None):
+                self.limits.pop(record.participant, None)
+            case ParticipantLimitsSet():
+                self.limits[record.participant] = record
+            case AccountAdded():
+                self.accounts.add(record.account, record.participant)
+            case DayEndSet() | CalendarSet():
+                self.day.set(record, now)
+            case LimitSet(name="remembered_orders"):
+                self.remembered_orders = record.value
+            case LimitSet(name=reference_data.MAX_OPEN_ORDERS):
+                self.max_open_orders = record.value
+            case LimitSet(name=reference_data.RECORDS_PER_S):
+                self.quotas = Quotas(record.value)  # a debt is a time at the old rate, so it is dropped
+            case LimitSet(name=reference_data.STALL_TIMEOUT_MS):
+                self.stall_timeout_ns = min(record.value * MILLISECOND, MAX_INT)
+            case LimitSet(name=reference_data.TICK_INTERVAL_MS) if record.value in TICK_INTERVALS_MS:
+                self.connections.tick_interval_ms = record.value
+
+    def find_source(self, stream: str) -> OrderSource | None:
+        """Parse a stream name of the form `orders/<participant>/<session>`. Return None for any other form."""
+        match stream.split("/"):
+            case ["orders", participant, session] if participant and session:
+                return OrderSource(participant, session, self.participants.get(participant))
+        return None
+
+    def find_kill_switch(self, source: OrderSource) -> KillSwitchSet | None:
+        """Return the oldest active kill switch that covers a session."""
+        switches = self.kill_switches.values()
+        return next((each for each in switches if each.covers(source.participant, source.session)), None)
+
+    def consume_cl_ord_id(self, source: OrderSource, cl_ord_id: str, reject: Reject | None) -> None:
+        """Remember a ClOrdID that identifies no order, unless the request's reject leaves it available."""
+        if source.ids is not None and (reject is None or reject.consumes_cl_ord_id):
+            source.ids.remember(cl_ord_id, NO_ORDER, None, self.remembered_orders)
+
+    def reserve(self, order: Order, old_lots: int, new_lots: int) -> None:
+        """Adjust the participant's budget, if any, to a change of the order's quantity in the book."""
+        if budgets := self.budgets.get(order.participant):
+            cost = budgets.lot_cost(self.instruments[order.attributes.symbol], order.attributes.side, order.price)
+            cost.reserve(new_lots - old_lots)
+
+    def spend(self, order: Order, price: int, lots: int) -> None:
+        """Deduct a fill from the participant's budget, if any. The proceeds become usable only through the ledger."""
+        if budgets := self.budgets.get(order.participant):
+            cost = budgets.lot_cost(self.instruments[order.attributes.symbol], order.attributes.side, price)
+            cost.spend(lots)
+
+    def track_expiry(self, order: Order) -> None:
+        """Register the expiry, if any, of a live order that is new or was replaced."""
+        options = order.attributes.options
+        if options is not None and options.expire_time:
+            self.expire_times.add(order, options.expire_time)
+            self.add_deadline(options.expire_time)
+        elif options is not None and options.expire_date:
+            self.expire_dates.add(order, options.expire_date)
+
+    def add_deadline(self, time: int) -> None:
+        """Note a new expiry or time limit, in nanoseconds UTC."""
+        self.next_deadline = min(self.next_deadline, time)
+
+    def find_next_deadline(self, now: int) -> int:
+        """Return the first expiry, end of a trading day, transition or time limit. None of them may be overdue."""
+        times = [self.day.find_end(now), self.day.next_end, self.expire_times.earliest]
+        if self.schedule is not None:
+            times.append(self.schedule[1].end)
+        times += (each.auction.end for each in self.instruments.values() if each.auction is not None)
+        return min(time for time in times if time is not None)
+
+    def pop_expired_orders(self, now: int) -> list[Order]:
+        """Return the GTD orders that are due at `now`, by OrderID."""
+        due = self.expire_times.pop_due(now)
+        if self.day.next_end is None or now < self.day.next_end:  # otherwise they expire with the Day orders
+            due |= self.pop_past_dates(now)
+        return sorted(due.values(), key=_ORDER_ID)
+
+    def pop_past_dates(self, now: int) -> dict[int, Order]:
+        """Return the GTD orders whose ExpireDate precedes the trading day at `now`, by position."""
+        return self.expire_dates.pop_due(self.day.find_date(now) - 1) if self.expire_dates else {}
+
+    def live_orders(self) -> Iterator[Order]:
+        """Yield all live orders, by instrument and then in the order of `Instrument.orders`."""
+        for instrument in self.instruments.values():
+            yield from instrument.orders()
+
+    def sort_for_reporting(self, orders: Iterable[Order]) -> list[Order]:
+        """Sort live orders by instrument, then bids before asks, then best price first, then OrderID.
+
+        Orders outside the book follow their instrument's asks, by OrderID. Sorting by time priority would require
+        walking every participant's orders at each price.
+        """
+        created = {symbol: number for number, symbol in enumerate(self.instruments)}
+        by_level: defaultdict[Level, list[Order]] = defaultdict(list)
+        for order in orders:
+            by_level[order.level].append(order)
+        groups: defaultdict[tuple[int, ...], list[Order]] = defaultdict(list)
+        for level, members in by_level.items():
+            sign = level.side.sign
+            rank = (2,) if isinstance(level.side, OrderQueue) else (-sign, -sign * level.price)
+            groups[created[level.next.attributes.symbol], *rank] += members
+        return [order for key in sorted(groups) for order in sorted(groups[key], key=_ORDER_ID)]

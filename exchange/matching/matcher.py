@@ -1,0 +1,262 @@
+"""The matcher: reads a symbol partition's orders and requests and writes its trade tape.
+
+This module decodes each record and passes it to a handler. Handlers validate, the Executor changes orders, and the
+TapeWriter collects the output. All state is in the Market (docs/decisions/0046-matcher-structure.md).
+"""
+
+from collections.abc import Iterator, Mapping
+
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.matching.activity import Activity
+from ordinal.exchange.matching.auctions import indicate
+from ordinal.exchange.matching.book.instrument import Instrument
+from ordinal.exchange.matching.budgets import Budgets
+from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.handlers.amendments import AmendmentHandler
+from ordinal.exchange.matching.handlers.connections import ConnectionStateHandler
+from ordinal.exchange.matching.handlers.credit import CreditHandler
+from ordinal.exchange.matching.handlers.listings import ListingHandler
+from ordinal.exchange.matching.handlers.mass_requests import MassRequestHandler
+from ordinal.exchange.matching.handlers.operator_commands import OperatorHandler
+from ordinal.exchange.matching.handlers.orders import OrderHandler
+from ordinal.exchange.matching.handlers.phases import PhaseHandler
+from ordinal.exchange.matching.handlers.poss_dup import PossDupHandler
+from ordinal.exchange.matching.handlers.quarantine import write_quarantine_reject
+from ordinal.exchange.matching.handlers.status import OrdersInScope, StatusHandler
+from ordinal.exchange.matching.market import Market, OrderSource
+from ordinal.exchange.matching.order_lookup import list_cl_ord_ids
+from ordinal.exchange.matching.snapshot import restore_market, snapshot_market
+from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.records.codec import encode, try_decode
+from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT
+from ordinal.exchange.records.platform import epochs, projection, venue_time
+from ordinal.exchange.records.record import Destination, Outputs
+from ordinal.exchange.records.trading import (
+    clock,
+    heartbeat,
+    market_data,
+    moved_orders,
+    operator_commands,
+    reference_data,
+    trade_tape,
+)
+from ordinal.exchange.records.trading.connection_state import GATEWAY_STREAMS, decode_gateway_alive
+from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
+from ordinal.exchange.records.trading.operator_commands import AmendTrade, KillSwitchSet, decode_operator_command
+from ordinal.exchange.records.trading.order_entry import (
+    CancelOrder,
+    InvalidOrder,
+    InvalidRequest,
+    MassCancel,
+    MassStatusRequest,
+    NewOrder,
+    PossDupRequest,
+    ReplaceOrder,
+    ScopedStatusRequest,
+    StatusRequest,
+)
+from ordinal.exchange.records.trading.order_stream import decode_order_stream
+from ordinal.exchange.records.trading.reference_data import (
+    InstrumentDelisted,
+    LimitSet,
+    Listing,
+    ScheduleSet,
+    decode_reference_data,
+)
+
+VERSION = 6
+"""Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
+
+_IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, BUDGETS, market_data.STREAM, "streams")
+_ORDER_STREAMS = "orders/"
+_STREAMS_WITH_DEADLINES = (reference_data.STREAM, operator_commands.STREAM, venue_time.STREAM)
+"""Their records can change the day end, the schedule or an auction's time limit."""
+
+
+class Matcher:
+    """The decoder of kind `matcher` for one symbol partition; see ordinal.exchange.decoding.decoder.Decoder."""
+
+    kind = "matcher"
+    version = str(VERSION)
+
+    def __init__(self, partition: str) -> None:
+        self._partition = partition
+        self._to_heartbeats = (partition, heartbeat.STREAM)
+        self._market = market = Market()
+        self._tape = tape = TapeWriter(partition, market.instruments, market.trades.window)
+        self._executor = executor = Executor(market, tape)
+        self._credit = CreditHandler(market, tape)
+        self._orders = OrderHandler(market, tape, executor, self._credit)
+        self._status = StatusHandler(market, tape)
+        self._mass_requests = MassRequestHandler(market, tape, executor)
+        self._poss_dups = PossDupHandler(market, self._orders, self._status)
+        self._connections = ConnectionStateHandler(market, tape, executor)
+        self._amendments = AmendmentHandler(partition, market, tape)
+        self._phases = PhaseHandler(market, tape, executor)
+        self._operator = OperatorHandler(market, tape, executor, self._phases)
+        self._listings = ListingHandler(market, tape, executor)
+        # A cache keyed by stream name. It is derived data, so snapshots omit it.
+        self._sources: dict[str, OrderSource] = {}
+
+    @property
+    def instruments(self) -> Mapping[str, Instrument]:
+        """The instruments by symbol, in creation order and including the delisted ones, for inspection."""
+        return self._market.instruments
+
+    @property
+    def halted_symbols(self) -> list[str]:
+        """The symbols of the halted instruments, for inspection."""
+        return [symbol for symbol, each in self.instruments.items() if each.phase is trade_tape.TradingPhase.HALTED]
+
+    @property
+    def kill_switches(self) -> list[KillSwitchSet]:
+        """The commands that activated the active kill switches, for inspection."""
+        return list(self._market.kill_switches.values())
+
+    @property
+    def budgets(self) -> Mapping[str, Budgets]:
+        """The budgets of credit-checked participants, for inspection."""
+        return self._market.budgets
+
+    def export_cl_ord_ids(self, symbol: str) -> Iterator[ClOrdIdsMoved]:
+        """Yield the ClOrdIDs that must follow a delisted instrument, as one record of any size per participant."""
+        for participant, ids in self._market.participants.items():
+            yield ClOrdIdsMoved(symbol, self._partition, participant, *list_cl_ord_ids(ids, symbol))
+
+    @property
+    def activity(self) -> Activity:
+        """The orders and trades since this matcher was created, for inspection."""
+        return self._tape.activity
+
+    def count_resting_orders(self) -> int:
+        """Return the number of live orders, without visiting them."""
+        return sum(len(ids.live) for ids in self._market.participants.values())
+
+    def reads(self, stream: str) -> bool:
+        """Return True except for the matcher's own output, projections and stream bindings."""
+        return stream not in _IGNORED_STREAMS and not stream.startswith(projection.STREAMS)
+
+    def apply(
+        self, position: int, stream: str, stream_position: int, event_time: int, now: int, payload: bytes
+    ) -> Outputs:
+        """Return all the output of one input record. Unrelated streams produce none."""
+        outputs = self._tape.begin(position, now)
+        source = self._sources.get(stream) or self._find_source(stream)
+        if source is None:
+            if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
+                self._on_tick(now)
+                outputs.append(self._acknowledge_tick(stream_position, now))
+            else:
+                self._on_venue_record(stream, payload, now)
+                if stream in _STREAMS_WITH_DEADLINES:
+                    self._market.next_deadline = 0
+            return outputs
+        if now >= self._market.next_deadline:
+            self._phases.apply_deadlines()
+        # The most frequent kinds come first. A `match` statement would be slower.
+        record = try_decode(decode_order_stream, payload)
+        if isinstance(record, NewOrder):
+            self._orders.on_new_order(source, record, now - event_time)
+        elif isinstance(record, CancelOrder):
+            self._orders.on_cancel(source, record)
+        elif isinstance(record, ReplaceOrder):
+            self._orders.on_replace(source, record, now - event_time)
+        elif isinstance(record, StatusRequest):
+            self._status.on_request(source, record)
+        elif isinstance(record, InvalidOrder | InvalidRequest):
+            self._orders.on_invalid(source, record)
+        elif isinstance(record, MassCancel):
+            self._mass_requests.on_cancel(source, record)
+        elif isinstance(record, MassStatusRequest):
+            self._mass_requests.on_status(source, record)
+        elif isinstance(record, ScopedStatusRequest):
+            scope = OrdersInScope(frozenset(record.accounts), frozenset(record.sessions))
+            if isinstance(record.request, StatusRequest):
+                self._status.on_request(source, record.request, scope)
+            else:
+                self._mass_requests.on_status(source, record.request, scope)
+        elif isinstance(record, PossDupRequest):
+            self._poss_dups.on_request(source, record, now, now - event_time)
+        elif record is None:
+            self._tape.write_input_rejected(stream)
+        else:
+            self._connections.on_record(source, record, event_time)
+        return outputs
+
+    def reject_quarantined(
+        self, position: int, stream: str, stream_position: int, event_time: int, now: int, payload: bytes
+    ) -> Outputs:
+        """Return the reject for a quarantined record; see ordinal.exchange.decoding.decoder.Decoder."""
+        outputs = self._tape.begin(position, now)
+        write_quarantine_reject(self._market, self._tape, stream, payload)
+        if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
+            # A replica that did not crash on this tick has already published the heartbeat.
+            outputs.append(self._acknowledge_tick(stream_position, now))
+        return outputs
+
+    def snapshot(self) -> Iterator[Part]:
+        """Yield the parts of a snapshot."""
+        return snapshot_market(self._market)
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Restore the state from a snapshot. Raises ValueError if its format is unsupported."""
+        restore_market(self._market, parts)
+
+    def _on_tick(self, now: int) -> None:
+        self._phases.apply_deadlines()
+        self._connections.on_tick(now)
+        for instrument in self._market.instruments.values():
+            if instrument.has_stops:
+                self._executor.run_stops(instrument)
+        for instrument in self._market.instruments.values():
+            if instrument.auction is not None:
+                indicate(instrument, self._tape)
+
+    def _on_venue_record(self, stream: str, payload: bytes, now: int) -> None:
+        """Dispatch reference data, budget instructions, operator commands, epochs and gateway heartbeats."""
+        if stream == reference_data.STREAM:
+            record = decode_reference_data(payload)
+            if isinstance(record, Listing | InstrumentDelisted):
+                self._listings.on_record(record)
+            elif isinstance(record, LimitSet) and record.name == reference_data.REMEMBERED_TRADES:
+                self._market.trades.window.set_limit(record.value)
+            elif isinstance(record, ScheduleSet):
+                self._phases.on_schedule(record.schedule)
+            self._market.apply_reference_data(record, now)
+            self._credit.on_reference_data(record)
+        elif stream == moved_orders.STREAM:
+            self._listings.on_moved_orders(payload)
+        elif stream == CREDIT:
+            self._credit.on_instruction(payload)
+        elif stream == operator_commands.STREAM:
+            command = decode_operator_command(payload)
+            if isinstance(command, AmendTrade):
+                self._amendments.on_command(command)
+            elif command:
+                self._operator.on_command(command)
+            else:
+                self._tape.write_input_rejected(stream)
+        elif stream == venue_time.STREAM:
+            if step := venue_time.measure_step_back(payload, now):
+                self._market.day.set_back(now)
+                self._market.connections.set_back(now)
+                self._phases.set_back(step)
+        elif stream == epochs.STREAM:
+            if isinstance(try_decode(epochs.decode_epoch_record, payload), epochs.EpochBegan):
+                self._market.connections.on_epoch_began()
+        elif stream.startswith(GATEWAY_STREAMS):
+            if alive := try_decode(decode_gateway_alive, payload):
+                self._market.connections.on_gateway_alive(stream.removeprefix(GATEWAY_STREAMS), alive.instance_id)
+            else:
+                self._tape.write_input_rejected(stream)
+        elif stream.startswith(_ORDER_STREAMS):  # the name lacks a participant or session
+            self._tape.write_input_rejected(stream)
+
+    def _find_source(self, stream: str) -> OrderSource | None:
+        source = self._market.find_source(stream)
+        if source is not None and source.ids is not None:  # an unknown participant may be added later
+            self._sources[stream] = source
+        return source
+
+    def _acknowledge_tick(self, tick: int, now: int) -> tuple[Destination, bytes]:
+        return self._to_heartbeats, encode(heartbeat.MatcherHeartbeat(tick, now))

@@ -1,0 +1,246 @@
+"""The matcher's snapshot: one part for the changing state, and one immutable part per page of ClOrdID history."""
+
+from collections.abc import Iterator, Mapping
+from functools import partial
+
+import msgspec
+from msgspec import structs
+
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.matching.auction_price import AuctionPrice
+from ordinal.exchange.matching.book.instrument import Auction, Instrument, Starter
+from ordinal.exchange.matching.book.order_book import Order
+from ordinal.exchange.matching.budgets import Budget, Budgets
+from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
+from ordinal.exchange.matching.connection_tracker import ConnectionTracker
+from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.quotas import Quotas
+from ordinal.exchange.matching.trade_history import TradeHistorySnapshot
+from ordinal.exchange.matching.trading_day import TradingDay
+from ordinal.exchange.records.codec import DECODE_ERRORS
+from ordinal.exchange.records.ledger.amounts import Amount, pack_amount
+from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, Route
+from ordinal.exchange.records.trading.phases import Schedule
+from ordinal.exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, ParticipantLimitsSet, Units
+from ordinal.exchange.records.trading.trade_tape import Notional, TradingPhase, pack_notional
+from ordinal.exchange.reference.phase_schedule import Period
+
+_STATE = "state"
+
+
+class OrderSnapshot(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=True):
+    """A resting order; see Order."""
+
+    participant: str
+    session: str
+    route: Route
+    position: int
+    cl_ord_id: str
+    attributes: OrderAttributes
+    leaves: int
+    notional: Notional
+    price: int
+
+
+class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+    """An instrument with its bids and then its asks, in price-time priority; see Instrument."""
+
+    symbol: str
+    units: Units
+    max_order_qty: int
+    price_band: int | None
+    last_price: int | None
+    """Instrument.band_center. The name is part of the stored format."""
+    phase: TradingPhase
+    orders: list[OrderSnapshot]
+    assets: tuple[str, str] | None = None
+    """The base and the quote asset, unless both are the defaults."""
+    original_units: Units | None = None
+    """None if they equal `units`."""
+    last_trade_price: int | None = None
+    price_settings: tuple[int | None, int | None, int | None] | None = None
+    """Price protection, reference price and volatility auction."""
+    peaks: dict[int, int] = {}
+    """The peak of each iceberg in the book, by order position."""
+    waiting: list[tuple[int, int, OrderSnapshot]] = []
+    """The orders outside the book, in queue order: (index of the queue, key in it, order)."""
+    auction_end: int | None = None
+    indicated: tuple[int, str, str] | None = None
+    """The last indicative price. Its volume and surplus are decimal text, because they can exceed 64 bits."""
+    prices_start: int = 0
+    band_start: int = 0
+    starter: Starter | None = None
+    barred: dict[str, int] = {}
+    min_notional: tuple[int, int] | None = None
+
+
+class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+    """The changing state; see Market. `participants` holds the older and the younger generation of ClOrdIDs."""
+
+    instruments: list[InstrumentSnapshot]
+    participants: dict[str, tuple[GenerationSnapshot, GenerationSnapshot]]
+    account_owners: dict[str, str]
+    day: TradingDay
+    connections: ConnectionTracker
+    remembered_orders: int
+    stall_timeout_ns: int
+    trades: TradeHistorySnapshot
+    max_open_orders: int
+    quotas: Quotas
+    budgets: dict[str, list[tuple[str, int | None, Amount, dict[str, Amount]]]] = {}
+    """The asset, scale, amount and prepayments of each budget, by participant. Reservations follow from the orders."""
+    adopted_ids: dict[str, int] = {}
+    """The number of adopted ClOrdIDs in the younger generation, for each participant that has any."""
+    kill_switches: list[KillSwitchSet] = []
+    limits: list[ParticipantLimitsSet] = []
+    amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]] = {}
+    """Those of the older and of the younger generation, for each participant that has any."""
+    schedule: tuple[Schedule, Period] | None = None
+
+
+def snapshot_market(market: Market) -> Iterator[Part]:
+    """Yield the parts of a snapshot."""
+    yield Part(_STATE, False, partial(_encode_state, market))
+    for participant, ids in market.participants.items():
+        yield from ids.older.parts(participant)
+        yield from ids.younger.parts(participant)
+    yield from market.trades.window.parts()
+
+
+def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
+    """Restore a snapshot into an empty market. Raises ValueError if its format is unsupported."""
+    try:
+        state = msgspec.msgpack.decode(parts[_STATE], type=MarketSnapshot)
+    except DECODE_ERRORS as error:
+        raise ValueError(
+            f"matcher snapshot has an unsupported format ({error}); run the version that wrote it"
+        ) from error
+    market.day, market.connections = state.day, state.connections
+    market.remembered_orders, market.stall_timeout_ns = state.remembered_orders, state.stall_timeout_ns
+    market.max_open_orders, market.quotas = state.max_open_orders, state.quotas
+    market.kill_switches = {switch.target: switch for switch in state.kill_switches}
+    market.schedule = state.schedule
+    market.limits = {limits.participant: limits for limits in state.limits}
+    for account, participant in state.account_owners.items():
+        market.accounts.add(account, participant)
+    for participant, (older, younger) in state.participants.items():
+        ids = market.participants[participant] = ClOrdIds()
+        ids.older.restore(participant, older, parts)
+        ids.younger.restore(participant, younger, parts)
+        ids.younger.adopted = state.adopted_ids.get(participant, 0)
+        ids.older.amended, ids.younger.amended = state.amended_orders.get(participant, ({}, {}))
+    market.trades.restore(state.trades, parts)
+    for participant, saved in state.budgets.items():
+        budgets = market.budgets[participant] = Budgets()
+        for asset, scale, amount, prepaid in saved:
+            budget = budgets.by_asset[asset] = Budget(asset, scale, int(amount))
+            budget.prepaid = {symbol: int(exact) for symbol, exact in prepaid.items()}
+    for instrument in state.instruments:
+        _restore_instrument(market, instrument)
+
+
+def _encode_state(market: Market) -> bytes:
+    state = MarketSnapshot(
+        instruments=[_snapshot_instrument(instrument) for instrument in market.instruments.values()],
+        participants={name: (ids.older.state(), ids.younger.state()) for name, ids in market.participants.items()},
+        account_owners=market.accounts.owners,
+        day=market.day,
+        connections=market.connections,
+        remembered_orders=market.remembered_orders,
+        stall_timeout_ns=market.stall_timeout_ns,
+        max_open_orders=market.max_open_orders,
+        quotas=market.quotas,
+        adopted_ids={name: ids.younger.adopted for name, ids in market.participants.items() if ids.younger.adopted},
+        kill_switches=list(market.kill_switches.values()),
+        schedule=market.schedule,
+        limits=list(market.limits.values()),
+        trades=market.trades.state(),
+        amended_orders={
+            name: (ids.older.amended, ids.younger.amended)
+            for name, ids in market.participants.items()
+            if ids.older.amended or ids.younger.amended
+        },
+        budgets={
+            participant: [_snapshot_budget(each) for each in budgets.by_asset.values()]
+            for participant, budgets in market.budgets.items()
+        },
+    )
+    return msgspec.msgpack.encode(state)
+
+
+def _snapshot_budget(budget: Budget) -> tuple[str, int | None, Amount, dict[str, Amount]]:
+    prepaid = {symbol: pack_amount(exact) for symbol, exact in budget.prepaid.items()}
+    return budget.asset, budget.scale, pack_amount(budget.amount), prepaid
+
+
+def _snapshot_order(order: Order) -> OrderSnapshot:
+    return OrderSnapshot(
+        order.participant, order.session, order.route, order.position, order.cl_ord_id, order.attributes, order.leaves,
+        pack_notional(order.notional), order.price,
+    )  # fmt: skip
+
+
+def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
+    book = instrument.book
+    orders = [_snapshot_order(order) for order in book.orders()]
+    peaks = dict(sorted((order.position, order.peak) for order in book.bids.icebergs | book.asks.icebergs))
+    waiting = [
+        (index, order.level.price, _snapshot_order(order))
+        for index, queue in enumerate(instrument.waiting.queues)
+        for order in queue.orders()
+    ]
+    auction = instrument.auction or Auction()
+    indicated = None if (it := auction.indicated) is None else (it.price, str(it.volume), str(it.surplus))
+    settings = instrument.protection, instrument.reference_price, instrument.volatility_auction_s
+    assets = instrument.base_asset, instrument.quote_asset
+    return InstrumentSnapshot(
+        instrument.symbol, instrument.units, instrument.max_order_qty, instrument.price_band, instrument.band_center,
+        instrument.phase, orders, None if assets == (instrument.symbol, DEFAULT_QUOTE_ASSET) else assets,
+        None if instrument.original_units == instrument.units else instrument.original_units,
+        instrument.last_trade_price, settings if any(settings) else None, peaks, waiting, auction.end, indicated,
+        instrument.prices_start, instrument.band_start,
+        auction.starter, instrument.barred,
+        min_notional=instrument.min_notional,
+    )  # fmt: skip
+
+
+def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
+    instrument = Instrument(state.symbol, state.units, state.max_order_qty, state.price_band)
+    market.instruments[state.symbol] = instrument
+    instrument.original_units = state.original_units or state.units
+    instrument.enter_phase(state.phase, state.auction_end)
+    if instrument.auction is not None and state.indicated is not None:
+        instrument.auction.indicated = AuctionPrice(state.indicated[0], *map(int, state.indicated[1:]))
+    if instrument.auction is not None:
+        instrument.auction.starter = state.starter
+    instrument.barred = state.barred
+    instrument.has_auction_orders = state.phase is not TradingPhase.CONTINUOUS
+    if state.assets is not None:
+        instrument.base_asset, instrument.quote_asset = state.assets
+    if state.last_price is not None:
+        instrument.move_band(state.last_price)
+    instrument.last_trade_price = state.last_trade_price
+    instrument.prices_start, instrument.band_start = state.prices_start, state.band_start
+    instrument.min_notional = state.min_notional
+    if state.price_settings is not None:
+        instrument.protection, instrument.reference_price, instrument.volatility_auction_s = state.price_settings
+    for saved in state.orders:
+        order = _restore_order(market, instrument, saved)
+        side, _ = instrument.sides[order.attributes.side]
+        side.add(order)
+        if order.position in state.peaks:
+            side.show(order, state.peaks[order.position])
+    for index, key, saved in state.waiting:
+        instrument.waiting.queues[index].append(_restore_order(market, instrument, saved), key)
+    instrument.has_stops = instrument.waiting.has_stops()
+
+
+def _restore_order(market: Market, instrument: Instrument, saved: OrderSnapshot) -> Order:
+    structs.force_setattr(saved.attributes, "symbol", instrument.symbol)  # one string for all orders
+    order = Order(saved.participant, saved.session, saved.route, saved.position, saved.cl_ord_id, saved.attributes)
+    order.price, order.leaves, order.notional = saved.price, saved.leaves, int(saved.notional)
+    market.participants[order.participant].add_live(order)
+    market.reserve(order, 0, order.leaves)
+    market.track_expiry(order)
+    return order

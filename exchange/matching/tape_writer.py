@@ -1,0 +1,331 @@
+"""Builds the tape records of one input record and numbers them."""
+
+from collections.abc import Iterable, Mapping
+
+import msgspec
+from msgspec import structs
+
+from ordinal.exchange.decoding.trade_window import TradeWindow
+from ordinal.exchange.matching.activity import Activity
+from ordinal.exchange.matching.auction_price import AuctionPrice
+from ordinal.exchange.matching.book.instrument import Instrument
+from ordinal.exchange.matching.book.order_book import MakerFill, Order
+from ordinal.exchange.matching.connection_tracker import ConnectionState
+from ordinal.exchange.matching.market import OrderSource
+from ordinal.exchange.matching.order_lookup import ResolvedOrder
+from ordinal.exchange.matching.order_rules import units_of
+from ordinal.exchange.matching.rejects import Reject
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.ledger.credit import BUDGETS, BudgetReport
+from ordinal.exchange.records.record import Destination
+from ordinal.exchange.records.trading import trade_tape
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
+from ordinal.exchange.records.trading.order_entry import (
+    CancelOrder,
+    ChangeRequest,
+    InvalidCancel,
+    InvalidOrder,
+    MassCancel,
+    MassRequest,
+    MassStatusRequest,
+    NewOrder,
+    OrderAttributes,
+    OrdStatus,
+    Request,
+    Route,
+    Side,
+    StatusRequest,
+)
+from ordinal.exchange.records.trading.reference_data import Units
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import (
+    AuctionIndicated,
+    CancelRejected,
+    CommandRejected,
+    ConnectionStateReported,
+    InputRejected,
+    InstrumentStateChanged,
+    KillSwitchChanged,
+    ListingChanged,
+    MassCanceled,
+    MassStatusReported,
+    Notional,
+    OrderAccepted,
+    OrderCanceled,
+    OrderDisplayed,
+    OrderExpired,
+    OrderListed,
+    OrderReduced,
+    OrderRejected,
+    OrderReplaced,
+    OrderRestated,
+    OrderStatus,
+    OrderTriggered,
+    ReplaceRejected,
+    Requester,
+    StatusUnknown,
+    TapeRecord,
+    Trade,
+    TradeAmended,
+    TradeHalf,
+    pack_notional,
+)
+
+_encode_into = msgspec.msgpack.Encoder().encode_into
+
+
+class TapeWriter:
+    """Appends tape records to the output of the current input record, in the order of the calls.
+
+    The writer assigns the ordinals, and so the ExecIDs. A response carries the route of its request, and a change to an
+    order carries the order's. A method that can report a terminal order returns the payload, for the ClOrdID history.
+    """
+
+    def __init__(self, partition: str, instruments: Mapping[str, Instrument], window: TradeWindow) -> None:
+        self._remember_trade = window.add
+        self._destination = (partition, trade_tape.STREAM)
+        self._to_budgets = (partition, BUDGETS)
+        self._instruments = instruments
+        self._buffer = bytearray()
+        self.activity = Activity()
+        self.begin(0, 0)
+
+    def begin(self, cause: int, now: int) -> list[tuple[Destination, bytes]]:
+        """Start on the input at position `cause`, sequenced at `now`. Return the list that collects its output."""
+        self.cause = cause
+        self.now = now
+        self._ordinal = self._trades = 0
+        self._outputs: list[tuple[Destination, bytes]] = []
+        return self._outputs
+
+    # Changes to orders
+
+    def write_accepted(self, order: Order, units: Units, request: NewOrder) -> None:
+        """Write an OrderAccepted. This runs for every order, so it inlines `_order_fields` and `_append`."""
+        record = OrderAccepted(
+            self.cause, self._ordinal, self.now, order.participant, order.session, order.route, order.position,
+            order.cl_ord_id, order.attributes, units, 0, order.leaves, 0, request.sequence_index, request.msg_seq_num,
+        )  # fmt: skip
+        self._outputs.append((self._destination, encode(record)))
+        self._ordinal += 1
+        self.activity.orders[order.attributes.symbol] += 1
+
+    def write_trade(self, fill: MakerFill, taker: Order, units: Units, schema: type[Trade] = Trade) -> bytes:
+        """Write a Trade, which takes one ordinal for each side. `taker` must already include the fill."""
+        maker, price, lots, leaves, notional = fill
+        self._trades += 1
+        activity, symbol = self.activity, maker.attributes.symbol
+        activity.trades[symbol] += 1
+        activity.lots[symbol, units] += lots
+        maker_half = TradeHalf(
+            maker.participant, maker.session, maker.route, maker.position, maker.cl_ord_id, maker.attributes,
+            maker.attributes.quantity - leaves, leaves, pack_notional(notional),
+        )  # fmt: skip
+        taker_half = TradeHalf(
+            taker.participant, taker.session, taker.route, taker.position, taker.cl_ord_id, taker.attributes,
+            taker.attributes.quantity - taker.leaves, taker.leaves, pack_notional(taker.notional),
+        )  # fmt: skip
+        record = schema(self.cause, self._ordinal, self.now, self._trades, units, price, lots, maker_half, taker_half)
+        payload = self._append(record, 2)
+        self._remember_trade(symbol, payload)
+        return payload
+
+    def write_canceled(self, order: Order, reason: CancelReason, requester: Requester | None = None) -> bytes:
+        """Write an OrderCanceled. A mass cancel calls this for every order, so it inlines `_order_fields`."""
+        attributes = order.attributes
+        record = OrderCanceled(
+            self.cause, self._ordinal, self.now, order.participant, order.session, order.route, order.position,
+            order.cl_ord_id, attributes, self._instruments[attributes.symbol].units, attributes.quantity - order.leaves,
+            0, pack_notional(order.notional), requester, reason,
+        )  # fmt: skip
+        return self._append(record)
+
+    def write_replaced(self, order: Order, requester: Requester, orig_cl_ord_id: str, keeps_priority: bool) -> bytes:
+        """Write an OrderReplaced for an order that has its new attributes."""
+        return self._append(
+            OrderReplaced(*self._order_fields(order, order.leaves), requester, orig_cl_ord_id, keeps_priority)
+        )
+
+    def write_expired(self, order: Order) -> bytes:
+        """Write an OrderExpired."""
+        return self._append(OrderExpired(*self._order_fields(order, 0)))
+
+    def write_restated(self, order: Order) -> None:
+        """Write an OrderRestated."""
+        self._append(OrderRestated(*self._order_fields(order, order.leaves)))
+
+    def write_triggered(self, order: Order) -> None:
+        """Write an OrderTriggered for an order that has its new type."""
+        self._append(OrderTriggered(*self._order_fields(order, order.leaves)))
+
+    def write_reduced(self, order: Order) -> None:
+        """Write an OrderReduced for an order that has its new quantity."""
+        self._append(OrderReduced(*self._order_fields(order, order.leaves)))
+
+    def write_displayed(self, order: Order) -> None:
+        """Write an OrderDisplayed for an order in the book. It takes no ordinal."""
+        symbol, side = order.attributes.symbol, order.attributes.side
+        self._append(OrderDisplayed(*self._header(), order.position, symbol, side, order.price, order.displayed), 0)
+
+    # Responses
+
+    def write_listed(self, source: OrderSource, request: MassStatusRequest, orders: Iterable[Order]) -> None:
+        """Write an OrderListed for each live order. This inlines `_order_fields` and `_append` for large lists."""
+        new, partly_filled = OrdStatus.NEW, OrdStatus.PARTLY_FILLED
+        for order in orders:
+            attributes = order.attributes
+            cum_qty = attributes.quantity - order.leaves
+            record = OrderListed(
+                self.cause, self._ordinal, self.now, order.participant, source.session, request.route, order.position,
+                order.cl_ord_id, attributes, self._instruments[attributes.symbol].units, cum_qty, order.leaves,
+                pack_notional(order.notional), request.sequence_index, request.msg_seq_num, request.request_id,
+                partly_filled if cum_qty else new,
+            )  # fmt: skip
+            self._outputs.append((self._destination, encode(record)))
+            self._ordinal += 1
+
+    def write_status(self, source: OrderSource, request: StatusRequest, target: ResolvedOrder) -> None:
+        """Write an OrderStatus."""
+        fields = self._order_fields(target.order, target.order.leaves if target.terminal_status is None else 0)
+        record = OrderStatus(
+            *fields, request.sequence_index, request.msg_seq_num, request.request_id, target.ord_status
+        )
+        units = target.terminal_units or record.units
+        self._append(structs.replace(record, session=source.session, route=request.route, units=units))
+
+    def write_status_unknown(self, source: OrderSource, request: StatusRequest, reason: RejectReason) -> None:
+        """Write a StatusUnknown."""
+        fields = self._response_fields(source, request)
+        self._append(
+            StatusUnknown(*fields, request.request_id, request.cl_ord_id, request.symbol, request.side, reason)
+        )
+
+    def write_order_rejected(self, source: OrderSource, request: NewOrder | InvalidOrder, reject: Reject) -> None:
+        """Write an OrderRejected. It echoes the attributes, in the order's own units, if the symbol is known."""
+        echoed = request.attributes if isinstance(request, NewOrder) else request
+        attributes = units = None
+        if isinstance(request, NewOrder) and echoed.symbol in self._instruments:
+            attributes, units = request.attributes, units_of(request, self._instruments[echoed.symbol])
+        record = OrderRejected(
+            *self._response_fields(source, request), request.cl_ord_id, echoed.account, echoed.symbol, echoed.side,
+            attributes, units, reject.reason, reject.detail, b"" if isinstance(request, NewOrder) else request.amounts,
+        )  # fmt: skip
+        self._append(record)
+
+    def write_change_rejected(
+        self, source: OrderSource, request: ChangeRequest, target: ResolvedOrder | None, reject: Reject
+    ) -> None:
+        """Write a CancelRejected or ReplaceRejected. `target` is None if the order is unknown."""
+        schema = CancelRejected if isinstance(request, (CancelOrder, InvalidCancel)) else ReplaceRejected
+        record = schema(
+            *self._response_fields(source, request),
+            cl_ord_id=request.cl_ord_id,
+            orig_cl_ord_id=request.orig_cl_ord_id,
+            order_position=None if target is None else target.order.position,
+            ord_status=None if target is None else target.ord_status,
+            account=None if target is None else target.order.attributes.account,
+            reject_reason=reject.reason,
+            detail=reject.detail,
+        )
+        self._append(record)
+
+    def write_mass_response(
+        self, source: OrderSource, request: MassRequest, orders: int, reject: Reject | None
+    ) -> None:
+        """Write the MassCanceled or MassStatusReported that follows the reports on `orders` orders."""
+        schema = MassCanceled if isinstance(request, MassCancel) else MassStatusReported
+        record = schema(
+            *self._response_fields(source, request),
+            request_id=request.request_id,
+            scope=request.scope,
+            symbol=request.symbol,
+            side=request.side,
+            whole_participant=request.whole_participant,
+            targets=request.targets,
+            orders=orders,
+            reject_reason=None if reject is None else reject.reason,
+            detail="" if reject is None else reject.detail,
+        )
+        self._append(record)
+
+    # Venue events
+
+    def write_connection_state(self, participant: str, session: str, connection: ConnectionState) -> None:
+        """Write a ConnectionStateReported."""
+        record = ConnectionStateReported(
+            *self._header(), participant, session, b"", connection.fencing_token, connection.canceled_for,
+            connection.canceled_good_till_cancel,
+        )  # fmt: skip
+        self._append(record)
+
+    def write_phase(self, instrument: Instrument) -> None:
+        """Write an InstrumentStateChanged with the instrument's current phase."""
+        self._append(InstrumentStateChanged(*self._header(), instrument.symbol, instrument.phase))
+
+    def write_indicated(self, symbol: str, outcome: AuctionPrice | None) -> None:
+        """Write an AuctionIndicated. It takes no ordinal."""
+        price, volume, surplus = outcome or (None, 0, 0)
+        side = None if not surplus else Side.BUY if surplus > 0 else Side.SELL
+        quantities = pack_notional(volume), pack_notional(abs(surplus))
+        self._append(AuctionIndicated(*self._header(), symbol, price, *quantities, side), 0)
+
+    def write_listing(self, instrument: Instrument) -> None:
+        """Write a ListingChanged with the instrument's current settings."""
+        record = ListingChanged(
+            *self._header(), instrument.symbol, instrument.phase, instrument.units, instrument.max_order_qty,
+            instrument.price_band, instrument.base_asset, instrument.quote_asset, instrument.min_notional,
+        )  # fmt: skip
+        self._append(record)
+
+    def write_trade_amended(self, record: TradeAmended) -> None:
+        """Write a TradeAmended, which is the only output of its cause."""
+        self._append(record, 2)
+
+    def write_kill_switch(self, command: KillSwitchSet, orders: int) -> None:
+        """Write the KillSwitchChanged that follows the cancels of `orders` orders."""
+        self._append(KillSwitchChanged(*self._header(), command.scope, command.name, command.active, orders))
+
+    def write_command_rejected(self, reason: RejectReason, detail: str) -> None:
+        """Write a CommandRejected."""
+        self._append(CommandRejected(*self._header(), reason, detail))
+
+    def write_input_rejected(self, stream: str, detail: str = "not a valid record for this stream") -> None:
+        """Write an InputRejected."""
+        self._append(InputRejected(*self._header(), stream, detail))
+
+    def write_budget_report(self, report: BudgetReport) -> None:
+        """Write to the `budgets` stream. The report takes no ordinal, because it is not on the tape."""
+        self._outputs.append((self._to_budgets, encode(report)))
+
+    def _append(self, record: TapeRecord, reports: int = 1) -> bytes:
+        # `encode` returns bytes with up to 50% spare capacity, which the ClOrdID history would keep.
+        _encode_into(record, self._buffer)
+        payload = b"" + self._buffer  # faster than calling `bytes`
+        self._outputs.append((self._destination, payload))
+        self._ordinal += reports
+        return payload
+
+    def _header(self) -> tuple[int, int, int]:
+        """Return the fields of TapeRecord."""
+        return self.cause, self._ordinal, self.now
+
+    def _response_fields(
+        self, source: OrderSource, request: Request
+    ) -> tuple[int, int, int, str, str, Route, int, int]:
+        """Return the fields of Response."""
+        return (
+            self.cause, self._ordinal, self.now, source.participant, source.session, request.route,
+            request.sequence_index, request.msg_seq_num,
+        )  # fmt: skip
+
+    def _order_fields(
+        self, order: Order, leaves_qty: int
+    ) -> tuple[int, int, int, str, str, Route, int, str, OrderAttributes, Units, int, int, Notional]:
+        """Return the fields of OrderReport."""
+        attributes = order.attributes
+        return (
+            self.cause, self._ordinal, self.now, order.participant, order.session, order.route, order.position,
+            order.cl_ord_id, attributes, self._instruments[attributes.symbol].units,
+            attributes.quantity - order.leaves, leaves_qty, pack_notional(order.notional),
+        )  # fmt: skip

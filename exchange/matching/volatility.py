@@ -1,0 +1,81 @@
+"""Volatility auctions: an order that could trade outside the price band starts an auction instead (decision 95)."""
+
+from ordinal.exchange.matching.book.instrument import Instrument, Starter
+from ordinal.exchange.matching.book.order_book import BookSide, Order
+from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.order_rules import OVERNIGHT
+from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.records.codec import MAX_INT
+from ordinal.exchange.records.trading.phases import TradingPhase
+
+SECOND = 1_000_000_000
+"""One second, in nanoseconds."""
+
+
+def restrict_to_band(instrument: Instrument, opposite: BookSide, limit: int | None) -> int:
+    """Return a limit in ticks, no better than `limit`, with which an order trades only within the price band."""
+    best, lowest, highest = opposite.best(), instrument.lowest_price, instrument.highest_price
+    is_buy = opposite is instrument.book.asks
+    if best is not None and not lowest <= best <= highest:
+        return 0 if is_buy else MAX_INT + 1  # no order has such a price
+    return min(limit or highest, highest) if is_buy else max(limit or lowest, lowest)
+
+
+def is_barred(market: Market, instrument: Instrument, order: Order, now: int) -> bool:
+    """Return whether the order's participant may cause no volatility auction in the instrument today."""
+    date = instrument.barred.get(order.participant)
+    return date is not None and date == market.day.find_date(now)
+
+
+def may_start_auction(market: Market, instrument: Instrument, order: Order, now: int) -> bool:
+    """Return whether an order's participant is not barred, and the order would not expire in an auction."""
+    return not is_barred(market, instrument, order, now) and _outlasts_auction(market, instrument, order, now)
+
+
+def start_auction(market: Market, instrument: Instrument, order: Order, maker: Order, tape: TapeWriter) -> None:
+    """Start a volatility auction, because only the band has kept `order` from trading with `maker`."""
+    end = _find_end(instrument, tape.now)
+    instrument.enter_phase(TradingPhase.VOLATILITY_AUCTION, end)
+    assert instrument.auction is not None
+    date, met_own_order = market.day.find_date(tape.now), maker.participant == order.participant
+    # A resting order through the band is the cause, because it makes orders at ordinary prices start an auction.
+    cause = maker if instrument.is_through_band(maker) else order
+    instrument.auction.starter = Starter(cause.participant, cause.position, date, met_own_order)
+    market.add_deadline(end)
+    tape.write_phase(instrument)
+
+
+def note_replace(instrument: Instrument, order: Order) -> None:
+    """Record a replace of the order that caused the current auction, which counts as withdrawing it."""
+    if (auction := instrument.auction) and auction.starter and auction.starter.position == order.position:
+        auction.starter.was_replaced = True
+
+
+def update_bars(market: Market, instrument: Instrument, has_two_parties: bool) -> None:
+    """After the trades of an uncross, lift all bars, or bar the participant that interrupted trading for nothing.
+
+    `has_two_parties` is whether any of the trades was between different participants.
+    """
+    if has_two_parties:
+        instrument.barred.clear()
+    elif instrument.auction is not None and (starter := instrument.auction.starter) is not None:
+        is_live = starter.position in market.participants[starter.participant].live_positions
+        if starter.met_own_order or starter.was_replaced or not is_live:  # otherwise the other side withdrew
+            instrument.barred[starter.participant] = starter.date
+
+
+def _outlasts_auction(market: Market, instrument: Instrument, order: Order, now: int) -> bool:
+    """Return whether an order would expire only after the end of a volatility auction that starts now."""
+    options, end = order.attributes.options, _find_end(instrument, now)
+    if options is not None and options.expire_time:
+        return end < options.expire_time
+    if market.schedule is not None:  # the close can come first, and then the order stays for the last uncross
+        end = min(end, market.schedule[1].end)
+    if options is not None and options.expire_date:
+        return market.day.find_date(end) <= options.expire_date
+    return order.attributes.time_in_force in OVERNIGHT or market.day.next_end is None or end < market.day.next_end
+
+
+def _find_end(instrument: Instrument, now: int) -> int:
+    assert instrument.volatility_auction_s is not None
+    return min(now + instrument.volatility_auction_s * SECOND, MAX_INT)

@@ -1,0 +1,1 @@
+"""The decoders that split or filter a partition: user and clearing partitioners, and projections."""

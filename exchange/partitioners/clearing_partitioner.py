@@ -1,0 +1,144 @@
+"""The clearing partitioner: forwards a symbol partition's listings, trades and budget reports to the ledger.
+
+It converts ticks and lots to exact decimals. Rounding is left to the transactor, which knows the scale of each asset.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+
+import msgspec
+
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
+from ordinal.exchange.records.ledger.amounts import pack_amount
+from ordinal.exchange.records.ledger.credit import BUDGETS, decode_budget_report
+from ordinal.exchange.records.ledger.streams import trades_stream
+from ordinal.exchange.records.ledger.trades import (
+    AuctionTradeExecuted,
+    InstrumentListed,
+    MarketRecord,
+    ParticipantListed,
+    TradeBusted,
+    TradeCorrected,
+    TradeExecuted,
+    TradeNotCleared,
+    decode_market_record,
+)
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.record import Outputs
+from ordinal.exchange.records.trading import reference_data, trade_tape
+from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, Side
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded, decode_reference_data
+from ordinal.exchange.records.trading.trade_tape import AuctionTrade, ListingChanged, Trade, TradeAmended, decode_tape
+
+VERSION = 3
+"""Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
+
+_INPUT_STREAMS = (trade_tape.STREAM, reference_data.STREAM, BUDGETS)
+_STATE = "state"
+_decode_state = msgspec.msgpack.Decoder(list[tuple[str, str, str, int]]).decode
+
+
+class ClearingPartitioner:
+    """The decoder of kind `clearer` for one symbol partition; see ordinal.exchange.decoding.decoder.Decoder."""
+
+    kind = "clearer"
+    version = str(VERSION)
+
+    def __init__(self, partition: str) -> None:
+        self._destination = (CLEARING, trades_stream(partition))
+        self._instruments: dict[str, InstrumentListed] = {}
+
+    def reads(self, stream: str) -> bool:
+        """Return whether the stream holds records that concern the ledger."""
+        return stream in _INPUT_STREAMS
+
+    def apply(
+        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+    ) -> Outputs:
+        """Return the output of one record; see ordinal.exchange.decoding.decoder.Decoder."""
+        output = None
+        if stream == trade_tape.STREAM:
+            output = self._convert_tape_record(position, payload)
+        elif stream == reference_data.STREAM:
+            output = self._on_reference_data(payload)
+        elif stream == BUDGETS:
+            output = try_decode(decode_budget_report, payload) or TradeNotCleared(position)
+        if output is None:
+            return ()
+        encoded = encode(output)
+        if try_decode(decode_market_record, encoded) is None:  # the ledger's schemas are stricter than the tape's
+            encoded = encode(TradeNotCleared(position))
+        return ((self._destination, encoded),)
+
+    def reject_quarantined(
+        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+    ) -> Outputs:
+        """Make the ledger raise an alert, because the skipped record may be a trade."""
+        return ((self._destination, encode(TradeNotCleared(position))),)
+
+    def _convert_tape_record(self, position: int, payload: bytes) -> MarketRecord | None:
+        try:
+            trade = decode_tape(payload)
+        except DECODE_ERRORS:
+            return TradeNotCleared(position)
+        if isinstance(trade, ListingChanged):  # its `refdata` record can precede trades under the old listing
+            return self._list(trade)
+        schema: Callable[..., TradeExecuted]
+        if isinstance(trade, Trade):
+            schema = AuctionTradeExecuted if isinstance(trade, AuctionTrade) else TradeExecuted
+            cause, number, time, lots = trade.cause, trade.number, trade.transact_time, trade.quantity
+        elif type(trade) is TradeAmended:
+            schema = partial(TradeCorrected, is_auction=trade.is_auction) if trade.quantity else TradeBusted
+            cause, number, time = trade.trade_cause, trade.trade_number, trade.trade_time
+            lots = trade.quantity or trade.old_quantity
+        else:
+            return None
+        instrument = self._instruments.get(trade.symbol)
+        if instrument is None:  # its listing was quarantined, and default assets could be the wrong ones
+            return TradeNotCleared(position)
+        tick, price_decimals, lot, quantity_decimals = trade.units
+        buyer_is_maker = BOOK_SIDES.get(trade.maker.attributes.side) == Side.BUY
+        buyer, seller = (trade.maker, trade.taker) if buyer_is_maker else (trade.taker, trade.maker)
+        return schema(
+            cause=cause,
+            number=number,
+            transact_time=time,
+            symbol=instrument.symbol,
+            base=instrument.base,
+            quote=instrument.quote,
+            price=pack_amount(trade.price * tick),
+            price_decimals=price_decimals,
+            quantity=pack_amount(lots * lot),
+            quantity_decimals=quantity_decimals,
+            buyer=buyer.participant,
+            seller=seller.participant,
+            buyer_is_maker=buyer_is_maker,
+        )
+
+    def _on_reference_data(self, payload: bytes) -> MarketRecord | None:
+        added = decode_reference_data(payload)
+        if isinstance(added, ParticipantAdded):
+            return ParticipantListed(added.participant)
+        if not isinstance(added, InstrumentAdded) or added.symbol in self._instruments:
+            return None
+        return self._list(added)
+
+    def _list(self, listing: InstrumentAdded | ListingChanged) -> InstrumentListed | None:
+        *_, quantity_decimals = listing.units
+        listed = InstrumentListed(listing.symbol, listing.base_asset, listing.quote_asset, quantity_decimals)
+        if self._instruments.get(listing.symbol) == listed:
+            return None
+        self._instruments[listing.symbol] = listed
+        return listed
+
+    def snapshot(self) -> Iterator[Part]:
+        """Yield the instruments and their assets, in creation order."""
+        yield Part(_STATE, False, self._encode_state)
+
+    def _encode_state(self) -> bytes:
+        return encode([msgspec.structs.astuple(listed) for listed in self._instruments.values()])
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Restore the state from a snapshot. Raises ValueError if it is malformed."""
+        self._instruments = {row[0]: InstrumentListed(*row) for row in _decode_state(parts[_STATE])}

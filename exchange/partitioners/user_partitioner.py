@@ -1,0 +1,173 @@
+"""The user partitioner: splits a symbol partition's trade tape into one stream per participant.
+
+Each participant has one stream per symbol partition, in its user partition. A tape record goes only to the participants
+involved (architecture, sessions: delivery). A matcher heartbeat goes to each user partition once.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+
+import msgspec
+
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
+from ordinal.exchange.records.record import Destination, Outputs
+from ordinal.exchange.records.trading import heartbeat, reference_data, trade_tape
+from ordinal.exchange.records.trading.order_entry import OrdStatus
+from ordinal.exchange.records.trading.reference_data import ParticipantAdded, decode_reference_data
+from ordinal.exchange.records.trading.trade_tape import (
+    AuctionTrade,
+    Report,
+    TapeRecord,
+    Trade,
+    TradeAmended,
+    TradeHalf,
+    decode_tape,
+)
+from ordinal.exchange.records.trading.user_feed import (
+    ALL_PARTICIPANTS,
+    FeedHeartbeat,
+    Fill,
+    FillAmended,
+    Liquidity,
+    NotDelivered,
+    user_stream,
+)
+
+VERSION = 4
+"""Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
+
+_ADDED = Liquidity.ADDED
+_REMOVED = Liquidity.REMOVED
+_AUCTION = Liquidity.AUCTION
+_TAPE = trade_tape.STREAM
+_INPUT_STREAMS = (_TAPE, heartbeat.STREAM, reference_data.STREAM)
+_STATE = "state"
+_decode_state = msgspec.msgpack.Decoder(list[tuple[str, str]]).decode
+
+
+class UserPartitioner:
+    """The decoder of kind `partitioner` for one symbol partition; see ordinal.exchange.decoding.decoder.Decoder."""
+
+    kind = "partitioner"
+    version = str(VERSION)
+
+    def __init__(self, partition: str) -> None:
+        self._partition = partition
+        self._destinations: dict[str, Destination] = {}
+        self._heartbeat_destinations: dict[Destination, None] = {}
+
+    def reads(self, stream: str) -> bool:
+        """Return True for the tape, heartbeats and reference data. Requests are seen only through their responses."""
+        return stream in _INPUT_STREAMS
+
+    def apply(
+        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+    ) -> Outputs:
+        """Return the output of one record; see ordinal.exchange.decoding.decoder.Decoder."""
+        if stream == _TAPE:
+            try:
+                record = decode_tape(payload)
+            except DECODE_ERRORS:
+                return ()
+            if type(record) is Trade:
+                return self._deliver_fills(split_trade(record))
+            if isinstance(record, Report):
+                destination = self._destinations.get(record.participant)
+                return () if destination is None else ((destination, payload),)
+            return self._deliver_fills(split_tape_record(record))
+        if stream == heartbeat.STREAM:
+            return self._deliver_heartbeats(position, payload)
+        if stream == reference_data.STREAM:
+            self._on_reference_data(payload)
+        return ()
+
+    def reject_quarantined(
+        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+    ) -> Outputs:
+        """Send NotDelivered to every participant; see ordinal.exchange.decoding.decoder.Decoder."""
+        output = encode(NotDelivered(position))
+        return [(destination, output) for destination in self._destinations.values()]
+
+    def _deliver_fills(self, fills: Iterable[Report]) -> Outputs:
+        outputs: list[tuple[Destination, bytes]] = []
+        for fill in fills:
+            destination = self._destinations.get(fill.participant)
+            if destination is not None:
+                try:
+                    outputs.append((destination, encode(fill)))
+                except OverflowError:  # the taker's ordinal in a malformed Trade can exceed 64 bits
+                    return ()
+        return outputs
+
+    def _deliver_heartbeats(self, position: int, payload: bytes) -> Outputs:
+        record = try_decode(heartbeat.decode_heartbeat, payload)
+        if record is None:
+            return ()
+        output = encode(FeedHeartbeat(record.tick, position, record.tick_time))
+        return [(destination, output) for destination in self._heartbeat_destinations]
+
+    def _on_reference_data(self, payload: bytes) -> None:
+        added = decode_reference_data(payload)
+        if isinstance(added, ParticipantAdded) and added.participant not in self._destinations:
+            self._add_participant(added.participant, added.user_partition)
+
+    def _add_participant(self, participant: str, user_partition: str) -> None:
+        self._destinations[participant] = (user_partition, user_stream(self._partition, participant))
+        self._heartbeat_destinations[user_partition, user_stream(self._partition, ALL_PARTICIPANTS)] = None
+
+    def snapshot(self) -> Iterator[Part]:
+        """Yield the mapping of participants to user partitions, in creation order."""
+        yield Part(_STATE, False, self._encode_state)
+
+    def _encode_state(self) -> bytes:
+        return encode([(participant, partition) for participant, (partition, _) in self._destinations.items()])
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Restore the state from a snapshot. Raises ValueError if it is malformed."""
+        for participant, user_partition in _decode_state(parts[_STATE]):
+            self._add_participant(participant, user_partition)
+
+
+def split_tape_record(record: TapeRecord) -> tuple[Report, ...]:
+    """Return the reports that participants receive of a tape record."""
+    if isinstance(record, Trade):
+        return split_trade(record)
+    if isinstance(record, TradeAmended):
+        return split_amendment(record)
+    return (record,) if isinstance(record, Report) else ()
+
+
+def split_amendment(amended: TradeAmended) -> tuple[FillAmended, FillAmended]:
+    """Return the maker's and the taker's report of a bust or correction."""
+
+    def build(half: TradeHalf, offset: int, liquidity: Liquidity, ord_status: OrdStatus) -> FillAmended:
+        return FillAmended(
+            amended.cause, amended.ordinal + offset, amended.transact_time, half.participant, half.session, half.route,
+            half.order_position, half.cl_ord_id, half.attributes, amended.units, half.cum_qty, half.leaves_qty,
+            half.notional, amended.trade_cause, amended.trade_number, amended.trade_time, amended.ref_cause,
+            amended.ref_ordinal + offset, amended.old_price, amended.old_quantity, amended.price, amended.quantity,
+            _AUCTION if amended.is_auction else liquidity, ord_status,
+        )  # fmt: skip
+
+    return (
+        build(amended.maker, 0, _ADDED, amended.maker_status),
+        build(amended.taker, 1, _REMOVED, amended.taker_status),
+    )
+
+
+def split_trade(trade: Trade) -> tuple[Fill, Fill]:
+    """Return the maker's fill and the taker's fill. Neither identifies the counterparty."""
+    is_auction = type(trade) is AuctionTrade
+    return (
+        _build_fill(trade, trade.maker, trade.ordinal, _AUCTION if is_auction else _ADDED),
+        _build_fill(trade, trade.taker, trade.ordinal + 1, _AUCTION if is_auction else _REMOVED),
+    )
+
+
+def _build_fill(trade: Trade, half: TradeHalf, ordinal: int, liquidity: Liquidity) -> Fill:
+    # Positional, because CPython passes more than 15 keyword arguments through a temporary dict.
+    return Fill(
+        trade.cause, ordinal, trade.transact_time, half.participant, half.session, half.route, half.order_position,
+        half.cl_ord_id, half.attributes, trade.units, half.cum_qty, half.leaves_qty, half.notional, trade.price,
+        trade.quantity, liquidity, trade.number,
+    )  # fmt: skip

@@ -1,0 +1,155 @@
+"""Formats records as text or JSON, with the field names of their kind."""
+
+import re
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from enum import IntEnum
+from typing import TypedDict
+
+import msgspec
+
+from ordinal.exchange.records.codec import DECODE_ERRORS, Payload
+from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading import order_entry
+from ordinal.exchange.records.trading.reference_data import Units
+
+
+def _names_of(enumeration: type[IntEnum]) -> Mapping[int, str]:
+    return {int(member): member.name for member in enumeration}
+
+
+_NAMES: Mapping[str, Mapping[int, str]] = {
+    "side": _names_of(order_entry.Side),
+    "order_type": _names_of(order_entry.OrderType),
+    "time_in_force": _names_of(order_entry.TimeInForce),
+    "scope": _names_of(order_entry.MassScope),
+}
+"""Enum member names, by field name and value, for the fields that may also hold an unsupported value."""
+HIDDEN = "***"
+"""Shown instead of a password hash, which would allow offline guessing."""
+_NANOSECONDS = 1_000_000_000
+_FORMULA_START = re.compile(r"""(^|;)(?=[ "]*[=+\-@\uff1d\uff0b\uff0d\uff20'])""")
+"""A cell that begins like a formula (CWE-1236), or with the escape itself. Some locales split cells at semicolons."""
+
+
+def describe_payload(payload: bytes) -> tuple[str, dict[str, object]]:
+    """Return the kind's name and the fields by name, with bytes in hex.
+
+    An unknown or malformed payload has the kind `unreadable` and is shown in hex. The `request` of a PossDupRequest is
+    decoded too, and starts with its `kind`.
+    """
+    if not payload:
+        return "tick", {}
+    try:
+        record = decode_record(payload)
+    except DECODE_ERRORS:
+        return "unreadable", {"bytes": payload.hex()}
+    return record.kind.name.lower(), _describe_struct(record)
+
+
+def _describe_struct(struct: msgspec.Struct) -> dict[str, object]:
+    return {name: _describe_value(name, value) for name, value in msgspec.structs.asdict(struct).items()}
+
+
+def _describe_value(name: str, value: object) -> object:
+    """Convert the value of field `name` to types that JSON supports."""
+    if name == "password_hash":
+        return HIDDEN
+    if isinstance(value, Payload):
+        return {"kind": value.kind.name.lower()} | _describe_struct(value)
+    if isinstance(value, order_entry.OrderOptions):
+        return {option: setting for option, setting in _describe_struct(value).items() if setting}
+    if isinstance(value, msgspec.Struct):
+        return _describe_struct(value)
+    if isinstance(value, tuple | list):
+        return tuple(_describe_value(name, item) for item in value)
+    if isinstance(value, bytes):
+        return value.decode("latin-1").replace("\x01", "|") if name in ("route", "amounts") else value.hex()
+    return value
+
+
+class RecordJson(TypedDict):
+    """A line of `ordinal tail --json`. Times are in nanoseconds UTC, and `payload` holds the fields by name."""
+
+    position: int
+    stream: str
+    stream_position: int
+    kind: str
+    event_time: int
+    sequencing_time: int
+    payload: Mapping[str, object]
+
+
+def record_to_json(record: Record) -> RecordJson:
+    """Return the `--json` form of a record."""
+    kind, payload = describe_payload(record.payload)
+    return {
+        "position": record.position,
+        "stream": record.stream,
+        "stream_position": record.stream_position,
+        "kind": kind,
+        "event_time": record.event_time,
+        "sequencing_time": record.sequencing_time,
+        "payload": payload,
+    }
+
+
+def record_to_line(record: Record) -> str:
+    """Format a record as one line: position, time, stream, stream position, kind and fields."""
+    kind, payload = describe_payload(record.payload)
+    values = " ".join(f"{name}={value_text(name, value)}" for name, value in payload.items())
+    location = f"{record.stream}[{record.stream_position}]"
+    return f"{record.position:>10}  {time_text(record.sequencing_time)}  {location:<28} {kind:<16} {values}".rstrip()
+
+
+def payload_text(payload: bytes) -> str:
+    """Format a payload as one line."""
+    kind, fields = describe_payload(payload)
+    return " ".join([kind, *(f"{name}={value_text(name, value)}" for name, value in fields.items())])
+
+
+def printable(text: str) -> str:
+    """Make untrusted text safe for a terminal by escaping non-printable characters, such as `\\x1b`."""
+    if text.isprintable():
+        return text
+    return "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
+
+
+def escape_cell(text: str) -> str:
+    """Make a CSV cell inert: escape control characters, and put an apostrophe before a possible formula."""
+    return _FORMULA_START.sub(r"\1'", printable(text))
+
+
+def value_text(name: str, value: object) -> str:
+    """Format a field value, with enums by name and text escaped by `printable`."""
+    if value is None:
+        return "-"
+    if isinstance(value, IntEnum):
+        return value.name
+    if name == "expire_time" and isinstance(value, int):
+        return time_text(value)
+    if isinstance(value, dict):
+        return "{" + " ".join(f"{printable(inner)}={value_text(inner, item)}" for inner, item in value.items()) + "}"
+    if isinstance(value, tuple | list):
+        return ",".join(value_text("", item) for item in value)
+    return _NAMES[name].get(value, str(value)) if name in _NAMES and isinstance(value, int) else printable(str(value))
+
+
+def price_text(ticks: int, units: Units) -> str:
+    """Format a price in ticks with the decimals of the tick size: `10.50`."""
+    mantissa, decimals, _, _ = units
+    return decimal_text(ticks * mantissa, decimals).decode()
+
+
+def quantity_text(lots: int, units: Units) -> str:
+    """Format a quantity in lots with the decimals of the lot size."""
+    _, _, mantissa, decimals = units
+    return decimal_text(lots * mantissa, decimals).decode()
+
+
+def time_text(nanoseconds: int) -> str:
+    """Format a timestamp as ISO 8601 UTC with microseconds."""
+    seconds, rest = divmod(nanoseconds, _NANOSECONDS)
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{rest // 1000:06d}Z"

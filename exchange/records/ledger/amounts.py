@@ -1,0 +1,52 @@
+"""Ledger amounts: integers in the minor units of an asset. With a scale of 2, 1050 is 10.50."""
+
+from typing import Annotated
+
+import msgspec
+
+from ordinal.exchange.records.codec import MAX_INT
+
+MAX_AMOUNT = 2**127 - 1
+"""The largest magnitude: the signed 128-bit range without -2**127, so that every amount can be negated."""
+
+MAX_SCALE = 18
+
+EXACT_DECIMALS = 2 * MAX_SCALE
+"""An exact amount is an integer with this many decimal places, which can represent any price times any quantity."""
+
+Scale = Annotated[int, msgspec.Meta(ge=0, le=MAX_SCALE)]
+"""A number of decimal places."""
+
+Amount = int | str
+"""A stored amount. Write it with `pack_amount` and read it with `int()`.
+
+MessagePack integers end at 64 bits, so a larger amount is stored as decimal digits.
+"""
+
+InputAmount = int | Annotated[str, msgspec.Meta(pattern=r"\A-?[1-9][0-9]{0,39}\Z")]
+"""An Amount in an input record. Decoding checks that `int()` can read it; the transactor checks its range."""
+
+
+def pack_amount(amount: int) -> Amount:
+    """Return the stored form of an amount."""
+    return amount if abs(amount) <= MAX_INT else str(amount)
+
+
+def to_exact(value: int, decimals: int) -> int:
+    """Convert value / 10**decimals to an exact amount. `to_exact(1, scale)` is one minor unit."""
+    factor: int = 10 ** (EXACT_DECIMALS - decimals)
+    return value * factor
+
+
+def round_up(exact: int, unit: int) -> int:
+    """Convert an exact amount to minor units, rounding up. `unit` is one minor unit as an exact amount."""
+    return -(-exact // unit)
+
+
+def charge(exact: int, prepaid: int, unit: int) -> tuple[int, int]:
+    """Return the minor units that a fill takes from a credit budget, and the exact amount that is prepaid afterwards.
+
+    The matcher and the transactor both use this, so that a budget and its hold fall by the same amount.
+    """
+    cost = round_up(exact - prepaid, unit)
+    return cost, prepaid + cost * unit - exact

@@ -1,0 +1,144 @@
+"""Records of the `operations/<process>` streams, and of the clearing partition's `refdata` stream.
+
+Amounts are positive and in minor units. An account's available balance is its total minus the amount held.
+"""
+
+from collections.abc import Callable
+from typing import Annotated, NamedTuple
+
+import msgspec
+
+from ordinal.exchange.records.codec import MAX_INT, Payload
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.ledger.amounts import InputAmount, Scale
+from ordinal.exchange.records.ledger.credit import SetAside
+from ordinal.exchange.records.ledger.functions import CallFunction, RegisterFunction, RemoveFunction
+from ordinal.exchange.records.ledger.names import Text
+from ordinal.exchange.records.trading.reference_data import LimitSet
+
+MAX_CHAIN_LENGTH = 64
+MAX_HOLD_TIMEOUT_S = 10 * 366 * 86_400
+
+
+class DefineAsset(Payload, frozen=True, tag=Kind.DEFINE_ASSET.value):
+    """Defines an asset whose minor unit is 10**-scale. The scale can never change."""
+
+    asset: Text
+    scale: Scale
+
+
+class OpenAccount(Payload, frozen=True, tag=Kind.OPEN_ACCOUNT.value):
+    """Opens an account, which can have a balance in any asset."""
+
+    account: Text
+
+
+class Deposit(Payload, frozen=True, tag=Kind.DEPOSIT.value):
+    """Moves an amount from `@external` to an account."""
+
+    account: Text
+    asset: Text
+    amount: InputAmount
+
+
+class Withdrawal(Payload, frozen=True, tag=Kind.WITHDRAWAL.value):
+    """Moves an amount from an account's available balance to `@external`."""
+
+    account: Text
+    asset: Text
+    amount: InputAmount
+
+
+class Transfer(Payload, frozen=True, tag=Kind.TRANSFER.value):
+    """Moves an amount from the available balance of `source` to `target`."""
+
+    source: Text
+    target: Text
+    asset: Text
+    amount: InputAmount
+
+
+class PlaceHold(Payload, frozen=True, tag=Kind.PLACE_HOLD.value):
+    """Reserves an amount of `source` for a later transfer to `target`, under the name `hold`.
+
+    The hold expires `timeout_s` seconds after this record's sequencing time. 0 means never.
+    """
+
+    hold: Text
+    source: Text
+    target: Text
+    asset: Text
+    amount: InputAmount
+    timeout_s: Annotated[int, msgspec.Meta(ge=0, le=MAX_HOLD_TIMEOUT_S)] = 0
+
+
+class PostHold(Payload, frozen=True, tag=Kind.POST_HOLD.value):
+    """Transfers `amount` of a hold, or all of it if None, and releases the rest.
+
+    `asset` names the asset in whose minor units the amount is given. If present, it must be the hold's asset.
+    """
+
+    hold: Text
+    asset: Text | None = None
+    amount: InputAmount | None = None
+
+
+class ReleaseHold(Payload, frozen=True, tag=Kind.RELEASE_HOLD.value):
+    """Closes a hold without a transfer."""
+
+    hold: Text
+
+
+class Leg(NamedTuple):
+    """An entry of a transaction to be reversed, without its resulting balance."""
+
+    account: Text
+    asset: Text
+    amount: InputAmount
+
+
+class Reversal(Payload, frozen=True, tag=Kind.REVERSAL.value):
+    """Books the opposite of an earlier transaction's `legs`, at most once.
+
+    The transactor keeps no history, so the ledger service reads the committed transaction and supplies its legs (see
+    `Transaction.reversal`). They are empty if it cannot be reversed. Deduplication compares only the id.
+    """
+
+    transaction: Annotated[int, msgspec.Meta(gt=0, le=MAX_INT)]
+    legs: tuple[Leg, ...] = ()
+
+
+ChainableOperation = (
+    OpenAccount | Deposit | Withdrawal | Transfer | PlaceHold | PostHold | ReleaseHold | Reversal | CallFunction
+)
+"""The operations that a chain may contain."""
+
+
+class Chain(Payload, frozen=True, tag=Kind.CHAIN.value):
+    """Executes operations in order as one transaction. If one is rejected, none takes effect."""
+
+    operations: Annotated[tuple[ChainableOperation, ...], msgspec.Meta(min_length=1, max_length=MAX_CHAIN_LENGTH)]
+
+
+Operation = ChainableOperation | Chain | DefineAsset | RegisterFunction | RemoveFunction | SetAside
+
+
+class Submission(Payload, frozen=True, tag=Kind.SUBMISSION.value):
+    """The only record of an `operations/<process>` stream. It may not exceed MAX_PAYLOAD_BYTES.
+
+    `reference` is the idempotency key, unique for each submitter. An empty one disables deduplication.
+    """
+
+    operation: Operation
+    reference: Text = ""
+    submitter: Text = ""
+
+
+LedgerRefdata = DefineAsset | LimitSet
+"""The records of the `refdata` stream. A LimitSet names a field of LedgerLimits, or `remembered_trades`."""
+
+decode_submission: Callable[[bytes], Submission] = msgspec.msgpack.Decoder(Submission).decode
+"""Decode and validate a submission. Raises one of DECODE_ERRORS if it is malformed."""
+
+decode_ledger_refdata: Callable[[bytes], LedgerRefdata] = msgspec.msgpack.Decoder(LedgerRefdata).decode
+"""Decode and validate a `refdata` record. Raises one of DECODE_ERRORS if it is malformed."""

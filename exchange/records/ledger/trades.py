@@ -1,0 +1,115 @@
+"""Records of the `trades/<symbol partition>` streams, which the clearing partitioners write."""
+
+from collections.abc import Callable
+
+import msgspec
+
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.ledger.amounts import Amount, InputAmount, Scale, to_exact
+from ordinal.exchange.records.ledger.credit import BudgetReport
+from ordinal.exchange.records.ledger.names import Text
+
+DEFAULT_QUOTE_SCALE = 2
+"""The scale of a quote asset that was not defined before its first use."""
+
+
+class InstrumentListed(Payload, frozen=True, tag=Kind.INSTRUMENT_LISTED.value):
+    """Defines an instrument's assets, unless they exist. The base asset gets the scale `quantity_decimals`."""
+
+    symbol: Text
+    base: Text
+    quote: Text
+    quantity_decimals: Scale
+
+
+class ParticipantListed(Payload, frozen=True, tag=Kind.PARTICIPANT_LISTED.value):
+    """Opens the account with the participant's name, unless it exists."""
+
+    participant: Text
+
+
+class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
+    """The participant `buyer` bought from `seller`. Missing accounts and assets are created.
+
+    `cause`, `number` and `transact_time` are those of the Trade on the tape. The exact quantity of `base` is
+    `quantity / 10**quantity_decimals`, and the exact price in `quote` is `price / 10**price_decimals`.
+    """
+
+    cause: int
+    number: int
+    transact_time: int
+    symbol: Text
+    base: Text
+    quote: Text
+    price: InputAmount
+    price_decimals: Scale
+    quantity: InputAmount
+    quantity_decimals: Scale
+    buyer: Text
+    seller: Text
+    buyer_is_maker: bool
+
+    @property
+    def exact_quantity(self) -> int:
+        """What the seller delivers of `base`, as an exact amount."""
+        return to_exact(int(self.quantity), self.quantity_decimals)
+
+    @property
+    def exact_cash(self) -> int:
+        """What the buyer pays of `quote`, as an exact amount."""
+        return to_exact(int(self.price) * int(self.quantity), self.price_decimals + self.quantity_decimals)
+
+
+class AuctionTradeExecuted(TradeExecuted, frozen=True, tag=Kind.AUCTION_TRADE_EXECUTED.value):
+    """A trade of an auction, in which both sides are makers. `buyer_is_maker` is True."""
+
+
+class TradeBusted(TradeExecuted, frozen=True, tag=Kind.TRADE_BUSTED.value):
+    """Reverses the entries and fees of the trade with this `cause` and `number`. The fields hold its last terms."""
+
+
+class TradeCorrected(TradeExecuted, frozen=True, tag=Kind.TRADE_CORRECTED.value):
+    """Reverses the entries and fees of the trade with this `cause` and `number`, and books it with these terms."""
+
+    is_auction: bool = False
+
+
+class TradeNotCleared(Payload, frozen=True, tag=Kind.TRADE_NOT_CLEARED.value):
+    """The clearing partitioner skipped a quarantined or invalid record at `position` of its symbol partition."""
+
+    position: int
+
+
+class Remainder(Payload, frozen=True, tag=Kind.REMAINDER.value):
+    """An effect: what rounding now leaves of an account's trades in one asset of an instrument, in exact amounts.
+
+    `owed` is the exact sum of the trades minus the sum of their entries. `prepaid` is, by symbol partition, what the
+    account's credit budget has been charged beyond the exact cost of its fills.
+    """
+
+    account: str
+    symbol: str
+    asset: str
+    owed: Amount = 0
+    prepaid: dict[str, Amount] = {}
+
+    @property
+    def key(self) -> tuple[str, str, str]:
+        """The account, the symbol and the asset."""
+        return self.account, self.symbol, self.asset
+
+
+MarketRecord = (
+    InstrumentListed
+    | ParticipantListed
+    | TradeExecuted
+    | AuctionTradeExecuted
+    | TradeBusted
+    | TradeCorrected
+    | TradeNotCleared
+    | BudgetReport
+)
+
+decode_market_record: Callable[[bytes], MarketRecord] = msgspec.msgpack.Decoder(MarketRecord).decode
+"""Decode and validate a record of a trades stream. Raises one of DECODE_ERRORS if it is malformed."""

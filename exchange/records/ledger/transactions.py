@@ -1,0 +1,188 @@
+"""The `transactions` stream: the output of the transactor.
+
+Every input record except a clock tick yields exactly one Transaction. A tick yields one for each hold that it expires.
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+import msgspec
+
+from ordinal.exchange.records.codec import Options, Payload
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.ledger.amounts import Amount
+from ordinal.exchange.records.ledger.credit import AllocateBudget, BudgetChanged, SetAsideChanged
+from ordinal.exchange.records.ledger.functions import FunctionChanged, FunctionRun, ValueSet
+from ordinal.exchange.records.ledger.names import ROUNDING
+from ordinal.exchange.records.ledger.operations import LedgerRefdata, Leg, Operation, Reversal
+from ordinal.exchange.records.ledger.statuses import AlertReason, Status
+from ordinal.exchange.records.ledger.streams import TRADES_PREFIX
+from ordinal.exchange.records.ledger.trades import MarketRecord, Remainder, TradeCorrected, TradeExecuted
+from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.records.platform.venue_time import ClockAccepted
+
+ENTRIES_BEFORE_FEES = 4
+MAX_ENTRIES = 256
+MAX_TRANSACTION_BYTES = 128 * 1024
+"""A venue with clearing must have a `record_bytes` of at least this size."""
+
+
+class Entry(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
+    """A change of one balance. `amount` is added to the total, and is 0 if only the amount held changes.
+
+    `total` and `held` are the resulting balance. `previous` is the id of the last earlier transaction with an entry for
+    the account, in any asset, or 0 if there is none.
+    """
+
+    account: str
+    asset: str
+    amount: Amount
+    total: Amount
+    held: Amount
+    previous: int
+
+
+class AssetDefined(Payload, frozen=True, tag=Kind.ASSET_DEFINED.value):
+    """An asset now exists."""
+
+    asset: str
+    scale: int
+
+
+class AccountOpened(Payload, frozen=True, tag=Kind.ACCOUNT_OPENED.value):
+    """An account now exists."""
+
+    account: str
+
+
+class Hold(Payload, frozen=True, tag=Kind.HOLD.value):
+    """A hold was placed. `expires_at` is in nanoseconds UTC, `timeout_s` after it was placed; 0 means never."""
+
+    name: str
+    source: str
+    target: str
+    asset: str
+    amount: Amount
+    expires_at: int = 0
+    timeout_s: int = 0
+
+
+class HoldClosed(Payload, frozen=True, tag=Kind.HOLD_CLOSED.value):
+    """A hold was closed. `outcome` is HOLD_POSTED, HOLD_RELEASED or HOLD_EXPIRED."""
+
+    name: str
+    outcome: Status
+
+
+class TransactionReversed(Payload, frozen=True, tag=Kind.TRANSACTION_REVERSED.value):
+    """An earlier transaction was reversed."""
+
+    transaction: int
+
+
+Effect = (
+    AssetDefined
+    | AccountOpened
+    | Hold
+    | HoldClosed
+    | TransactionReversed
+    | FunctionChanged
+    | ValueSet
+    | BudgetChanged
+    | SetAsideChanged
+    | Remainder
+)
+"""A change of state other than a balance."""
+
+
+class ExpireHold(Payload, frozen=True, tag=Kind.EXPIRE_HOLD.value):
+    """The operation of a transaction that a clock tick caused."""
+
+    hold: str
+
+
+class Alert(NamedTuple):
+    """A problem with a trade. `account` and `asset` are empty if they do not apply."""
+
+    reason: AlertReason
+    account: str
+    asset: str
+    text: str
+
+
+class Details(Options, frozen=True):
+    """The optional parts of a transaction. A successful transfer has none.
+
+    - `effects`: applied in order, before the entries.
+    - `functions`: the binaries that ran, even if the transaction was rejected.
+    - `previous_alert`: if there are alerts, the id of the last earlier transaction with alerts, or 0.
+    - `text`: explains a reject.
+    - `failed_index`: the rejected operation of a chain, counted from 0.
+    - `first_id`, `first_status`: the transaction that first used the reference, for DUPLICATE and REFERENCE_CONFLICT.
+    """
+
+    effects: tuple[Effect, ...] = ()
+    functions: tuple[FunctionRun, ...] = ()
+    alerts: tuple[Alert, ...] = ()
+    previous_alert: int | None = None
+    text: str | None = None
+    failed_index: int | None = None
+    first_id: int | None = None
+    first_status: Status | None = None
+
+
+NO_DETAILS = Details()
+
+AnyOperation = Operation | LedgerRefdata | MarketRecord | ExpireHold | AllocateBudget | RecordsLost | ClockAccepted
+"""Everything that can cause a transaction. Submitters can send only an Operation."""
+
+
+class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
+    """The whole outcome of one operation. Unless the status is OK, it has no entries and no effects.
+
+    `id` is one more than the previous one, except that the transaction of a RecordsLost has its `next_id`. `source` and
+    `source_position` are the input record's stream and stream position, and `time` is its sequencing time in
+    nanoseconds UTC. `operation` is None if the input was not decoded.
+
+    A trade's first four entries are the buyer's base, the seller's base, the buyer's quote and the seller's quote.
+    Entries of `@rounding` follow if those do not sum to zero, and any further entries are fees. A bust has the same
+    order. A correction has four reversed entries, four new ones, `@rounding`, the reversed fees and the new fees.
+    """
+
+    id: int
+    time: int
+    source: str
+    source_position: int
+    reference: str
+    submitter: str
+    operation: AnyOperation | None
+    status: Status
+    entries: tuple[Entry, ...] = ()
+    details: Details = NO_DETAILS
+
+    @property
+    def trade_id(self) -> str | None:
+        """The SecondaryExecID(527) of a trade, bust or correction, or None for any other operation."""
+        if not isinstance(self.operation, TradeExecuted):
+            return None
+        return f"{self.source.removeprefix(TRADES_PREFIX)}-{self.operation.cause}-T{self.operation.number}"
+
+    def is_fee(self, index: int) -> bool:
+        """Return whether `entries[index]` is a trade fee."""
+        is_trade = isinstance(self.operation, TradeExecuted)
+        first_fee = ENTRIES_BEFORE_FEES * (2 if isinstance(self.operation, TradeCorrected) else 1)
+        return is_trade and index >= first_fee and self.entries[index].account != ROUNDING
+
+    def reversal(self) -> Reversal:
+        """Return the operation that reverses this transaction. It has no legs for a trade, which needs a bust."""
+        entries = () if isinstance(self.operation, TradeExecuted) else self.entries
+        return Reversal(self.id, tuple(Leg(each.account, each.asset, each.amount) for each in entries if each.amount))
+
+
+def next_transaction_id(last_id: int, operation: AnyOperation | None) -> int:
+    """Return the id of the transaction that follows `last_id`."""
+    return max(last_id + 1, operation.next_id) if type(operation) is RecordsLost else last_id + 1
+
+
+decode_transaction: Callable[[bytes], Transaction] = msgspec.msgpack.Decoder(Transaction).decode
+"""Decode a transaction. Raises one of DECODE_ERRORS if it is malformed."""

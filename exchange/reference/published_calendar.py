@@ -1,0 +1,46 @@
+"""Reads the venue's trading calendar from the log."""
+
+import heapq
+from datetime import date, timedelta
+
+from ordinal.exchange.records.partitions import PartitionKind
+from ordinal.exchange.records.platform import venue_time
+from ordinal.exchange.records.trading import reference_data
+from ordinal.exchange.records.trading.reference_data import CalendarRecord, decode_reference_data
+from ordinal.exchange.reference.trading_calendar import TradingCalendar
+from ordinal.exchange.streams.api import History
+
+_EPOCH = date(1970, 1, 1)
+
+
+class Calendar:
+    """A TradingCalendar whose days are dates. Times are in nanoseconds UTC."""
+
+    def __init__(self, calendar: TradingCalendar) -> None:
+        self._calendar = calendar
+
+    def find_day(self, time: int) -> date:
+        """Return the trading day that contains a time."""
+        return _EPOCH + timedelta(self._calendar.find_day(time))
+
+    def find_span(self, day: date) -> tuple[int, int]:
+        """Return the start and the end of a trading day."""
+        return self._calendar.find_span((day - _EPOCH).days)
+
+
+def read_calendar(history: History) -> Calendar:
+    """Read the calendar of the oldest symbol partition, because one that was added later lacks the earlier changes."""
+    calendars: list[tuple[int, TradingCalendar]] = []
+    for partition in PartitionKind.SYMBOL.select(history.partitions):
+        calendar = TradingCalendar()
+        streams = (history.stream_records(partition, name) for name in (reference_data.STREAM, venue_time.STREAM))
+        for record in heapq.merge(*streams, key=lambda record: record.position):
+            if record.stream == venue_time.STREAM:
+                if venue_time.measure_step_back(record.payload, record.sequencing_time):
+                    calendar.set_back(record.sequencing_time)
+                continue
+            if not record.stream_position:
+                calendars.append((record.sequencing_time, calendar))
+            if isinstance(entry := decode_reference_data(record.payload), CalendarRecord):
+                calendar.apply(entry, record.sequencing_time)
+    return Calendar(min(calendars, key=lambda each: each[0])[1] if calendars else TradingCalendar())

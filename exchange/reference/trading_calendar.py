@@ -1,0 +1,102 @@
+"""The trading calendar: which trading day a time belongs to, and when that day ends (decision 82).
+
+A day is a number of days since 1970-01-01, and a time is in nanoseconds UTC. A trading day is named by the local date
+of its last second.
+"""
+
+from bisect import bisect_right
+from typing import NamedTuple
+
+from ordinal.exchange.records.trading.reference_data import CalendarRecord, DayEndSet
+from ordinal.exchange.records.trading.zone_offsets import UTC, ZoneOffsets
+
+_SECOND = 1_000_000_000
+_DAY_S = 86_400
+DAY = _DAY_S * _SECOND
+"""24 hours, in nanoseconds."""
+
+
+def to_date_number(day: int) -> int:
+    """Return a day's Gregorian date as the number YYYYMMDD."""
+    # Count from 0000-03-01, so that a leap day is the last day of its year, of its four years and of its 400 years.
+    centuries, quarter_days = divmod(4 * (day + 719_468) + 3, 146_097)
+    years, quarter_days = divmod(quarter_days | 3, 1_461)
+    month, fifth_days = divmod(quarter_days // 4 * 5 + 2, 153)
+    year = 100 * centuries + years + (month >= 10)
+    return year * 10_000 + ((month + 2) % 12 + 1) * 100 + fifth_days // 5 + 1
+
+
+class DayRule(NamedTuple):
+    """The trading days from one calendar record to the next.
+
+    Days end `time_of_day` seconds after midnight in `zone`, or at midnight if it is None. `carried` is the day that was
+    in progress at the record, with its end.
+    """
+
+    time_of_day: int | None = None
+    zone: ZoneOffsets = UTC
+    carried: tuple[int, int] | None = None
+
+    def find_day(self, time: int) -> tuple[int, int]:
+        """Return the trading day that contains a time, and the end of that day."""
+        if self.carried is not None and time < self.carried[1]:
+            return self.carried
+        day = time // DAY - 1  # an offset is less than a day, so all earlier days have ended
+        while (end := self.find_regular_end(day)) <= time:
+            day += 1
+        return day, end
+
+    def find_regular_end(self, day: int) -> int:
+        """Return the end of a day that is not `carried`."""
+        return self.zone.to_utc(day * _DAY_S + (self.time_of_day or _DAY_S)) * _SECOND
+
+    def apply(self, record: CalendarRecord, now: int) -> "DayRule":
+        """Return the rule that follows a record sequenced at `now`.
+
+        The day in progress keeps its date, so that no date ends twice. It ends at the new time on that date or, if that
+        time has passed, at the old one.
+        """
+        if isinstance(record, DayEndSet):
+            return DayRule(record.time_of_day)
+        rule = DayRule(record.time_of_day, record.zone)
+        if record.initial:
+            return rule
+        day, old_end = self.find_day(now)
+        new_end = rule.find_regular_end(day)
+        return rule._replace(carried=(day, new_end if new_end > now else old_end))
+
+
+class TradingCalendar:
+    """All trading days of a symbol partition. Without a calendar record, days end at midnight UTC."""
+
+    def __init__(self) -> None:
+        self._rules = [DayRule()]
+        self._changes: list[int] = []
+        """The time from which each rule but the first applies."""
+
+    def apply(self, record: CalendarRecord, now: int) -> None:
+        """Apply a record sequenced at `now`. Only a partition's initial record affects earlier times."""
+        rule = self._rules[-1].apply(record, now)
+        if rule.carried is None and self._rules == [DayRule()]:
+            self._rules = [rule]
+        else:
+            self._rules.append(rule)
+            self._changes.append(now)
+
+    def set_back(self, now: int) -> None:
+        """Apply the latest rule from `now` on, to which venue time was set back. It carries no day."""
+        rule, kept = self._rules[-1]._replace(carried=None), bisect_right(self._changes, now)
+        if rule != self._rules[-1] or kept < len(self._changes):
+            self._rules[kept + 1 :], self._changes[kept:] = [rule], [now]
+
+    def find_day(self, time: int) -> int:
+        """Return the trading day that contains a time."""
+        return self._rules[bisect_right(self._changes, time)].find_day(time)[0]
+
+    def find_span(self, day: int) -> tuple[int, int]:
+        """Return the start and the end of a trading day. They are equal for a date that a change skipped."""
+        return self._find_end(day - 1), self._find_end(day)
+
+    def _find_end(self, day: int) -> int:
+        low, high = (day - 1) * DAY, (day + 2) * DAY  # the bounds of all offsets and day ends
+        return low + bisect_right(range(low, high), day, key=self.find_day)

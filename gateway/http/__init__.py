@@ -1,0 +1,1 @@
+"""What the HTTP servers share: the listener, limits, tokens, parameters and errors."""

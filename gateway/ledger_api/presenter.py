@@ -1,0 +1,141 @@
+"""Converts the ledger's records to JSON responses, without the parts that the caller's token may not see."""
+
+import hashlib
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from enum import Enum
+
+import msgspec
+
+from ordinal.exchange.hosting.process_config import TokenEntry
+from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.ledger.amounts import EXACT_DECIMALS, Amount
+from ordinal.exchange.records.ledger.credit import BudgetChanged
+from ordinal.exchange.records.ledger.functions import CallFunction, RegisterFunction, ValueSet
+from ordinal.exchange.records.ledger.operations import Chain, Reversal
+from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.trades import Remainder, TradeExecuted
+from ordinal.exchange.records.ledger.transactions import Entry, Hold, Transaction
+from ordinal.gateway.ledger_schemas import responses
+from ordinal.gateway.ledger_schemas.operations import format_type
+
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_PUBLIC_FIELDS = ("type", "trade_id", "symbol", "price", "quantity")
+"""A token that is limited to some accounts sees only these fields. Others could identify a counterparty."""
+
+
+def present_outcome(transaction: Transaction, provisional: bool) -> responses.Outcome:
+    """Return the submitter's result. A duplicate has the id and status of the reference's first use."""
+    if not transaction.status:
+        return responses.Outcome(transaction.id, "ok", provisional)
+    details = transaction.details
+    if transaction.status is Status.DUPLICATE:
+        assert details.first_id is not None and details.first_status is not None
+        return responses.Outcome(details.first_id, details.first_status.name.lower(), provisional, duplicate=True)
+    status = transaction.status.name.lower()
+    return responses.Outcome(transaction.id, status, provisional, False, details.text, details.failed_index)
+
+
+def present_value(account: str, asset: str, key: int, value: Amount) -> responses.FunctionValue:
+    """Convert an item of a function's state. Integers become text, because many JSON parsers round large numbers."""
+    return responses.FunctionValue(account or None, asset or None, str(key), str(value))
+
+
+class Presenter:
+    """Converts records for one token. `scales` has the decimal places of each asset."""
+
+    def __init__(self, scales: Mapping[str, int], token: TokenEntry) -> None:
+        self._scales = scales
+        self._token = token
+
+    def format_amount(self, amount: Amount, asset: str) -> str:
+        """Format minor units as decimal text. A rejected operation may name an unknown asset, which has no decimals."""
+        return decimal_text(int(amount), self._scales.get(asset, 0)).decode()
+
+    def present_hold(self, hold: Hold) -> responses.Hold:
+        """Convert an open hold."""
+        amount = self.format_amount(hold.amount, hold.asset)
+        expires_at = _to_datetime(hold.expires_at) if hold.expires_at else None
+        return responses.Hold(hold.name, hold.source, hold.target, amount, hold.asset, expires_at)
+
+    def present_transaction(self, transaction: Transaction) -> responses.Transaction:
+        """Convert a transaction. A token that is limited to some accounts gets only their entries."""
+        token, details = self._token, transaction.details
+        header = transaction.id, _to_datetime(transaction.time), transaction.status.name.lower()
+        operation = self._describe(transaction.operation)
+        if trade_id := transaction.trade_id:
+            operation["trade_id"] = trade_id
+        entries = [self._present_entry(entry, transaction.is_fee(n)) for n, entry in enumerate(transaction.entries)]
+        if token.accounts is not None:
+            public = {key: operation[key] for key in _PUBLIC_FIELDS if key in operation}
+            return responses.Transaction(*header, public, [each for each in entries if each.account in token.accounts])
+        sees_reference = token.permission == "admin" or token.name == transaction.submitter
+        return responses.Transaction(
+            *header,
+            operation,
+            entries,
+            alerts=[
+                responses.Alert(alert.reason.name.lower(), alert.account or None, alert.asset or None, alert.text)
+                for alert in details.alerts
+            ],
+            effects=[self._describe(effect) for effect in details.effects],
+            functions=[
+                responses.FunctionRun(it.name, it.version, it.digest.hex(), it.code) for it in details.functions
+            ],
+            submitter=transaction.submitter or None,
+            reference=(transaction.reference or None) if sees_reference else None,
+            message=details.text,
+            failed_index=details.failed_index,
+            first_transaction=details.first_id,
+        )
+
+    def _present_entry(self, entry: Entry, fee: bool) -> responses.Entry:
+        amount, total, held = (self.format_amount(it, entry.asset) for it in (entry.amount, entry.total, entry.held))
+        return responses.Entry(entry.account, entry.asset, amount, total, held, fee)
+
+    def _describe(self, record: msgspec.Struct | None) -> dict[str, object]:
+        """Convert an operation or an effect to its type and fields."""
+        if record is None:
+            return {"type": "unknown"}
+        fields = msgspec.structs.asdict(record)
+        match record:
+            case Chain():
+                fields["operations"] = [self._describe(operation) for operation in record.operations]
+            case Reversal():
+                del fields["legs"]
+            case RegisterFunction():
+                fields["digest"] = hashlib.sha256(fields.pop("binary")).digest()
+            case CallFunction():
+                fields["arguments"] = [str(argument) for argument in record.arguments]
+            case ValueSet():
+                fields |= msgspec.to_builtins(present_value(record.account, record.asset, record.key, record.value))
+            case Hold():
+                fields = msgspec.to_builtins(self.present_hold(record))
+            case TradeExecuted():
+                del fields["cause"], fields["number"]  # parts of the trade id
+                fields["transact_time"] = msgspec.to_builtins(_to_datetime(record.transact_time))
+                for key in ("price", "quantity"):
+                    fields[key] = decimal_text(int(fields[key]), fields.pop(f"{key}_decimals")).decode()
+            case Remainder():
+                fields["owed"] = _format_exact(record.owed)
+                fields["prepaid"] = {partition: _format_exact(each) for partition, each in record.prepaid.items()}
+            case BudgetChanged():
+                del fields["scale"]
+                fields |= {key: self.format_amount(fields[key], record.asset) for key in ("amount", "change")}
+            case _ if fields.get("amount") is not None:
+                fields["amount"] = self.format_amount(fields["amount"], fields["asset"])
+        return {"type": format_type(type(record).__name__), **{key: _to_json(value) for key, value in fields.items()}}
+
+
+def _format_exact(amount: Amount) -> str:
+    return decimal_text(int(amount), EXACT_DECIMALS).decode().rstrip("0").removesuffix(".")
+
+
+def _to_json(value: object) -> object:
+    if isinstance(value, Enum):
+        return value.name.lower()
+    return value.hex() if isinstance(value, bytes) else value
+
+
+def _to_datetime(nanoseconds: int) -> datetime:
+    return _EPOCH + timedelta(microseconds=nanoseconds // 1000)

@@ -1,0 +1,243 @@
+"""The routes of the ledger API.
+
+A handler takes the context, its path and query parameters and, for a POST, the body. Its annotations define how the
+input is validated and, with its docstring, its entry in the OpenAPI document.
+"""
+
+from collections.abc import Awaitable, Callable
+from datetime import date
+from typing import Annotated, NamedTuple, TypeVar
+
+import msgspec
+
+from ordinal.exchange.hosting.process_config import Permission, TokenEntry
+from ordinal.exchange.ledger.service.errors import NotFoundError
+from ordinal.exchange.ledger.service.pipeline import WaitLevel
+from ordinal.exchange.ledger.service.queries import LedgerQueries
+from ordinal.exchange.ledger.service.service import LedgerService
+from ordinal.exchange.records.codec import DECODE_ERRORS
+from ordinal.exchange.records.positions import End
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.tokens import check_account
+from ordinal.gateway.ledger_api.converter import convert_batch
+from ordinal.gateway.ledger_api.presenter import Presenter, present_outcome, present_value
+from ordinal.gateway.ledger_api.statement_job import CsvFile, StatementBuilder, StatementJob
+from ordinal.gateway.ledger_schemas import responses
+from ordinal.gateway.ledger_schemas.operations import Batch, Name, Request, Submission, TransactionId, Wait
+from ordinal.gateway.ledger_schemas.responses import Outcome, Page, Transaction
+
+_Cursor = TypeVar("_Cursor")
+_AccountFilter = Annotated[str, msgspec.Meta(description="An account, or empty for all.")]
+
+
+class Context(NamedTuple):
+    """The caller and the ledger. `service` and `statements` are None if the venue is stopped."""
+
+    token: TokenEntry
+    queries: LedgerQueries
+    service: LedgerService | None = None
+    statements: StatementBuilder | None = None
+
+    @property
+    def presenter(self) -> Presenter:
+        """Converts records for this caller."""
+        return Presenter(self.queries.scales, self.token)
+
+
+class _Submit(Request, frozen=True):
+    wait: Wait = "readable"
+
+
+class _Account(Request, frozen=True):
+    account: Name
+
+
+class _Id(Request, frozen=True):
+    id: TransactionId
+
+
+class _Statement(Request, frozen=True):
+    day: date
+    account: _AccountFilter = ""
+    final: bool = False
+
+
+class _Paging(Request, frozen=True, kw_only=True):
+    cursor: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]*$", description="The `next` of the previous page.")] = ""
+    limit: Annotated[int, msgspec.Meta(ge=1, description="The largest number of items.")] = 100
+
+    def decode_cursor(self, schema: type[_Cursor]) -> _Cursor | None:
+        try:
+            return msgspec.msgpack.decode(bytes.fromhex(self.cursor), type=schema) if self.cursor else None
+        except (ValueError, *DECODE_ERRORS) as error:
+            raise ApiError("invalid_request", "cursor: invalid; use the `next` of the previous page") from error
+
+
+class _History(_Paging, frozen=True):
+    account: Name
+
+
+class _Holds(_Paging, frozen=True):
+    account: _AccountFilter = ""
+
+
+class _State(_Paging, frozen=True):
+    name: Name
+
+
+def _encode_cursor(cursor: object) -> str | None:
+    return None if cursor is None else msgspec.msgpack.encode(cursor).hex()
+
+
+async def submit(context: Context, parameters: _Submit, body: Submission) -> Outcome:
+    """Execute one operation.
+
+    A reject is an error response that contains the outcome.
+    """
+    [outcome] = await submit_batch(context, parameters, [body])
+    if outcome.status != "ok":
+        raise ApiError(outcome.status, outcome.explain() or "the operation was rejected", outcome)
+    return outcome
+
+
+async def submit_batch(context: Context, parameters: _Submit, body: Batch) -> list[Outcome]:
+    """Execute independent operations in order.
+
+    If one is invalid, none is submitted. Otherwise each has its own outcome, which may be a reject.
+    """
+    assert context.service is not None
+    records = await convert_batch(body, context.token, context.queries.scales)
+    transactions, provisional = await context.service.submit(records, WaitLevel(parameters.wait))
+    return [present_outcome(transaction, provisional) for transaction in transactions]
+
+
+async def get_balances(context: Context, parameters: _Account) -> responses.Balances:
+    """Return an account's balances."""
+    check_account(context.token, parameters.account)
+    format_amount = context.presenter.format_amount
+    balances = {
+        asset: responses.Balance(format_amount(total, asset), format_amount(held, asset))
+        for asset, (total, held) in context.queries.balances(parameters.account).items()
+    }
+    return responses.Balances(parameters.account, balances)
+
+
+async def list_budgets(context: Context, parameters: _Account) -> list[responses.Budgets]:
+    """List an account's credit budgets. Only a credit-checked participant has any."""
+    check_account(context.token, parameters.account)
+    format_amount, balances = context.presenter.format_amount, context.queries.balances(parameters.account)
+    budgets = []
+    for asset, credit in context.queries.budgets(parameters.account).items():
+        total, held = balances.get(asset, (0, 0))
+        available, set_aside = format_amount(total - held, asset), format_amount(credit.set_aside, asset)
+        partitions = {name: format_amount(amount, asset) for name, amount in sorted(credit.budgets.items())}
+        budgets.append(responses.Budgets(asset, available, set_aside, partitions))
+    return budgets
+
+
+async def list_history(context: Context, parameters: _History) -> Page[Transaction]:
+    """List the transactions with an entry for an account, newest first."""
+    check_account(context.token, parameters.account)
+    page = await context.queries.history(parameters.account, parameters.decode_cursor(int), parameters.limit)
+    return Page(list(map(context.presenter.present_transaction, page.items)), _encode_cursor(page.next))
+
+
+async def get_transaction(context: Context, parameters: _Id) -> Transaction:
+    """Return a committed transaction, whatever its status."""
+    transaction = context.presenter.present_transaction(await context.queries.transaction(parameters.id))
+    if context.token.accounts is not None and not transaction.entries:
+        raise NotFoundError("transaction", parameters.id)
+    return transaction
+
+
+async def get_statement(context: Context, parameters: _Statement) -> CsvFile:
+    """Return the statement of a trading day.
+
+    With `final`, the request fails if transactions may still be added to the day.
+    """
+    token, account = context.token, parameters.account or None
+    check_account(token, account)
+    assert context.service is not None and context.statements is not None
+    settled = End(context.service.status().position)
+    submitter = None if token.permission == "admin" else token.name
+    return await context.statements.build(StatementJob(parameters.day, account, settled, submitter, parameters.final))
+
+
+async def list_assets(context: Context, parameters: Request) -> list[responses.Asset]:
+    """List the assets."""
+    return [responses.Asset(*asset) for asset in sorted(context.queries.scales.items())]
+
+
+async def list_accounts(context: Context, parameters: _Paging) -> Page[str]:
+    """List the account names."""
+    page = context.queries.accounts(parameters.decode_cursor(str) or "", parameters.limit)
+    return Page(page.items, _encode_cursor(page.next))
+
+
+async def list_holds(context: Context, parameters: _Holds) -> Page[responses.Hold]:
+    """List the open holds, or those with `account` as source or target."""
+    page = context.queries.holds(parameters.account or None, parameters.decode_cursor(str) or "", parameters.limit)
+    return Page(list(map(context.presenter.present_hold, page.items)), _encode_cursor(page.next))
+
+
+async def list_alerts(context: Context, parameters: _Paging) -> Page[Transaction]:
+    """List the transactions with alerts, newest first."""
+    page = await context.queries.alerts(parameters.decode_cursor(int), parameters.limit)
+    return Page(list(map(context.presenter.present_transaction, page.items)), _encode_cursor(page.next))
+
+
+async def list_functions(context: Context, parameters: Request) -> list[responses.Function]:
+    """List the latest version of each function."""
+    functions = context.queries.functions()
+    return [responses.Function(it.name, it.version, it.digest.hex() if it.digest else None) for it in functions]
+
+
+async def list_function_state(context: Context, parameters: _State) -> Page[responses.FunctionValue]:
+    """List a function's key-value state."""
+    after = parameters.decode_cursor(tuple[str, str, int])
+    page = context.queries.function_state(parameters.name, after, parameters.limit)
+    return Page([present_value(*key, value) for key, value in page.items], _encode_cursor(page.next))
+
+
+async def get_status(context: Context, parameters: Request) -> responses.Status:
+    """Return the pipeline's indexes and the alert counts."""
+    index, alerts = context.queries.last_id, context.queries.alert_counts
+    if context.service is None:
+        return responses.Status(index, index, index, alerts)
+    indexes = context.service.indexes
+    return responses.Status(indexes.compute, indexes.commit, indexes.snapshot, alerts)
+
+
+class Route:
+    """A path and its handler. A handler with a `body` is a POST that needs write permission.
+
+    Tokens that are limited to some accounts may use a route only if it is `scoped`: its handler enforces the limit.
+    """
+
+    def __init__(self, path: str, handler: Callable[..., Awaitable[object]], scoped: bool = False) -> None:
+        self.path = path
+        self.handler = handler
+        self.scoped = scoped
+        self.parameters: type[Request] = handler.__annotations__["parameters"]
+        self.body: type[object] | None = handler.__annotations__.get("body")
+        self.response: object = handler.__annotations__["return"]
+        self.method = "GET" if self.body is None else "POST"
+        self.permission: Permission = "read" if self.body is None else "write"
+
+
+ROUTES = (
+    Route("/v1/operations", submit),
+    Route("/v1/batches", submit_batch),
+    Route("/v1/accounts", list_accounts),
+    Route("/v1/accounts/{account}/balances", get_balances, scoped=True),
+    Route("/v1/accounts/{account}/budgets", list_budgets, scoped=True),
+    Route("/v1/accounts/{account}/history", list_history, scoped=True),
+    Route("/v1/transactions/{id}", get_transaction, scoped=True),
+    Route("/v1/statements/{day}", get_statement, scoped=True),
+    Route("/v1/assets", list_assets, scoped=True),
+    Route("/v1/holds", list_holds),
+    Route("/v1/alerts", list_alerts),
+    Route("/v1/functions", list_functions),
+    Route("/v1/functions/{name}/state", list_function_state),
+    Route("/v1/status", get_status),
+)

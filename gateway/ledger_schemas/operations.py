@@ -1,0 +1,211 @@
+"""The JSON form of the operations that a client submits. Docstrings appear in the OpenAPI document."""
+
+import re
+import secrets
+from collections.abc import Iterable
+from functools import cache
+from typing import Annotated, Literal, get_args
+
+import msgspec
+from msgspec import Meta
+
+from ordinal.exchange.records.codec import MAX_INT
+from ordinal.exchange.records.ledger.amounts import Scale
+from ordinal.exchange.records.ledger.functions import MAX_ARGUMENTS
+from ordinal.exchange.records.ledger.names import MAX_TEXT_LENGTH, NAME_PATTERN
+from ordinal.exchange.records.ledger.operations import MAX_CHAIN_LENGTH, MAX_HOLD_TIMEOUT_S
+from ordinal.exchange.telemetry.reasons import reason_of
+
+AMOUNT_PATTERN = r"(0|[1-9][0-9]{0,38})(?:\.([0-9]{1,38}))?"
+INTEGER_PATTERN = r"0|-?[1-9][0-9]{0,38}"
+_MAX_REASON_LENGTH = 300
+
+
+def _document_pattern(pattern: str, description: str) -> Meta:
+    # The converter checks these patterns, because its errors name the value and Python's `$` allows a final newline.
+    return Meta(description=description, extra_json_schema={"pattern": f"^(?:{pattern})$"})
+
+
+Name = Annotated[str, Meta(min_length=1, max_length=MAX_TEXT_LENGTH)]
+NewName = Annotated[str, _document_pattern(NAME_PATTERN, "A name that is not yet in use.")]
+Amount = Annotated[str, _document_pattern(AMOUNT_PATTERN, "Positive decimal text, exact at the asset's scale.")]
+Integer = Annotated[str, _document_pattern(INTEGER_PATTERN, "A signed 128-bit integer as text. It is not scaled.")]
+TransactionId = Annotated[int, Meta(ge=1, le=MAX_INT)]
+Wait = Literal["computed", "committed", "readable"]
+
+
+@cache
+def format_type(class_name: str) -> str:
+    """Return the JSON `type` of a class: `PlaceHold` is `place_hold`."""
+    return re.sub("(?<=.)(?=[A-Z])", "_", class_name).lower()
+
+
+class Request(msgspec.Struct, frozen=True, gc=False, forbid_unknown_fields=True, omit_defaults=True):
+    """The base of everything that a client sends."""
+
+
+class _Tagged(Request, frozen=True, tag=format_type):
+    pass
+
+
+class DefineAsset(_Tagged, frozen=True):
+    """Defines an asset with `scale` decimal places. Needs admin permission."""
+
+    asset: NewName
+    scale: Scale
+
+
+class OpenAccount(_Tagged, frozen=True):
+    """Opens an account, which can have a balance in any asset."""
+
+    account: NewName
+
+
+class Deposit(_Tagged, frozen=True):
+    """Moves an amount from `@external` to an account."""
+
+    account: Name
+    amount: Amount
+    asset: Name
+
+
+class Withdrawal(_Tagged, frozen=True):
+    """Moves an amount from an account to `@external`."""
+
+    account: Name
+    amount: Amount
+    asset: Name
+
+
+class Transfer(_Tagged, frozen=True):
+    """Moves an amount from `source` to `target`."""
+
+    source: Name
+    target: Name
+    amount: Amount
+    asset: Name
+
+
+class PlaceHold(_Tagged, frozen=True):
+    """Reserves an amount of `source` for `target`. The hold expires after `timeout_s` seconds, unless that is 0."""
+
+    hold: NewName
+    source: Name
+    target: Name
+    amount: Amount
+    asset: Name
+    timeout_s: Annotated[int, Meta(ge=0, le=MAX_HOLD_TIMEOUT_S)] = 0
+
+
+class PostHold(_Tagged, frozen=True):
+    """Transfers a hold. With `amount` and `asset`, transfers that part and releases the rest."""
+
+    hold: Name
+    amount: Amount | None = None
+    asset: Name | None = None
+
+
+class ReleaseHold(_Tagged, frozen=True):
+    """Closes a hold without a transfer."""
+
+    hold: Name
+
+
+class Reversal(_Tagged, frozen=True):
+    """Books the opposite of an earlier transaction, at most once."""
+
+    transaction: TransactionId
+
+
+class RegisterFunction(_Tagged, frozen=True):
+    """Registers WebAssembly, in binary or text format, as the next version of a function. Needs admin permission."""
+
+    name: NewName
+    module: bytes
+
+
+class RemoveFunction(_Tagged, frozen=True):
+    """Removes a function. Needs admin permission."""
+
+    name: Name
+
+
+class CallFunction(_Tagged, frozen=True):
+    """Calls a function, which can use only the given accounts and assets."""
+
+    name: Name
+    accounts: Annotated[tuple[Name, ...], Meta(max_length=MAX_ARGUMENTS)] = ()
+    assets: Annotated[tuple[Name, ...], Meta(max_length=MAX_ARGUMENTS)] = ()
+    arguments: Annotated[tuple[Integer, ...], Meta(max_length=MAX_ARGUMENTS)] = ()
+
+
+ChainableOperation = (
+    Transfer | CallFunction | Deposit | Withdrawal | OpenAccount | PlaceHold | PostHold | ReleaseHold | Reversal
+)
+"""The operations that a chain may contain. The most frequent come first, because `isinstance` tries each in turn."""
+
+
+class Chain(_Tagged, frozen=True):
+    """Executes operations in order as one transaction. If one is rejected, none takes effect."""
+
+    operations: Annotated[tuple[ChainableOperation, ...], Meta(min_length=1, max_length=MAX_CHAIN_LENGTH)]
+
+
+class SetAside(_Tagged, frozen=True):
+    """Keeps an amount out of a credit-checked participant's budgets, for withdrawals or fees.
+
+    It replaces the previous amount, and each withdrawal reduces it. Funds that no open order needs become available
+    shortly after the transaction.
+    """
+
+    account: Name
+    amount: Annotated[str, _document_pattern(AMOUNT_PATTERN, "Decimal text, exact at the asset's scale. May be 0.")]
+    asset: Name
+
+
+AdminOperation = DefineAsset | RegisterFunction | RemoveFunction
+Operation = ChainableOperation | Chain | SetAside | AdminOperation
+
+
+class Submission(Request, frozen=True):
+    """An operation and its idempotency key. Repeating a `reference` with the same token returns the first outcome."""
+
+    operation: Operation
+    reference: Name | None = None
+
+
+Batch = Annotated[list[Submission], Meta(min_length=1)]
+
+
+def _list_types(union: object) -> str:
+    return ", ".join(sorted(format_type(each.__name__) for each in get_args(union)))
+
+
+_REMEDIES = {
+    r"Expected `str.*got `(int|float)`": "put the number in double quotes",
+    r"\.operation\.type`$": f"allowed: {_list_types(Operation)}",
+    r"\]\.type`$": f"allowed in a chain: {_list_types(ChainableOperation)}",
+    r"unknown field `type`": 'wrap the operation in {"operation": ...}',
+    r"\$\.wait`$": f"allowed: {', '.join(get_args(Wait))}",
+}
+"""Remedies for common mistakes, by a pattern in msgspec's message, which gives only the problem and its place."""
+
+
+def explain_decode_error(error: Exception) -> str:
+    """Return the reason why a request could not be decoded, and the remedy if one is known."""
+    reason = reason_of(error)[:_MAX_REASON_LENGTH]
+    return next((f"{reason}; {remedy}" for pattern, remedy in _REMEDIES.items() if re.search(pattern, reason)), reason)
+
+
+def generate_reference() -> str:
+    """Return a random reference."""
+    return secrets.token_hex(12)
+
+
+def add_references(batch: Iterable[Submission | Operation], prefix: str) -> list[Submission]:
+    """Return submissions that are safe to repeat: an item without a reference gets `PREFIX/INDEX`."""
+    submissions = (item if isinstance(item, Submission) else Submission(item) for item in batch)
+    return [
+        Submission(item.operation, f"{prefix}/{index}") if item.reference is None else item
+        for index, item in enumerate(submissions)
+    ]

@@ -1,0 +1,152 @@
+"""One WebSocket connection: its send queue, its limits and its closing handshake."""
+
+import asyncio
+import socket
+import time
+from collections import deque
+from contextlib import suppress
+
+from aiohttp import WSCloseCode, WSMsgType, web
+
+from ordinal.exchange.telemetry.log import logger
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.limits import HttpLimits
+from ordinal.gateway.public_api.messages import is_full_depth
+from ordinal.gateway.public_api.pacer import Pacer
+from ordinal.gateway.public_api.source import MarketDataSource
+from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, parse_message
+
+log = logger()
+
+SLOW_CONSUMER = 4000
+"""The close code for a client whose unsent messages exceed `websocket_buffer_bytes`."""
+
+_SOCKET_BUFFER_BYTES = 64 * 1024
+"""The kernel would otherwise buffer megabytes of updates for a slow client, ahead of the close frame."""
+
+
+class WebSocketConnection:
+    """Serves one client. The feed never waits for it: messages are queued, and a full queue closes the connection."""
+
+    def __init__(self, request: web.Request, source: MarketDataSource, pacer: Pacer, limits: HttpLimits) -> None:
+        self._request = request
+        self._source = source
+        self._pacer = pacer
+        self._limits = limits
+        self._timeout_s = limits.http_client_timeout_ms / 1000
+        # Compression would run once per connection. aiohttp's size limit is exclusive.
+        self._socket = web.WebSocketResponse(
+            timeout=self._timeout_s,
+            autoping=False,
+            compress=False,
+            max_msg_size=limits.websocket_message_bytes + 1,
+            writer_limit=_SOCKET_BUFFER_BYTES,
+        )
+        self._queue: deque[bytes] = deque()
+        self._queued_bytes = 0
+        self._reply: bytes | None = None
+        """The reply in the queue. It is not counted, because a snapshot can be larger than the limit."""
+        self._has_messages = asyncio.Event()
+        self._reply_sent = asyncio.Event()
+        self._closing: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
+        self.subscriber = WebSocketSubscriber(self._enqueue, limits.websocket_subscriptions)
+
+    async def serve(self) -> web.StreamResponse:
+        """Upgrade the request, and serve it until either side closes. Raise ApiError if it is not an upgrade."""
+        is_handshake = False
+        with suppress(ValueError):  # aiohttp fails on a header that is not ASCII
+            is_handshake = self._socket.can_prepare(self._request).ok
+        if not is_handshake:
+            raise ApiError("invalid_request", "this path needs a WebSocket handshake; use a WebSocket client")
+        transport = self._request.transport
+        if transport is None or transport.is_closing():
+            return web.Response()
+        try:
+            with suppress(OSError):  # includes TimeoutError
+                transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SOCKET_BUFFER_BYTES)
+                await self._socket.prepare(self._request)
+                code, reason = await self._exchange_messages()
+                # Cancelling the writer has also cancelled the future on which aiohttp would wait for a drain.
+                async with asyncio.timeout(self._timeout_s):
+                    await self._socket.close(code=code, message=reason.encode(), drain=False)
+        finally:
+            if transport.get_write_buffer_size():
+                transport.abort()
+        return self._socket if self._socket.prepared else web.Response()
+
+    def close(self, code: int, reason: str) -> None:
+        """Discard the queued messages, and close with a code and a reason of at most 123 bytes."""
+        if not self._closing.done():
+            self._closing.set_result((code, reason))
+            self._queue.clear()
+
+    async def _exchange_messages(self) -> tuple[int, str]:
+        """Run until the connection must close, and return the close code and reason."""
+        tasks = (asyncio.create_task(self._read()), asyncio.create_task(self._write()))
+        try:
+            await asyncio.wait((self._closing, *tasks), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            self.close(WSCloseCode.OK, "")
+            for task in tasks:
+                task.cancel()
+            results = await asyncio.gather(*tasks, return_exceptions=True)
+        for result in results:
+            if isinstance(result, Exception) and not isinstance(result, OSError):
+                log.error("WebSocket failed", exc_info=result)
+                return WSCloseCode.INTERNAL_ERROR, "internal error; see the log of the venue"
+        return self._closing.result()
+
+    async def _read(self) -> None:
+        limit, second_end, count = self._limits.websocket_messages_per_s, 0.0, 0
+        async for message in self._socket:
+            if (now := time.monotonic()) >= second_end:
+                second_end, count = now + 1, 0
+            count += 1
+            if count > limit:
+                self.close(WSCloseCode.POLICY_VIOLATION, f"more than {limit} messages in a second; send fewer")
+            elif message.type is WSMsgType.BINARY:
+                self.close(WSCloseCode.UNSUPPORTED_DATA, "binary message; send JSON as text")
+            elif message.type is WSMsgType.PING:
+                await self._socket.pong(message.data)
+            elif message.type is WSMsgType.TEXT:
+                await self._answer(message.data)
+            if self._closing.done():
+                return
+
+    async def _answer(self, text: str) -> None:
+        """Reply to a message, and wait until the reply is written, so that the queue holds at most one snapshot."""
+        request = parse_message(text)
+        async with self._pacer.take_turn(is_full_depth(request)):
+            if self._closing.done():  # the feed may have ended
+                return
+            self._reply = self.subscriber.handle(request, self._source.get_market())
+            self._queue.append(self._reply)
+        self._has_messages.set()
+        self._reply_sent.clear()
+        await self._reply_sent.wait()
+
+    def _enqueue(self, message: bytes) -> None:
+        if self._closing.done():
+            return
+        # A client that keeps up is not closed for one large update.
+        if self._queued_bytes > (limit := self._limits.websocket_buffer_bytes):
+            log.warning("slow WebSocket client disconnected", peer=self._request.remote, limit_bytes=limit)
+            self.close(
+                SLOW_CONSUMER, f"slow consumer: more than {limit} bytes unsent; read faster or subscribe to less"
+            )
+            return
+        self._queue.append(message)
+        self._queued_bytes += len(message)
+        self._has_messages.set()
+
+    async def _write(self) -> None:
+        while await self._has_messages.wait():
+            self._has_messages.clear()
+            while self._queue:
+                message = self._queue.popleft()
+                await self._socket.send_frame(message, WSMsgType.TEXT)
+                if message is self._reply:
+                    self._reply = None
+                    self._reply_sent.set()
+                else:
+                    self._queued_bytes -= len(message)

@@ -1,0 +1,247 @@
+"""The JSON of the public API. Docstrings and annotations appear in the OpenAPI document."""
+
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+
+from ordinal.exchange.market_data.state import FULL_DEPTH
+
+Decimal = Annotated[str, Meta(pattern=r"^-?[0-9]+(\.[0-9]+)?$", description="An exact decimal number.")]
+Time = Annotated[str, Meta(description="UTC, with microseconds.", extra_json_schema={"format": "date-time"})]
+Depth = Annotated[int, Meta(ge=0, le=1_000, description="The number of price levels per side, or 0 for all.")]
+Symbol = Annotated[str, Meta(max_length=64, description="An instrument's symbol.")]
+Status = Literal[
+    "continuous",
+    "halted",
+    "delisted",
+    "closed",
+    "opening_auction",
+    "reopening_auction",
+    "closing_auction",
+    "volatility_auction",
+]
+Side = Literal["buy", "sell"]
+Action = Literal["new", "change", "delete"]
+Interval = Literal["1s", "5s", "1m", "5m", "1h"]
+
+
+class Request(msgspec.Struct, frozen=True, gc=False, forbid_unknown_fields=True):
+    """The base of everything that a client sends."""
+
+
+class Response(msgspec.Struct, frozen=True, gc=False):
+    """The base of everything that the server sends. Clients ignore unknown fields, so that fields can be added."""
+
+
+class Error(Response, frozen=True):
+    """A failed request."""
+
+    code: str
+    message: str
+
+
+class Level(Response, frozen=True):
+    """The resting orders at one price: their total displayed quantity and their number."""
+
+    price: Decimal
+    quantity: Decimal
+    orders: int
+
+
+class Statistics(Response, frozen=True):
+    """The trades of the current trading day. `volume` is their total quantity, and `trades` their number."""
+
+    open: Decimal
+    high: Decimal
+    low: Decimal
+    last: Decimal
+    volume: Decimal
+    trades: int
+
+
+class Indication(Response, frozen=True):
+    """The outcome that an auction would have now.
+
+    `volume` would trade at `price`, and `imbalance` would be left over on `imbalance_side`, which is null for none.
+    """
+
+    price: Decimal
+    volume: Decimal
+    imbalance: Decimal
+    imbalance_side: Side | None
+
+
+class Instrument(Response, frozen=True):
+    """An instrument with its best prices. `statistics` is null before the first trade of the day.
+
+    `close` is the closing price of the current trading day, and null until the instrument has closed. `previous_close`
+    is the closing price of the last earlier day that has a trade.
+    """
+
+    symbol: str
+    partition: str
+    status: Status
+    stale: bool
+    tick: Decimal
+    lot: Decimal
+    min_notional: Decimal | None
+    base: str
+    quote: str
+    bid: Level | None
+    ask: Level | None
+    statistics: Statistics | None
+    close: Decimal | None
+    previous_close: Decimal | None
+    indication: Indication | None
+
+
+class Instruments(Response, frozen=True):
+    """Every instrument that has market data."""
+
+    instruments: list[Instrument]
+
+
+class Book(Response, frozen=True):
+    """An order book, best prices first.
+
+    `book_sequence` counts the instrument's changes in its current partition. `position` is the log position of that
+    partition at which the matcher had this book. `time` is that of the latest change. A `stale` book may be out of
+    date. The book can be crossed unless `status` is continuous. `indication` is null unless an auction would trade.
+    """
+
+    symbol: str
+    book_sequence: int
+    position: int
+    time: Time
+    status: Status
+    stale: bool
+    bids: list[Level]
+    asks: list[Level]
+    indication: Indication | None
+
+
+class Trade(Response, frozen=True):
+    """A trade. Its `id` is also in the parties' execution reports. `aggressor` is null in an auction."""
+
+    id: str
+    time: Time
+    price: Decimal
+    quantity: Decimal
+    aggressor: Side | None
+
+
+class Trades(Response, frozen=True):
+    """An instrument's latest trades, oldest first."""
+
+    symbol: str
+    trades: list[Trade]
+
+
+class Candle(Response, frozen=True):
+    """The trades of the interval that begins at `start`."""
+
+    start: Time
+    open: Decimal
+    high: Decimal
+    low: Decimal
+    close: Decimal
+    volume: Decimal
+    trades: int
+
+
+class Candles(Response, frozen=True):
+    """An instrument's latest candles, oldest first. An interval without trades has no candle."""
+
+    symbol: str
+    interval: Interval
+    candles: list[Candle]
+
+
+# --- WebSocket
+
+
+class Subscribe(Request, frozen=True, tag="subscribe"):
+    """Requests a snapshot of an instrument, followed by updates."""
+
+    symbol: Symbol
+    depth: Depth = 10
+
+
+class Unsubscribe(Request, frozen=True, tag="unsubscribe"):
+    """Ends a subscription."""
+
+    symbol: Symbol
+
+
+class Snapshot(Book, frozen=True, tag="snapshot"):
+    """The first message of a subscription: the book, the statistics, the closing prices and the latest trades.
+
+    It is sent again when the instrument moves to another partition.
+    """
+
+    statistics: Statistics | None
+    close: Decimal | None
+    previous_close: Decimal | None
+    trades: list[Trade]
+
+
+class Change(Response, frozen=True):
+    """A change to a price level. `quantity` and `orders` are the new totals, and zero for a delete."""
+
+    action: Action
+    side: Side
+    price: Decimal
+    quantity: Decimal
+    orders: int
+
+
+class Update(Response, frozen=True, tag="update"):
+    """The net changes within the subscribed depth, and every trade, since the subscription's previous message.
+
+    `amended_trades` replace the trades with the same `id`, which may be in `trades`. A busted trade has quantity zero.
+    """
+
+    symbol: str
+    book_sequence: int
+    position: int
+    time: Time
+    status: Status
+    changes: list[Change]
+    trades: list[Trade]
+    amended_trades: list[Trade]
+    statistics: Statistics | None
+    close: Decimal | None
+    previous_close: Decimal | None
+    indication: Indication | None
+
+
+class Heartbeat(Response, frozen=True, tag="heartbeat"):
+    """Sent every second. The books of `stale_symbols` may be out of date."""
+
+    time: Time
+    stale_symbols: list[str]
+
+
+class Unsubscribed(Response, frozen=True, tag="unsubscribed"):
+    """The last message of a subscription."""
+
+    symbol: str
+
+
+class Reject(Response, frozen=True, tag="error"):
+    """A rejected client message. Subscriptions are unaffected. `symbol` is null if the message was malformed."""
+
+    code: str
+    message: str
+    symbol: str | None
+
+
+ClientMessage = Subscribe | Unsubscribe
+ServerMessage = Snapshot | Update | Heartbeat | Unsubscribed | Reject
+"""These are encoded once for all recipients. Each connection then inserts its own sequence numbers."""
+
+
+def is_full_depth(request: object) -> bool:
+    """Return whether a query or message asks for a whole book, whose size has no limit."""
+    return getattr(request, "depth", None) == FULL_DEPTH

@@ -1,0 +1,198 @@
+"""Converts the feed's state, which is in ticks, lots and nanoseconds, to the JSON types of the public API. Sans-I/O."""
+
+from collections.abc import Collection, Iterable, Mapping
+from itertools import groupby
+from typing import NamedTuple, cast
+
+from msgspec import UNSET
+from msgspec.structs import asdict
+
+from ordinal.exchange.market_data.state import InstrumentState, Level, MarketState
+from ordinal.exchange.market_data.summary import Candle
+from ordinal.exchange.market_data.updates import InstrumentUpdate, LevelChange, UpdateAction
+from ordinal.exchange.record_text import price_text, quantity_text, time_text
+from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.trading.market_data import PublicTrade
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.public_api import messages
+
+_SNAPSHOT_TRADES = 50
+_INTERVALS = {"1s": (1, 1), "5s": (5, 1), "1m": (60, 60), "5m": (300, 60), "1h": (3_600, 3_600)}
+"""The seconds of each candle interval, and of the stored candles from which it is built."""
+_SIDES: Mapping[Side, messages.Side] = {Side.BUY: "buy", Side.SELL: "sell"}
+_ACTIONS: Mapping[UpdateAction, messages.Action] = {
+    UpdateAction.NEW: "new",
+    UpdateAction.CHANGE: "change",
+    UpdateAction.DELETE: "delete",
+}
+
+
+class Market(NamedTuple):
+    """The feed's state at one moment: instruments by symbol, and partitions by name."""
+
+    instruments: Mapping[str, InstrumentState]
+    partitions: Mapping[str, MarketState]
+    stale_partitions: Collection[str]
+
+    def get_presenter(self, symbol: str) -> "InstrumentPresenter":
+        """Return the presenter of an instrument. Raise ApiError if there is no such symbol."""
+        instrument = self.instruments.get(symbol)
+        if instrument is None:
+            raise ApiError("unknown_symbol", f"no instrument {symbol!r}; GET /api/v1/instruments lists the symbols")
+        partition = instrument.partition
+        return InstrumentPresenter(instrument, self.partitions[partition], partition in self.stale_partitions)
+
+    def list_stale_symbols(self) -> list[str]:
+        """Return the symbols whose books may be out of date."""
+        return [symbol for symbol, each in self.instruments.items() if each.partition in self.stale_partitions]
+
+
+class InstrumentPresenter:
+    """Presents one instrument."""
+
+    def __init__(self, instrument: InstrumentState, partition: MarketState, is_stale: bool) -> None:
+        self._instrument = instrument
+        self._summary = instrument.summary
+        self._partition = partition
+        self._is_stale = is_stale
+        self._symbol = instrument.definition.symbol
+        self._units = instrument.definition.units
+        self._status = present_phase(instrument.phase)
+
+    def present_instrument(self) -> messages.Instrument:
+        """Return the definition, the best prices and the statistics."""
+        instrument = self._instrument
+        minimum = instrument.definition.min_notional
+        return messages.Instrument(
+            symbol=self._symbol,
+            partition=instrument.partition,
+            status=self._status,
+            stale=self._is_stale,
+            tick=price_text(1, self._units),
+            lot=quantity_text(1, self._units),
+            min_notional=None if minimum is None else decimal_text(*minimum).decode(),
+            base=instrument.definition.base_asset,
+            quote=instrument.definition.quote_asset,
+            bid=next(map(self._present_level, instrument.bids.top(1)), None),
+            ask=next(map(self._present_level, instrument.asks.top(1)), None),
+            statistics=self._present_statistics(),
+            close=_format_price(self._summary.close),
+            previous_close=_format_price(self._summary.previous_close),
+            indication=self._present_indication(),
+        )
+
+    def present_book(self, depth: int) -> messages.Book:
+        """Return the best `depth` levels of each side, or all for depth 0."""
+        return messages.Book(
+            symbol=self._symbol,
+            book_sequence=self._instrument.sequence,
+            position=self._partition.position,
+            time=time_text(self._instrument.time or self._partition.time),
+            status=self._status,
+            stale=self._is_stale,
+            bids=list(map(self._present_level, self._instrument.bids.top(depth))),
+            asks=list(map(self._present_level, self._instrument.asks.top(depth))),
+            indication=self._present_indication(),
+        )
+
+    def present_trades(self, limit: int) -> messages.Trades:
+        """Return the latest `limit` trades."""
+        return messages.Trades(self._symbol, list(map(self._present_trade, self._summary.trades[-limit:])))
+
+    def present_candles(self, interval: messages.Interval, limit: int) -> messages.Candles:
+        """Return the latest `limit` candles."""
+        seconds, stored_seconds = _INTERVALS[interval]
+        summary = self._summary
+        # Candles after the last trade are from before venue time was set back.
+        now = summary.trades[-1].time if summary.trades else 0
+        stored = (candle for candle in summary.candles[stored_seconds] if candle.start <= now)
+        merged = _merge_candles(stored, seconds * 1_000_000_000)
+        if seconds > stored_seconds and merged and merged[0].start <= summary.last_dropped.get(stored_seconds, -1):
+            del merged[0]  # its first part has been dropped
+        candles = [messages.Candle(time_text(each.start), *self._format_candle(each)) for each in merged[-limit:]]
+        return messages.Candles(self._symbol, interval, candles)
+
+    def present_snapshot(self, depth: int) -> messages.Snapshot:
+        """Return the first message of a subscription."""
+        book, trades = self.present_book(depth), self.present_trades(_SNAPSHOT_TRADES).trades
+        return messages.Snapshot(
+            **asdict(book),
+            statistics=self._present_statistics(),
+            close=_format_price(self._summary.close),
+            previous_close=_format_price(self._summary.previous_close),
+            trades=trades,
+        )
+
+    def present_update(self, update: InstrumentUpdate, depth: int) -> messages.Update | None:
+        """Return the message for subscribers to this depth, or None if nothing has changed for them."""
+        changes = update.level_changes(depth)
+        if not (changes or update.is_new_statistics or update.is_new_phase or update.is_new_indication):
+            return None
+        return messages.Update(
+            symbol=self._symbol,
+            book_sequence=self._instrument.sequence,
+            position=self._partition.position,
+            time=time_text(self._instrument.time),
+            status=self._status,
+            changes=list(map(self._present_change, changes)),
+            trades=list(map(self._present_trade, update.trades)),
+            amended_trades=[self._present_trade(each.trade) for each in update.amendments],
+            statistics=self._present_statistics(),
+            close=_format_price(self._summary.close),
+            previous_close=_format_price(self._summary.previous_close),
+            indication=self._present_indication(),
+        )
+
+    def _format_level(self, level: Level) -> tuple[str, str, int]:
+        return price_text(level.price, self._units), quantity_text(level.quantity, self._units), level.orders
+
+    def _present_level(self, level: Level) -> messages.Level:
+        return messages.Level(*self._format_level(level))
+
+    def _present_change(self, change: LevelChange) -> messages.Change:
+        return messages.Change(_ACTIONS[change.action], _SIDES[change.side], *self._format_level(change.level))
+
+    def _present_trade(self, trade: PublicTrade) -> messages.Trade:
+        return messages.Trade(
+            id=self._instrument.format_trade_id(trade),
+            time=time_text(trade.time),
+            price=price_text(trade.price, trade.units),
+            quantity=quantity_text(trade.quantity, trade.units),
+            aggressor=None if trade.aggressor is None else _SIDES[trade.aggressor],
+        )
+
+    def _format_candle(self, candle: Candle) -> tuple[str, str, str, str, str, int]:
+        prices, units = (candle.open, candle.high, candle.low, candle.close), self._summary.units
+        first, high, low, last = (price_text(price, units) for price in prices)
+        return first, high, low, last, quantity_text(candle.volume, units), candle.trades
+
+    def _present_indication(self) -> messages.Indication | None:
+        indication = self._instrument.indication
+        if indication is UNSET or indication.price is None:
+            return None
+        return messages.Indication(
+            price=price_text(indication.price, self._units),
+            volume=quantity_text(int(indication.volume), self._units),
+            imbalance=quantity_text(int(indication.imbalance), self._units),
+            imbalance_side=None if indication.imbalance_side is None else _SIDES[indication.imbalance_side],
+        )
+
+    def _present_statistics(self) -> messages.Statistics | None:
+        day = self._summary.statistics
+        return None if day is None else messages.Statistics(*self._format_candle(day))
+
+
+def present_phase(phase: TradingPhase) -> messages.Status:
+    """Return the name that a trading phase has in the API."""
+    return cast(messages.Status, phase.name.lower())
+
+
+def _format_price(trade: PublicTrade | None) -> str | None:
+    return None if trade is None else price_text(trade.price, trade.units)
+
+
+def _merge_candles(candles: Iterable[Candle], interval_ns: int) -> list[Candle]:
+    periods = groupby(candles, lambda candle: candle.start - candle.start % interval_ns)
+    return [Candle.merge(start, list(parts)) for start, parts in periods]

@@ -1,0 +1,101 @@
+"""Serves the public API over aiohttp, within the limits of `HttpLimits`."""
+
+import asyncio
+import time
+from collections.abc import Mapping
+from functools import partial
+
+import msgspec
+from aiohttp import WSCloseCode, web
+
+from ordinal.exchange.market_data.updates import InstrumentUpdate
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.limits import HttpLimits
+from ordinal.gateway.http.parameters import decode_parameters
+from ordinal.gateway.public_api.connection import WebSocketConnection
+from ordinal.gateway.public_api.messages import is_full_depth
+from ordinal.gateway.public_api.pacer import Pacer
+from ordinal.gateway.public_api.routes import OPENAPI_PATH, ROUTES, STREAM_PATH, Handler
+from ordinal.gateway.public_api.source import MarketDataSource
+from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
+
+_HEARTBEAT_S = 1.0
+
+
+class PublicApi:
+    """The handlers of the public API, and its open WebSockets."""
+
+    def __init__(self, source: MarketDataSource, limits: HttpLimits) -> None:
+        self._source = source
+        self._limits = limits
+        self._pacer = Pacer()
+        self._unsent_bytes = 0
+        self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}
+        self._heartbeat: asyncio.TimerHandle | None = None
+        source.listeners.append(self._send_updates)
+        source.on_interrupted.append(self._close_connections)
+
+    def list_routes(self) -> list[web.RouteDef]:
+        """Return the routes to add to an application."""
+        return [
+            *(web.get(path, partial(self._serve_query, handler)) for path, handler in ROUTES.items()),
+            web.get(STREAM_PATH, self._serve_stream, allow_head=False),
+        ]
+
+    async def _serve_query(self, handler: Handler, request: web.Request) -> web.StreamResponse:
+        try:
+            query = decode_parameters(request.query.items(), handler.__annotations__["query"])
+        except ApiError as error:
+            raise ApiError(error.code, f"{error.message}; {OPENAPI_PATH} lists the allowed values") from error
+        async with self._pacer.take_turn(is_full_depth(query)):
+            if request.transport is None:  # the client has left, and no longer counts as a connection
+                return web.Response()
+            if self._unsent_bytes >= self._limits.http_response_bytes:
+                raise ApiError("overloaded", "too many responses are waiting for their clients; retry later")
+            body = msgspec.json.encode(handler(self._source.get_market(), query))
+        response = web.Response(body=body, content_type="application/json")
+        self._unsent_bytes += len(body)
+        try:
+            async with asyncio.timeout(self._limits.http_client_timeout_ms / 1000):
+                await response.prepare(request)
+                await response.write_eof()
+        except OSError:  # includes TimeoutError
+            if request.transport is not None:
+                request.transport.abort()
+        finally:
+            self._unsent_bytes -= len(body)
+            response.body = None  # an idle connection keeps its last response
+        return response
+
+    async def _serve_stream(self, request: web.Request) -> web.StreamResponse:
+        self._source.get_market()
+        if request.query:
+            raise ApiError("invalid_request", f"{STREAM_PATH} takes no parameters; send a `subscribe` message")
+        if len(self._connections) >= (limit := self._limits.websocket_connections):
+            raise ApiError("overloaded", f"the limit of {limit} WebSocket connections is reached; retry later")
+        connection = WebSocketConnection(request, self._source, self._pacer, self._limits)
+        self._connections[connection.subscriber] = connection
+        self._schedule_heartbeat()
+        try:
+            return await connection.serve()
+        finally:
+            del self._connections[connection.subscriber]
+
+    def _send_updates(self, updates: Mapping[str, InstrumentUpdate]) -> None:
+        send_updates(self._connections, updates, self._source.get_market())
+
+    def _schedule_heartbeat(self) -> None:
+        if self._heartbeat is None and self._connections:
+            self._heartbeat = asyncio.get_running_loop().call_later(_HEARTBEAT_S, self._send_heartbeats)
+
+    def _send_heartbeats(self) -> None:
+        self._heartbeat = None
+        self._schedule_heartbeat()
+        send_heartbeats(self._connections, self._source.get_market(), time.time_ns())
+
+    def _close_connections(self) -> None:
+        if self._heartbeat is not None:
+            self._heartbeat.cancel()
+            self._heartbeat = None
+        for connection in self._connections.values():
+            connection.close(WSCloseCode.SERVICE_RESTART, "the market data feed has stopped; reconnect and subscribe")

@@ -1,0 +1,110 @@
+"""Runs the monitor's market data feed, and loads it again after a failure."""
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from contextlib import AsyncExitStack
+
+from ordinal.exchange.hosting.process import add_partitions, stream_clients
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.market_data.feed import Listener, MarketDataFeed
+from ordinal.exchange.market_data.limits import MarketDataLimits
+from ordinal.exchange.market_data.updates import InstrumentUpdate
+from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import kind_and_reason
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.public_api.presenter import Market
+
+log = logger()
+
+_FIRST_RETRY_S, _MAX_RETRY_S = 1.0, 30.0
+_LOADING = "market data is loading; retry later"
+
+
+class MarketDataSource:
+    """Provides the current market. A feed failure is not raised, because the monitor must keep reporting health.
+
+    `listeners` receive the feed's updates. `on_interrupted` callbacks run when the feed ends. Subscribers then need a
+    new snapshot, because updates may have been missed.
+    """
+
+    def __init__(self, config: ProcessConfig) -> None:
+        self._config = config
+        self._reloaded = asyncio.Event()
+        self._feed: MarketDataFeed | None = None
+        self._reason = _LOADING
+        self.listeners: list[Listener] = []
+        self.on_interrupted: list[Callable[[], None]] = []
+
+    def get_market(self) -> Market:
+        """Return the market, which is valid until the next `await`. Raise ApiError if it is disabled or not loaded."""
+        if not self._config.market_data_partitions:
+            raise ApiError(
+                "market_data_disabled", "this venue has no market data; add `marketdata` roles to its config"
+            )
+        if self._feed is None:
+            raise ApiError("not_ready", self._reason)
+        stale = self._feed.stale_partitions(time.time_ns(), time.monotonic_ns())
+        return Market(self._feed.instruments, self._feed.markets, stale)
+
+    def reload(self, config: ProcessConfig) -> None:
+        """Load the partitions that a reloaded config adds, in the background."""
+        self._config = config
+        self._reloaded.set()
+
+    async def run(self) -> None:
+        """Follow the market until cancelled."""
+        while not self._config.market_data_partitions:
+            await self._wait_for_reload()
+        delay_s = _FIRST_RETRY_S
+        while True:
+            started = time.monotonic()
+            try:
+                await self._run_feed()
+            except Exception as error:
+                if time.monotonic() - started > _MAX_RETRY_S:
+                    delay_s = _FIRST_RETRY_S
+                log.error("market data feed failed", reason=kind_and_reason(error), retry_s=delay_s)
+                self._reason = "the market data feed has failed and is restarting; retry later, or see the venue's log"
+            await asyncio.sleep(delay_s)
+            delay_s = min(2 * delay_s, _MAX_RETRY_S)
+
+    async def _run_feed(self) -> None:
+        """Run one feed on its own connections, and raise the error that ends it."""
+        clients = stream_clients(self._config)
+        feed = MarketDataFeed(clients, self._config.limits.select(MarketDataLimits))
+        feed.listeners.append(self._forward)
+        async with AsyncExitStack() as stack:
+            failures = []
+            for client in dict.fromkeys(clients.values()):
+                client.start()
+                stack.push_async_callback(client.close)
+                failures.append(client.failed)
+            stack.callback(self._interrupt)
+            stack.callback(feed.close)
+            following = asyncio.create_task(self._follow(feed, clients))
+            stack.callback(following.cancel)
+            done, _ = await asyncio.wait((following, *failures), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.gather(*done)
+
+    async def _follow(self, feed: MarketDataFeed, clients: dict[str, StreamClient]) -> None:
+        while True:
+            add_partitions(clients, self._config)
+            await feed.follow(self._config.market_data_partitions)
+            self._feed = feed
+            await self._wait_for_reload()
+
+    async def _wait_for_reload(self) -> None:
+        await self._reloaded.wait()
+        self._reloaded.clear()
+
+    def _forward(self, updates: Mapping[str, InstrumentUpdate]) -> None:
+        if self._feed is not None:
+            for listener in self.listeners:
+                listener(updates)
+
+    def _interrupt(self) -> None:
+        self._feed = None
+        for callback in self.on_interrupted:
+            callback()

@@ -1,0 +1,378 @@
+"""Delivers reports from a user partition to live FIX sessions.
+
+User partition records are derived from settled input, so they can be sent from the live edge. A new epoch restores them
+at the same stream positions, and those already sent are skipped (architecture, rule 3). Sent reports are therefore
+identified by (stream, stream position), never by partition position. Sessions with a backlog are served by
+ordinal.gateway.sessions.replayer.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from itertools import groupby
+from typing import NamedTuple, Protocol
+
+import msgspec
+
+from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
+from ordinal.exchange.records.trading.trade_tape import (
+    ConnectionStateReported,
+    OrderAccepted,
+    OrderRejected,
+    OrderReport,
+)
+from ordinal.exchange.records.trading.user_feed import (
+    ALL_PARTICIPANTS,
+    FeedHeartbeat,
+    Fill,
+    UserFeedPayload,
+    cause_of,
+    decode_user_feed,
+    feed_heartbeat_stream,
+    user_stream,
+)
+from ordinal.exchange.streams.api import LogError, ReadGapError, ReadRun, StreamClient
+from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.telemetry.status import ReaderStatus
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.delivery.recipients import ControlReport, RejectReport, recipients
+from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
+from ordinal.gateway.sessions.order_latency import MessageKey
+
+Records = Sequence[UserFeedPayload]
+
+_FLUSH_RECORDS = 1_000
+"""Flush before a run that would exceed this many unflushed records: one read may exceed `unsettled_seq_nums`."""
+_BULK_RECORDS = 100
+"""This many reports with one cause, as from a mass cancel, are sent as backlog so that they delay no other member."""
+
+
+@dataclass(slots=True, eq=False)
+class Feed:
+    """A user stream, and the end received so far. `number` is its index in the gateway's `feed_names`."""
+
+    name: str
+    number: int
+    end: int
+    live: dict[str, SessionContext]
+    """The participant's live sessions, by name."""
+    watched: "dict[str, ConnectionStateCallback]"
+    """Sessions that are logging on and waiting for connection state reports."""
+    drop_copies: "dict[SessionContext, DropCopyReader]"
+    """The live drop copy sessions that cover the participant."""
+    dates: TradeDates = UTC_DATES
+    symbol_partition_name: str = field(init=False)
+    is_heartbeat_stream: bool = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.symbol_partition_name = self.name.partition("/")[0]
+        self.is_heartbeat_stream = self.name == feed_heartbeat_stream(self.name)
+
+
+class DropCopyReader(Protocol):
+    """A live drop copy session."""
+
+    def on_records(self, feed: Feed, first: int, records: Records, reports: list[Message | None], now: Instant) -> None:
+        """Handle a feed's records from position `first`. `reports` has each one's rendered report, if available."""
+
+
+class ControlRecord(NamedTuple):
+    """A record that updates a session's state and is not itself a report."""
+
+    session: SessionContext
+    position: int
+    report: ControlReport
+
+
+ControlCallback = Callable[[Feed, ControlRecord, Instant], None]
+"""Applies a control record, after the reports that precede it have been sent."""
+ConnectionStateCallback = Callable[[str, ConnectionStateReported], None]
+"""Receives a symbol partition's name and its report."""
+
+
+class Batch(msgspec.Struct, frozen=True, gc=False):
+    """Reports of one stream to one session, (MsgType, body) each, with their stream positions and causes."""
+
+    session: SessionContext
+    positions: list[int]
+    messages: list[Message]
+    causes: list[int]
+    new_orders: list[MessageKey] = []
+    """The orders that these reports accept or reject."""
+
+
+class ReportDispatcher:
+    """Reads one user partition for the sessions of its participants.
+
+    `feed_names` lists all streams that this gateway reads. Sessions refer to a stream by its index in this list.
+    """
+
+    def __init__(
+        self,
+        partition: str,
+        client: StreamClient,
+        feed_names: list[str],
+        stalls: StallDetector,
+        limits: GatewayLimits,
+        dates: TradeDates = UTC_DATES,
+    ) -> None:
+        self.dates = dates
+        self.stalls = stalls
+        self.partition = partition
+        self.ready = asyncio.Event()
+        self.client = client
+        self.last_ticks: dict[str, int] = {}
+        """By tick stream: the time of the last feed heartbeat received, in nanoseconds UTC."""
+        self._now: Instant | None = None
+        """The arrival time of the current batch of blocks, used as the sending time of all its reports."""
+        self._next_update: asyncio.Future[None] | None = None
+        self._live: dict[str, dict[str, SessionContext]] = {}
+        self._control_callbacks: dict[SessionContext, ControlCallback] = {}
+        self._watched: dict[str, dict[str, ConnectionStateCallback]] = {}
+        self._drop_copies: dict[str, dict[SessionContext, DropCopyReader]] = {}
+        self._feeds: dict[str, Feed] = {}
+        self._feeds_of: dict[str, list[Feed]] = {}
+        self._feed_names = feed_names
+        self._touched: dict[SessionContext, None] = {}
+        self._unflushed_records = 0
+        self._max_live_records = limits.unsettled_seq_nums // 2
+        """A longer run is sent as backlog, because a live session may have used the other half of the limit."""
+        self._flush_records = min(_FLUSH_RECORDS, self._max_live_records)
+        self._subscription = client.subscribe(partition, self, SEQUENCED, None)
+
+    # --- subscription callbacks
+
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Start at the current ends on the first subscription. Later subscriptions keep the existing positions."""
+        if not self.ready.is_set():
+            for stream, end in ends.items():
+                self._add_feed(stream, end)
+            self.ready.set()
+        self._notify_update()
+
+    def on_truncated(self, cut: Position) -> Position:
+        """Resume from the cut in a new epoch. Republished records are skipped by stream position."""
+        return cut
+
+    def on_records(self, run: ReadRun) -> None:
+        """Deliver records of one participant's stream to its live sessions."""
+        feed = self._feeds.get(run.stream)
+        if feed is None:
+            feed = self._add_feed(run.stream, 0)
+        expected, payloads = feed.end, run.payloads
+        if run.first != expected:
+            if run.first > expected:
+                raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {expected}")
+            payloads = payloads[expected - run.first :]
+        count = len(payloads)
+        if self._unflushed_records + count > self._flush_records:
+            self._flush()
+        if count > self._max_live_records or (count >= _BULK_RECORDS and _is_bulk(payloads)):
+            for session in (*feed.live.values(), *feed.drop_copies):
+                assert session.owned is not None
+                session.owned.catch_up()  # before the end advances, so that the backlog starts with this run
+        feed.end += count
+        if feed.watched:
+            _forward_connection_states(feed, payloads)
+        live, drop_copies = feed.live, feed.drop_copies
+        if not live and not drop_copies:
+            if payloads and feed.is_heartbeat_stream:
+                self._on_heartbeat(feed, payloads[-1], run.sequencing_time)
+            return
+        now = self._now = self._now or instant()
+        records = list(map(decode_user_feed, payloads))
+        reports: list[Message | None] = [None] * len(records)
+        for batch in render_reports(feed, records, expected, live, reports) if live else ():
+            if isinstance(batch, Batch):
+                send_reports(feed, batch, now)
+            else:
+                self._control_callbacks[batch.session](feed, batch, now)
+            self._touched[batch.session] = None
+        if drop_copies:
+            for session, drop_copy in drop_copies.items():
+                drop_copy.on_records(feed, expected, records, reports, now)
+                self._touched[session] = None
+        self._unflushed_records += len(records)
+
+    def _on_heartbeat(self, feed: Feed, payload: bytes, sequencing_time: int) -> None:
+        heartbeat = decode_user_feed(payload)
+        if not isinstance(heartbeat, FeedHeartbeat):
+            return  # a projection skipped a quarantined heartbeat
+        tick_time = self.last_ticks[feed.name] = heartbeat.sequencing_time
+        partition = feed.symbol_partition_name
+        if feed.name == user_stream(partition, ALL_PARTICIPANTS):  # projections repeat heartbeats, possibly much later
+            self.stalls.on_heartbeat(partition, tick_time, sequencing_time, time.monotonic_ns())
+
+    async def read_stored_heartbeats(self, symbol_partitions: Iterable[str]) -> None:
+        """Pass each partition's last heartbeat to the stall detector, so that a start need not wait for a tick."""
+        for partition in symbol_partitions:
+            feed = self._feeds.get(user_stream(partition, ALL_PARTICIPANTS))
+            if feed is None or not feed.end:
+                continue
+            with suppress(ConnectionError, LogError):  # the next heartbeat serves as well
+                batch = await self.client.read_stream(self.partition, feed.name, StreamPosition(feed.end - 1))
+                if batch.payloads and isinstance(heartbeat := decode_user_feed(batch.payloads[-1]), FeedHeartbeat):
+                    now = instant()
+                    self.stalls.on_stored_heartbeat(partition, heartbeat.sequencing_time, now.wall, now.monotonic)
+
+    def on_level(self, end: End) -> None:
+        """Finish a batch of blocks, with one write for each session that has output."""
+        self._now = None
+        if self._next_update is not None:
+            self._notify_update()
+        if self._touched:
+            self._flush()
+
+    def _flush(self) -> None:
+        touched, self._touched, self._unflushed_records = self._touched, {}, 0
+        for session in touched:
+            if session.owned is not None:
+                session.owned.flush()  # may close the connection
+                session.check_in_flight()
+
+    def next_update(self) -> asyncio.Future[None]:
+        """Return a future for the next block or resubscription. It is shared, so callers must not cancel it."""
+        if self._next_update is None:
+            self._next_update = asyncio.get_running_loop().create_future()
+        return self._next_update
+
+    def _notify_update(self) -> None:
+        if self._next_update is not None:
+            self._next_update.set_result(None)
+            self._next_update = None
+
+    def _add_feed(self, stream: str, end: int) -> Feed:
+        participant = stream.partition("/")[2]
+        live, watched = self._live.setdefault(participant, {}), self._watched.setdefault(participant, {})
+        feed = Feed(stream, len(self._feed_names), end, live, watched, self.drop_copies_of(participant), self.dates)
+        self._feed_names.append(stream)
+        self._feeds[stream] = feed
+        self._feeds_of.setdefault(participant, []).append(feed)
+        return feed
+
+    # --- starting and suspending live delivery
+
+    def feeds(self, participant: str) -> Sequence[Feed]:
+        """Return a participant's feeds, one for each symbol partition that has reported to it."""
+        return self._feeds_of.get(participant, ())
+
+    def drop_copies_of(self, participant: str) -> dict[SessionContext, DropCopyReader]:
+        """Return a participant's live drop copy sessions. Add an entry to subscribe."""
+        return self._drop_copies.setdefault(participant, {})
+
+    def go_live(self, session: SessionContext, on_control_record: ControlCallback) -> None:
+        """Start live delivery to the session."""
+        self._control_callbacks[session] = on_control_record
+        self._live.setdefault(session.entry.participant, {})[session.name] = session
+
+    def suspend(self, session: SessionContext) -> None:
+        """Stop live delivery to the session."""
+        del self._live[session.entry.participant][session.name], self._control_callbacks[session]
+
+    @contextmanager
+    def watch_connection_state(self, session: SessionContext, on_report: ConnectionStateCallback) -> Iterator[None]:
+        """Forward connection state reports to a session that is logging on, for the duration of the context."""
+        watched = self._watched.setdefault(session.entry.participant, {})
+        watched[session.name] = on_report
+        try:
+            yield
+        finally:
+            del watched[session.name]
+
+    def status(self) -> ReaderStatus:
+        """Return the end position read in the user partition."""
+        return ReaderStatus(self._subscription.end)
+
+
+def _is_bulk(payloads: Sequence[bytes]) -> bool:
+    """Return whether the _BULK_RECORDS records in the middle of a run have one cause.
+
+    The length alone would also select the runs of a busy member, for whom live delivery is cheaper.
+    """
+    start = (len(payloads) - _BULK_RECORDS) // 2
+    first, last = decode_user_feed(payloads[start]), decode_user_feed(payloads[start + _BULK_RECORDS - 1])
+    return cause_of(first) == cause_of(last)
+
+
+def _forward_connection_states(feed: Feed, payloads: Sequence[bytes]) -> None:
+    symbol_partition = feed.symbol_partition_name
+    for record in map(decode_user_feed, payloads):
+        if type(record) is ConnectionStateReported and record.session in feed.watched:
+            feed.watched[record.session](symbol_partition, record)
+
+
+def render_reports(
+    feed: Feed, records: Records, first: int, sessions: Mapping[str, SessionContext], reports: list[Message | None]
+) -> Collection[Batch | ControlRecord]:
+    """Render a feed's records, starting at position `first`, for `sessions`, and update their in-flight counts.
+
+    A response is counted once, even if it is sent again. `reports` has a slot for each record, and receives the report
+    to the record's own session for drop copies to reuse, unless it has routing fields.
+    """
+    batches: dict[str, Batch] = {}
+    completed: list[Batch | ControlRecord] = []
+    partition = feed.symbol_partition_name
+    for position, record in enumerate(records, first):
+        for name, request_sequence_index in recipients(record):
+            session = sessions.get(name)
+            if session is None:
+                continue
+            is_response = request_sequence_index is not None and session.count_response(feed.name, position)
+            # The exact types come first, because a test for a base class of a schema is three times slower.
+            if not (type(record) is Fill or type(record) is OrderAccepted or isinstance(record, OrderReport)):
+                if isinstance(record, ControlReport):
+                    if name in batches:  # the session's earlier reports must be sent first
+                        completed.append(batches.pop(name))
+                    completed.append(ControlRecord(session, position, record))
+                    continue
+                assert isinstance(record, RejectReport)
+                if is_response:
+                    session.on_reject(record.reject_reason)
+            batch = batches.get(name)
+            if batch is None:
+                batch = batches[name] = Batch(session, [], [], [])
+            batch.positions.append(position)
+            batch.messages.append(message := render(record, partition, name, True, feed.dates))
+            batch.causes.append(record.cause)
+            if is_response and (type(record) is OrderAccepted or type(record) is OrderRejected):
+                batch.new_orders.append((record.sequence_index, record.msg_seq_num))
+            if name == record.session and not record.route:
+                reports[position - first] = message
+    return [*completed, *batches.values()] if completed else batches.values()
+
+
+def send_reports(feed: Feed, batch: Batch, now: Instant) -> None:
+    """Send reports under new sequence numbers. Possible duplicates carry PossResend(97)=Y."""
+    owned = batch.session.owned
+    assert owned is not None
+    if batch.new_orders and owned.latency is not None:
+        owned.latency.on_reported(feed.symbol_partition_name, batch.new_orders, owned.store.writer.next)
+    fix, state = owned.fix, owned.journal.state
+    positions, messages, causes = batch.positions, batch.messages, batch.causes
+    position_end = state.poss_resend_below_position.get(feed.name, 0)
+    cause_end = state.poss_resend_below_cause.get(feed.symbol_partition_name, 0)
+    if positions[0] >= position_end and causes[0] >= cause_end:
+        fix.send_applications(feed.number, positions, messages, now)
+        return
+    flags = [position < position_end or cause < cause_end for position, cause in zip(positions, causes, strict=True)]
+    for is_poss_resend, group in groupby(range(len(flags)), flags.__getitem__):
+        indexes = list(group)
+        prefix = POSS_RESEND if is_poss_resend else b""
+        fix.send_applications(
+            feed.number,
+            [positions[index] for index in indexes],
+            [(messages[index][0], prefix + messages[index][1]) for index in indexes],
+            now,
+            is_poss_resend,
+        )
+    if positions[-1] >= position_end:
+        state.poss_resend_below_position.pop(feed.name, None)

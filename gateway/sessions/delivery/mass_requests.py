@@ -1,0 +1,252 @@
+"""Builds the responses to a session's mass cancel and mass status requests. Sans-I/O.
+
+Each target symbol partition reports the affected orders, then their count in a MassCanceled or MassStatusReported. The
+counts are summed from user partition records, so every gateway computes the same response. It is sent when the last
+target has answered. If that takes longer than `mass_timeout_s`, a partial response is sent first.
+
+A mass status response ends with a separate report that has LastRptRequested(912)=Y and describes no order. Setting 912
+on the last order's report would delay it, and all later reports, until every partition had answered. A resend could not
+reproduce the flag either, because the record does not show that it was the last.
+
+A session can have its live orders listed at each Logon. The gateway then issues a mass status request itself. That
+request belongs to the connection: the next Logon issues a new one, and the old one gets no final response.
+"""
+
+from collections.abc import Mapping
+
+import msgspec
+
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.order_entry import MassCancel, MassScope, MassStatusRequest
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import MassCanceled, MassStatusReported
+from ordinal.gateway.fix.codec.fields import timestamp_text
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import EXECUTION_REPORT, ORDER_MASS_CANCEL_REPORT
+from ordinal.gateway.fix.reject_reasons import OTHER
+from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
+from ordinal.gateway.messages.order_rejects import format_request_reject
+
+_SECOND = 1_000_000_000
+MAX_STATE_BYTES = 32_768
+"""Maximum bytes of open requests in the session state. The state is one record, and thousands may be open."""
+# MassCancelRejectReason(532): 0 not supported, 1 unknown security (FIX 4.4 vol. 4, OrderMassCancelReport).
+_MASS_CANCEL_REJECT_REASONS: Mapping[int | None, int] = {
+    int(RejectReason.UNSUPPORTED_SCOPE): 0,
+    int(RejectReason.UNSUPPORTED_SIDE): 0,
+    int(RejectReason.UNSUPPORTED_TERM): 0,
+    int(RejectReason.UNKNOWN_SYMBOL): 1,
+}
+_NO_SYMBOL = "[N/A]"
+_SIDE_UNDISCLOSED = 7
+_Request = MassCancel | MassStatusRequest
+_Response = MassCanceled | MassStatusReported
+
+
+class _SavedRequest(msgspec.Struct, array_like=True, frozen=True):
+    """An open request as stored in the session's journal."""
+
+    request: _Request
+    is_partly_answered: bool
+    responses: dict[str, _Response]
+
+
+_decode_state = msgspec.msgpack.Decoder(list[_SavedRequest]).decode
+
+
+class _OpenRequest:
+    """A request and its responses so far, by target. `requested_at` is None after a partial response."""
+
+    def __init__(self, request: _Request, requested_at: int | None) -> None:
+        self.request = request
+        self.requested_at = requested_at
+        self.responses: dict[str, _Response] = {}
+
+    @property
+    def pending(self) -> list[str]:
+        return [target for target in self.request.targets if target not in self.responses]
+
+    def message(self) -> Message:
+        """Build the response, which is partial if a target is pending."""
+        responses = [(target, self.responses[target]) for target in self.request.targets if target in self.responses]
+        text, reject_reason = self._text(responses)
+        orders = sum(response.orders for _, response in responses)
+        time = max((response.transact_time for _, response in responses), default=None)
+        end = (b"" if time is None else b"60=%b\x01" % timestamp_text(time)) + text
+        route = self.request.route
+        if isinstance(self.request, MassCancel):
+            return ORDER_MASS_CANCEL_REPORT, route + self._mass_cancel_report(responses, orders, reject_reason) + end
+        return EXECUTION_REPORT, route + self._last_status(orders, reject_reason) + end
+
+    def _text(self, responses: list[tuple[str, _Response]]) -> tuple[bytes, int | None]:
+        """Return the Text(58) field, which may be empty, and the reject reason, if any."""
+        if self.pending:
+            return b"58=PARTIAL: %b pending\x01" % ", ".join(self.pending).encode("latin-1"), None
+        rejected = [(target, response) for target, response in responses if response.reject_reason is not None]
+        if not rejected and self.request.scope == MassScope.AT_LOGON:
+            # FIX 4.2 has none of 584, 911 and 912.
+            return b"58=LISTED: live orders of the session: %d\x01" % sum(
+                response.orders for _, response in responses
+            ), None
+        if not rejected:
+            return b"", None
+        reject_reason, detail = rejected[0][1].reject_reason, rejected[0][1].detail
+        assert reject_reason is not None
+        if len(rejected) < len(responses):  # the other targets executed the request
+            detail = ", ".join(target for target, _ in rejected)
+        text = format_request_reject(reject_reason, detail).encode("latin-1", "replace").replace(b"\x01", b" ")
+        return b"58=%b\x01" % text, reject_reason
+
+    def _mass_cancel_report(
+        self, responses: list[tuple[str, _Response]], orders: int, reject_reason: int | None
+    ) -> bytes:
+        request = self.request
+        report_id = f"{responses[0][0]}-{responses[0][1].cause}" if responses else "NONE"
+        done = reject_reason is None and not self.pending
+        reason = b"" if done else b"532=%d\x01" % _MASS_CANCEL_REJECT_REASONS.get(reject_reason, OTHER)
+        return b"37=%b\x0111=%b\x01530=%X\x01531=%d\x01%b533=%d\x01%b%b" % (
+            report_id.encode("latin-1"),
+            request.request_id.encode("latin-1"),
+            request.scope,
+            request.scope if done else 0,
+            reason,
+            orders,
+            b"" if request.symbol is None else b"55=%b\x01" % request.symbol.encode("latin-1"),
+            b"" if request.side is None else b"54=%d\x01" % request.side,
+        )
+
+    def _last_status(self, orders: int, reject_reason: int | None) -> bytes:
+        # Symbol and Side are required. 39=8 prevents the client from treating this as a live order.
+        request = self.request
+        return (
+            b"37=NONE\x0117=0\x01150=I\x0139=8\x01%b584=%b\x01911=%d\x01912=Y\x0155=%b\x0154=%d\x01151=0\x0114=0\x016=0\x01"
+        ) % (
+            b"" if reject_reason is None else b"103=%d\x01" % OTHER,
+            request.request_id.encode("latin-1"),
+            orders,
+            (request.symbol or _NO_SYMBOL).encode("latin-1"),
+            request.side or _SIDE_UNDISCLOSED,
+        )
+
+
+class MassRequests:
+    """The open requests of one session. Times are monotonic nanoseconds."""
+
+    def __init__(self, session: str, answer_s: int = DEFAULT_GATEWAY_LIMITS.mass_timeout_s) -> None:
+        self._session = session
+        self._timeout = answer_s * _SECOND
+        self._open: dict[tuple[int, int], _OpenRequest] = {}
+        self._at_logon: _OpenRequest | None = None
+        """The gateway's own request for the current Logon."""
+
+    def track(self, request: _Request, now: int) -> None:
+        """Track a request that is being published to its targets. Idempotent."""
+        key = request.sequence_index, request.msg_seq_num
+        if key not in self._open:
+            self._open[key] = _OpenRequest(request, now)
+
+    def track_logon_request(self, request: _Request, now: int) -> None:
+        """Track the gateway's own request for the session's live orders, which is being published to its targets."""
+        self._at_logon = _OpenRequest(request, now)
+
+    @property
+    def awaits_order_list(self) -> bool:
+        """Whether the order list for the Logon is incomplete, so that later reports must wait.
+
+        The wait also ends with a partial response.
+        """
+        return self._at_logon is not None and self._at_logon.requested_at is not None
+
+    def has_listed(self, symbol_partition: str) -> bool:
+        """Return whether a partition has finished its part of the order list for the Logon."""
+        return self._at_logon is not None and symbol_partition in self._at_logon.responses
+
+    def on_record(self, symbol_partition: str, response: _Response, now: int) -> Message | None:
+        """Handle the response of `symbol_partition`, after the reports that precede it have been sent.
+
+        Return the final response if this was the last pending target. A request unknown to this gateway is
+        reconstructed from its first response.
+        """
+        if response.session != self._session:
+            return None
+        if response.scope == MassScope.AT_LOGON:
+            return self._on_logon_response(symbol_partition, response)
+        key = response.sequence_index, response.msg_seq_num
+        request = self._open.get(key)
+        if request is None:
+            request = self._open[key] = _OpenRequest(_request_of(response), now)
+        request.responses[symbol_partition] = response
+        if request.pending:
+            return None
+        del self._open[key]
+        return request.message()
+
+    def _on_logon_response(self, symbol_partition: str, response: _Response) -> Message | None:
+        open_request = self._at_logon
+        if open_request is None or _identify(open_request.request) != _identify(response):
+            return None
+        open_request.responses[symbol_partition] = response
+        if open_request.pending:
+            return None
+        self._at_logon = None
+        return open_request.message()
+
+    def partial_response(self, response: _Response) -> Message:
+        """Build a partial response to the open request that `response` answers."""
+        return self._open[response.sequence_index, response.msg_seq_num].message()
+
+    def next_deadline(self) -> int | None:
+        """Return when to call `overdue` next, or None if no request can time out."""
+        if not self._open and self._at_logon is None:
+            return None
+        times = [request.requested_at for request in self._unanswered() if request.requested_at is not None]
+        return min(times) + self._timeout if times else None
+
+    def overdue(self, now: int) -> list[Message]:
+        """Return one partial response for each request that has timed out. The final response still follows."""
+        messages = []
+        for request in self._unanswered():
+            if request.requested_at is not None and now - request.requested_at >= self._timeout:
+                request.requested_at = None
+                messages.append(request.message())
+        return messages
+
+    def _unanswered(self) -> list[_OpenRequest]:
+        return [*self._open.values(), *(() if self._at_logon is None else (self._at_logon,))]
+
+    def state(self, max_bytes: int = MAX_STATE_BYTES) -> bytes:
+        """Encode the open requests, for failover. The result is empty if there are none.
+
+        The newest requests are omitted if they exceed `max_bytes`. For those, the next owner counts only the responses
+        that have yet to arrive.
+        """
+        kept: list[_SavedRequest] = []
+        for request in self._open.values():
+            saved = _SavedRequest(request.request, request.requested_at is None, request.responses)
+            max_bytes -= len(msgspec.msgpack.encode(saved))
+            if max_bytes < 0:
+                break
+            kept.append(saved)
+        return encode(kept) if kept else b""
+
+    def restore(self, state: bytes, now: int) -> None:
+        """Restore the output of `state`. The `mass_timeout_s` timeouts restart at `now`."""
+        for saved in _decode_state(state) if state else ():
+            request = _OpenRequest(saved.request, None if saved.is_partly_answered else now)
+            request.responses = saved.responses
+            self._open[saved.request.sequence_index, saved.request.msg_seq_num] = request
+
+
+def _identify(record: _Request | _Response) -> tuple[int, int, str]:
+    return record.sequence_index, record.msg_seq_num, record.request_id
+
+
+def _request_of(response: _Response) -> _Request:
+    """Reconstruct a request from a response. A request that the gateway rejected has only one target."""
+    is_written = len(response.targets) == 1
+    reject_reason, detail = (response.reject_reason, response.detail) if is_written else (None, "")
+    schema: type[_Request] = MassCancel if isinstance(response, MassCanceled) else MassStatusRequest
+    return schema(
+        response.sequence_index, response.msg_seq_num, response.route, response.request_id, response.scope,
+        response.symbol, response.side, response.whole_participant, response.targets, reject_reason, detail,
+    )  # fmt: skip

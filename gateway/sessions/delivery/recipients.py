@@ -1,0 +1,51 @@
+"""Determines the recipients of a report. Sans-I/O."""
+
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.trade_tape import (
+    CancelRejected,
+    ConnectionStateReported,
+    MassCanceled,
+    MassStatusReported,
+    OrderAccepted,
+    OrderCanceled,
+    OrderRejected,
+    OrderReplaced,
+    OrderStatus,
+    ReplaceRejected,
+    Report,
+    Response,
+    StatusUnknown,
+)
+from ordinal.exchange.records.trading.user_feed import Fill, UserFeedPayload
+
+ControlReport = MassCanceled | MassStatusReported | ConnectionStateReported
+"""The records that the gateway consumes instead of rendering.
+
+They contribute to a mass request's response (ordinal.gateway.sessions.delivery.mass_requests) or update the connection state
+(ordinal.gateway.order_entry.connection_state).
+"""
+
+RejectReport = OrderRejected | CancelRejected | ReplaceRejected | StatusUnknown
+"""The records that reject a request about a single order."""
+
+_MASS_CANCEL = CancelReason.MASS_CANCEL
+
+
+def recipients(record: UserFeedPayload) -> tuple[tuple[str, int | None], ...]:
+    """Return (session, sequence index of the request answered, or None) for each recipient of a record.
+
+    Reports go to the session that entered the order, and responses to the requester. Only a Report has recipients. A
+    request has exactly one response record in each symbol partition that received it.
+    """
+    if type(record) is Fill:
+        return ((record.session, None),)
+    if type(record) is OrderAccepted or type(record) is OrderStatus:
+        return ((record.session, record.sequence_index),)
+    if (type(record) is OrderCanceled or type(record) is OrderReplaced) and record.requester is not None:
+        # The response to a mass cancel is a separate record, after those of its orders.
+        is_mass_cancel = type(record) is OrderCanceled and record.reason is _MASS_CANCEL
+        requester = (record.requester.session, None if is_mass_cancel else record.requester.sequence_index)
+        return (requester,) if record.requester.session == record.session else (requester, (record.session, None))
+    if isinstance(record, Response):
+        return ((record.session, record.sequence_index),)
+    return ((record.session, None),) if isinstance(record, Report) else ()

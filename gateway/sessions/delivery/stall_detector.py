@@ -1,0 +1,126 @@
+"""Detects stalled symbol partitions from their heartbeats. Sans-I/O.
+
+A heartbeat takes the same path as an order and its report: sequencer, matcher, disk, user partitioner and user
+partition. If heartbeats stop or arrive late, so would reports (docs/decisions/0038-stall-detection.md).
+"""
+
+from collections.abc import Mapping
+from typing import Protocol
+
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.messages.news import news
+
+_MILLISECOND = 1_000_000
+_REOPEN_DELAY_NS = 250 * _MILLISECOND
+"""The least time from the first timely heartbeat of a stalled partition to the reopening of the gate.
+
+If the gateway itself was suspended, this lets it read and reject the orders that waited in its sockets. Heartbeats that
+waited there may be old, so reopening also takes another heartbeat, or a last tick that is recent by the wall clock.
+"""
+_SYMBOLS_LISTED = 50
+
+
+class PartitionSettings(Protocol):
+    """The reference data of one symbol partition that stall detection uses."""
+
+    stall_timeout_ms: int | None
+    """None until reference data sets it. Without a timeout, the partition never counts as stalled."""
+
+    @property
+    def instruments(self) -> Mapping[str, object]:
+        """The partition's instruments by symbol."""
+
+
+class StallDetector:
+    """Tracks every symbol partition as seen through one user partition. `now` is in monotonic nanoseconds."""
+
+    def __init__(self, partitions: Mapping[str, PartitionSettings]) -> None:
+        self._partitions = partitions
+        self._last_tick_at: dict[str, int] = {}
+        """By partition: the estimated monotonic time of the last acknowledged tick. `_tick_times` has it in UTC."""
+        self._recovering_since: dict[str, int] = {}
+        self._reopened_at: dict[str, int] = {}
+        self._tick_times: dict[str, int] = {}
+
+    def on_heartbeat(self, partition: str, tick_time: int, delivery_time: int, now: int) -> None:
+        """Record a heartbeat, given the sequencing times of its clock tick and of its user-partition record."""
+        settings = self._partitions.get(partition)
+        lag = max(0, delivery_time - tick_time)
+        # A late heartbeat shows only that the partition is working through a backlog.
+        if settings is None or settings.stall_timeout_ms is None or lag > settings.stall_timeout_ms * _MILLISECOND:
+            return
+        if self._is_overdue(partition, now):
+            self._recovering_since[partition] = now
+        else:
+            self._reopen_after_delay(partition, now)
+        self._last_tick_at[partition] = now - lag
+        self._tick_times[partition] = tick_time
+
+    def on_stored_heartbeat(self, partition: str, tick_time: int, wall_time: int, now: int) -> None:
+        """Record the last heartbeat from before the gateway's start, if it is recent and no other has arrived."""
+        if partition not in self._tick_times and self._is_recent(partition, tick_time, wall_time):
+            self.on_heartbeat(partition, tick_time, wall_time, now)
+
+    def reopen_recovered(self, wall_time: int, now: int) -> None:
+        """Reopen the gate, without waiting for another heartbeat, for recovering partitions with a recent tick."""
+        for partition in list(self._recovering_since):
+            if self._is_recent(partition, self._tick_times[partition], wall_time):
+                self._reopen_after_delay(partition, now)
+
+    def _reopen_after_delay(self, partition: str, now: int) -> None:
+        if now - self._recovering_since.get(partition, now) >= _REOPEN_DELAY_NS:
+            del self._recovering_since[partition]
+            self._reopened_at[partition] = now
+
+    def _is_recent(self, partition: str, tick_time: int, wall_time: int) -> bool:
+        """Return whether a tick is at most half the timeout old, which leaves time for the next one to arrive."""
+        timeout_ms = self._partitions[partition].stall_timeout_ms
+        return timeout_ms is not None and 0 <= wall_time - tick_time <= timeout_ms * _MILLISECOND // 2
+
+    def stalled_partitions(self, now: int, since: int | None = None) -> list[str]:
+        """Return the symbol partitions for which new orders and replaces must be rejected.
+
+        `since` is when the orders began to wait in the gateway. Partitions that recovered after that are included.
+        """
+        return [
+            partition
+            for partition in self._partitions
+            if self._is_overdue(partition, now)
+            or partition in self._recovering_since
+            or (since is not None and since < self._reopened_at.get(partition, since))
+        ]
+
+    def _is_overdue(self, partition: str, now: int) -> bool:
+        timeout_ms = self._partitions[partition].stall_timeout_ms
+        # A new partition has one timeout, from the first check, to deliver its first heartbeat.
+        return (
+            timeout_ms is not None and now - self._last_tick_at.setdefault(partition, now) > timeout_ms * _MILLISECOND
+        )
+
+    def is_initialized(self, now: int) -> bool:
+        """Return whether every monitored partition has either delivered a recent heartbeat or timed out."""
+        stalled = self.stalled_partitions(now)
+        return all(
+            settings.stall_timeout_ms is None or partition in stalled or partition in self._tick_times
+            for partition, settings in self._partitions.items()
+        )
+
+    def receive_time(self, partition: str, wall_time: int) -> int:
+        """Return the event time for an order received now, in nanoseconds UTC.
+
+        It is never earlier than the last tick. Venue time does not follow a wall clock that is set back, so
+        the matcher would otherwise reject every order as late.
+        """
+        return max(wall_time, self._tick_times.get(partition, 0))
+
+    def build_news(self, partition: str, is_stalled: bool) -> Message:
+        """Build the News(B) that announces a stall of a partition, or its end."""
+        symbols = list(self._partitions[partition].instruments)
+        listed = " ".join(symbols[:_SYMBOLS_LISTED])
+        if len(symbols) > _SYMBOLS_LISTED:
+            listed += f" and {len(symbols) - _SYMBOLS_LISTED} more"
+        if is_stalled:
+            state = "is stalled: new orders and replaces are rejected, cancels are accepted, reports are delayed"
+        else:
+            state = "accepts orders again"
+        return news("GATE_CLOSED" if is_stalled else "GATE_OPEN", (f"{partition} {state}", f"symbols: {listed}"))

@@ -1,0 +1,277 @@
+"""Handles a connection from its first byte until its Logon is accepted or rejected."""
+
+from contextlib import suppress
+
+from ordinal.exchange.streams.api import ClaimRejectedError
+from ordinal.exchange.telemetry.log import logger
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.codec.fields import escape_value
+from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from ordinal.gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason
+from ordinal.gateway.fix.session.events import LogonReceived
+from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.venue_session import wire_format_of
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.credentials import Authenticator, NotCheckedError, is_address_allowed
+from ordinal.gateway.sessions.owned_session import OwnedSession
+from ordinal.gateway.sessions.passwords import Passwords
+from ordinal.gateway.sessions.ports.allowed_versions import validate_version
+from ordinal.gateway.sessions.ports.registry import SessionRegistry
+from ordinal.gateway.transport.allowance import BULK_COST
+from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.transport.rejected_logons import RejectedLogons
+
+log = logger()
+
+
+class LogonHandler:
+    """Identifies and authenticates one client, acquires its session, and hands the connection over to that session."""
+
+    def __init__(
+        self,
+        connection: FixConnection,
+        comp_id: str,
+        registry: SessionRegistry,
+        authenticator: Authenticator,
+        passwords: Passwords,
+        rejected: RejectedLogons,
+        limits: GatewayLimits,
+    ) -> None:
+        self._connection = connection
+        self._comp_id = comp_id
+        self._registry = registry
+        self._authenticator = authenticator
+        self._passwords = passwords
+        self._rejected = rejected
+        self._timeout_s = limits.logon_timeout_s
+        self._unidentified = UnidentifiedConnection(VENUE_DICTIONARIES, limits, instant())
+        self._session_name: str | None = None
+        """The session whose Logon is being checked."""
+        self._logon: LogonReceived | None = None
+        """The Logon without its credentials, for the log."""
+
+    def on_data(self, data: bytes, now: Instant) -> None:
+        """See ConnectionHandler."""
+        if self._session_name is not None:
+            self._unidentified.framing.receive(data)
+            self._connection.pause_reading("credentials")
+        elif (logon := self._unidentified.receive(data, now)) is not None:
+            self._identify(logon)
+        elif self._unidentified.close_reason is not None:
+            self._reject(None, self._unidentified.close_reason)
+
+    def on_time(self, now: Instant) -> None:
+        """See ConnectionHandler."""
+        if self._session_name is not None:
+            self._reject(self._session_name, GatewayRejectReason.LOGON_NOT_SERVED.format(self._timeout_s))
+            return
+        self._unidentified.on_time(now)
+        if self._unidentified.close_reason is not None:
+            self._reject(None, self._unidentified.close_reason)
+        else:
+            self._connection.set_timer(self._unidentified.next_deadline)
+
+    def on_writable(self, is_writable: bool) -> None:
+        """Do nothing: this handler sends at most one message."""
+
+    def on_eof(self) -> bool:
+        """Abandon the Logon."""
+        return False
+
+    # --- checks
+
+    def _identify(self, logon: LogonReceived) -> None:
+        session = self._registry.sessions.get(logon.sender_comp_id.decode("ascii", "replace"))
+        address = self._connection.address
+        self._logon = logon._replace(username=None, password=None, fields={})
+        if session is not None and self._connection.message_log is not None:
+            self._connection.message_log.session = session.name
+        if session is None:
+            self._reject_unknown(logon)
+        elif logon.target_comp_id.decode("ascii", "replace") != self._comp_id:
+            target = escape_value(logon.target_comp_id)
+            self._reject(session.name, GatewayRejectReason.WRONG_TARGET_COMP_ID.format(detail=target))
+        elif not is_address_allowed(address, session.entry.options.addresses):
+            self._reject(session.name, GatewayRejectReason.WRONG_ADDRESS.format(detail=address))
+        elif session.connection is not None:
+            self._reject_duplicate(session)
+        else:
+            # Keep reading until more data arrives, to detect a client that disconnects while it waits.
+            if self._unidentified.framing.unread_bytes:
+                self._connection.pause_reading("credentials")
+            self._session_name = session.name
+            self._connection.run(self._check(session, logon))
+
+    async def _check(self, session: SessionContext, logon: LogonReceived) -> None:
+        """Authenticate a Logon, then accept or reject it. The session is untouched until the check completes."""
+        try:
+            fault = await self._authenticate(session, logon)
+        except NotCheckedError as error:
+            self._reject(session.name, error.reject_reason.format())
+            return
+        if self._registry.sessions.get(session.name) is not session:
+            self._reject_unknown(logon)  # removed meanwhile, or added again with another password
+        elif session.connection is not None:
+            self._reject_duplicate(session)
+        elif not is_address_allowed(self._connection.address, session.entry.options.addresses):  # changed meanwhile
+            self._reject(session.name, GatewayRejectReason.WRONG_ADDRESS.format(detail=self._connection.address))
+        elif fault:
+            self._record_reject(session.name, GatewayRejectReason.LOGON_REJECTED.format(detail=fault))
+            # A Logout costs the session a MsgSeqNum and journal records, so only the first failure gets one.
+            if not session.authentication_failed:
+                session.authentication_failed = True
+                await self._reject_by_logout(session, logon, GatewayRejectReason.LOGON_REJECTED.format())
+            self._connection.close(GatewayRejectReason.LOGON_REJECTED.format().text)
+        elif reason := self._validate(session, logon):
+            await self._reject_by_logout(session, logon, reason)
+            self._reject(session.name, reason)
+        else:
+            await self._accept(session, logon)
+
+    async def _authenticate(self, session: SessionContext, logon: LogonReceived) -> str:
+        """Return what is wrong with the credentials, or an empty string. The logon timeout pauses during hashing."""
+        self._restart_timer()
+        if not self._registry.application.profile(session).requires_password:
+            return ""
+        while True:
+            entry = session.entry
+            current = await self._passwords.current_entry(entry)
+            fault = await self._authenticator.verify(
+                current, logon.username, logon.password, self._connection.address, self._connection.stop_timer
+            )
+            self._restart_timer()
+            if session.entry == entry:  # otherwise a reload may have changed the password during the check
+                return fault
+
+    def _validate(self, session: SessionContext, logon: LogonReceived) -> Reason | None:
+        """Apply the application's rules and check NewPassword(925). Return the reject reason, if any."""
+        if session.disabled:
+            return GatewayRejectReason.SESSION_DISABLED.format()
+        reason = self._registry.application.validate_logon(session, instant())
+        if reason is not None or Tag.NEW_PASSWORD not in logon.fields:
+            return reason
+        if not session.entry.options.password_change:
+            return GatewayRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.format()
+        min_bytes = self._authenticator.limits.new_password_bytes
+        if len(logon.fields[Tag.NEW_PASSWORD]) < min_bytes:
+            return GatewayRejectReason.PASSWORD_TOO_SHORT.format(min_bytes)
+        return None
+
+    def _restart_timer(self) -> None:
+        self._connection.stop_timer()
+        self._connection.set_timer(instant().monotonic + self._timeout_s * NANOSECONDS_PER_SECOND)
+
+    # --- accepting
+
+    async def _accept(self, session: SessionContext, logon: LogonReceived) -> None:
+        connection = self._connection
+        self._registry.attach(session, connection)  # from here on, a second Logon is rejected
+        if connection.message_log is not None:
+            connection.message_log.authenticate(session.entry.purpose)
+        await connection.wait_for_allowance()  # a Logon writes records, even if it is then rejected
+        connection.charge(BULK_COST)
+        try:
+            async with session.logon_lock:
+                owned = await self._registry.acquire(session, connection, logon.begin_string.decode())
+        except ClaimRejectedError:
+            self._reject_duplicate(session)
+            return
+        owned.store.writer.on_lost = self._on_ownership_lost
+        owned.store.writer.on_wanted = owned.probe
+        reason = validate_version(session.entry.options, owned.journal.state, logon)
+        reason = reason or owned.fix.validate_logon(logon, instant())
+        if not reason:  # a rejected Logon must have no effects, such as cancel on disconnect
+            await self._change_password(session, logon)
+            await owned.handler.prepare_logon(logon)
+        now = instant()
+        owned.fix.connect(self._unidentified, logon, now)
+        if reason:
+            await self._send_logout(owned, reason)
+            self._reject(session.name, reason)
+            return
+        session.authentication_failed = False
+        events = owned.fix.accept_logon(now)
+        owned.journal.state.wire_format = wire_format_of(owned.fix)
+        owned.store.record_sent()
+        # The state must be durable before the reply, because another gateway may answer the next Logon.
+        await owned.store.writer.wait_settled()
+        if "credentials" in connection.pause_reasons:
+            owned.handler.on_input_delayed(connection.pause_reasons["credentials"])
+        owned.start(logon.msg_seq_num, events, instant())
+        self._registry.announce_losses(owned, instant())  # before the backlog, which a task sends
+        connection.resume_reading("credentials")
+
+    async def _change_password(self, session: SessionContext, logon: LogonReceived) -> None:
+        """Apply the Logon's NewPassword(925), if present.
+
+        The change takes effect before the reply, so a client that gets no reply should try the new password first.
+        """
+        if Tag.NEW_PASSWORD in logon.fields:
+            self._connection.stop_timer()
+            password_hash = await self._authenticator.hash_new_password(logon.fields[Tag.NEW_PASSWORD])
+            self._restart_timer()
+            await self._passwords.change(session.entry, password_hash)
+            log.info("password changed", session=session.name)
+
+    def _on_ownership_lost(self) -> None:
+        log.warning("session taken over by another gateway", session=self._session_name)
+        self._connection.abort()
+
+    # --- rejecting
+
+    def _reject(self, session: str | None, reason: Reason) -> None:
+        self._record_reject(session, reason)
+        self._connection.close(reason.text)
+
+    def _record_reject(self, name: str | None, reason: Reason) -> None:
+        session = self._registry.sessions.get(name or "")
+        numbers = (None, None) if session is None else session.numbers
+        self._rejected.add(name, reason, self._connection.peer, self._logon, numbers)
+
+    def _reject_unknown(self, logon: LogonReceived) -> None:
+        sender = escape_value(logon.sender_comp_id)
+        self._reject(None, GatewayRejectReason.UNKNOWN_SENDER_COMP_ID.format(detail=sender))
+
+    def _reject_duplicate(self, session: SessionContext) -> None:
+        # Close without a reply, which would consume a MsgSeqNum of the live session (FIX session test case 1S).
+        self._reject(session.name, GatewayRejectReason.ALREADY_LOGGED_ON.format())
+        if session.owned is not None:
+            session.owned.probe()
+
+    async def _reject_by_logout(self, session: SessionContext, logon: LogonReceived, reason: Reason) -> None:
+        """Reject a Logon with a sequenced Logout, without blocking the real client. Skip it if that is connected."""
+        async with session.logon_lock:
+            if session.connection is None:
+                with suppress(ClaimRejectedError):  # another gateway owns the session
+                    begin_string = logon.begin_string.decode()
+                    owned = await self._registry.acquire(session, self._connection, begin_string, is_wanted=False)
+                    try:
+                        owned.fix.connect(self._unidentified, logon, instant())
+                        await self._send_logout(owned, reason)
+                    finally:
+                        self._registry.release(session)
+
+    async def _send_logout(self, owned: OwnedSession, reason: Reason) -> None:
+        """Send the Logout for a rejected Logon once it is settled. A reused MsgSeqNum would lock out a standard client.
+
+        A client with unacknowledged reports may count the Logout in place of one, unless it resets its sequence
+        numbers. It gets a Logout only for LOGOUT_REQUIRED codes, and those reports are then sent again.
+        """
+        has_unacked_reports = (
+            owned.fix.has_unacked_messages
+            or owned.journal.state.requeued_range is not None
+            or (owned.handler.reports is not None and owned.handler.reports.has_backlog())
+        )
+        requires_logout = reason.code in LOGOUT_REQUIRED
+        if has_unacked_reports and not requires_logout and not owned.fix.logon_requests_reset:
+            return
+        owned.fix.reject_logon(reason, instant())
+        owned.store.record_sent()
+        if has_unacked_reports and requires_logout:
+            owned.store.writer.stage([owned.journal.requeue_unacked()])
+        await owned.store.writer.wait_settled()
+        self._connection.write(owned.fix.data_to_send())

@@ -1,0 +1,168 @@
+"""The sessions of one port, and their life cycle: acquisition, release, sequence resets and removal."""
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Callable
+from functools import partial
+
+from ordinal.exchange.hosting.process_config import SessionEntry
+from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.telemetry.log import logger
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.news import data_lost_news, reset_news
+from ordinal.gateway.sessions.acquirer import SessionAcquirer
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.handler import ConnectionEnd
+from ordinal.gateway.sessions.journal import LOSS_NOTICE, Resets
+from ordinal.gateway.sessions.owned_session import OwnedSession
+from ordinal.gateway.sessions.ports.application import Application
+from ordinal.gateway.transport.allowance import Allowance
+from ordinal.gateway.transport.fix_connection import FixConnection
+
+log = logger()
+
+
+class SessionRegistry:
+    """The sessions that may log on to `application`, by SenderCompID.
+
+    `resets_of` returns a session's latest resets, and `list_losses` every accepted loss with its symbol partition.
+    """
+
+    def __init__(
+        self,
+        application: Application,
+        acquirer: SessionAcquirer,
+        resets_of: Callable[[SessionEntry], Resets],
+        list_losses: Callable[[], list[tuple[str, RecordsLost]]],
+        messages_per_s: int,
+    ) -> None:
+        self.application = application
+        self.sessions: dict[str, SessionContext] = {}
+        self._acquirer = acquirer
+        self._resets_of = resets_of
+        self._list_losses = list_losses
+        self._allowances: defaultdict[str, Allowance] = defaultdict(partial(Allowance, messages_per_s))
+        """By participant. An allowance outlasts connections, or a new Logon would renew it."""
+        self._rejections: Counter[str] = Counter()
+        """Reject counts by code, for released or removed sessions."""
+        self._removed: dict[str, SessionContext] = {}
+        """The last removed session of each name, which may not have been released yet."""
+
+    async def acquire(
+        self, session: SessionContext, connection: FixConnection, begin_string: str, is_wanted: bool = True
+    ) -> OwnedSession:
+        """Acquire a session for a client's FIX version. Raises ClaimRejectedError if another gateway owns it.
+
+        Pass `is_wanted=False` when only rejecting a Logon, so that the current owner does not probe its client.
+        """
+        removed = self._removed.get(session.name)
+        if removed is not None and removed.connection is not None:
+            removed.connection.abort()  # already logged out; both would write to the same journal
+        for former in (removed, session):
+            if former is not None and former.releasing is not None:
+                await asyncio.wait((former.releasing,))
+        self._removed.pop(session.name, None)
+        open_handler = partial(self.application.open_session, session)
+        while True:
+            profile, resets = self.application.profile(session), self._resets_of(session.entry)
+            owned = session.owned = await self._acquirer.acquire(
+                session.entry, profile, resets, connection, open_handler, begin_string, is_wanted
+            )
+            fencing_token = owned.store.writer.fencing_token
+            if fencing_token > session.fencing_token + 1:
+                session.in_flight = 0  # another gateway received the responses
+            session.fencing_token = fencing_token
+            if owned.journal.has_applied_resets(self._resets_of(session.entry)):
+                return owned
+            # The session had no owner when the reset was due, or its owner died before journalling it.
+            self.release(session)
+            assert session.releasing is not None
+            await asyncio.shield(session.releasing)
+
+    def attach(self, session: SessionContext, connection: FixConnection) -> None:
+        """Reserve a session for an authenticated connection, and release it when that connection closes."""
+
+        def detach() -> None:
+            session.connection = None
+            self.release(session)
+            if session.pending is not None:
+                session.update(*session.pending)
+
+        session.connection = connection
+        connection.bind(session.name, self._allowances[session.entry.participant], detach)
+
+    def release(self, session: SessionContext) -> None:
+        """Start releasing the session, if this gateway owns it."""
+        owned, session.owned = session.owned, None
+        if owned is None:
+            return
+        owned.stop()
+        session.last_numbers = owned.fix.next_in, owned.fix.next_out
+        self._rejections.update(owned.fix.rejections)
+        releasing = self._acquirer.release(owned, self._resets_of(session.entry))
+        session.releasing = asyncio.get_running_loop().create_task(releasing)
+
+    async def wait_released(self) -> None:
+        """Wait for all releases in progress to finish."""
+        sessions = (*self.sessions.values(), *self._removed.values())
+        releasing = [session.releasing for session in sessions if session.releasing is not None]
+        if releasing:
+            await asyncio.wait(releasing)
+
+    def reset_sessions(self) -> None:
+        """Log out clients whose sequence reset is due. Their messages are processed until they disconnect.
+
+        A disconnected session is reset when it is next acquired. One that is logging on is handled by a later call.
+        """
+        for session in self.sessions.values():
+            owned = session.owned
+            if owned is None or not owned.fix.established:
+                continue
+            resets = self._resets_of(session.entry)
+            if not owned.journal.has_applied_resets(resets):
+                owned.store.writer.stage([owned.journal.announce_resets(resets)])
+                session.log_out(SessionRejectReason.SESSION_RESET.format(), ConnectionEnd.RESET)
+
+    def announce_resets(self, next_reset: Callable[[SessionEntry], int], now: Instant) -> None:
+        """Send one advance notice of each scheduled reset to sessions that have `reset_notice_s` set."""
+        for session in self.sessions.values():
+            notice_s, owned = session.entry.options.reset_notice_s, session.owned
+            if not notice_s or owned is None or not owned.fix.established:
+                continue
+            reset = next_reset(session.entry)
+            left_s = reset - now.wall // NANOSECONDS_PER_SECOND
+            if reset != session.announced_reset and 0 < left_s <= notice_s:
+                session.announced_reset = reset
+                owned.fix.send_transient(*reset_news(reset, left_s), now)
+                owned.flush()
+
+    def announce_losses(self, owned: OwnedSession, now: Instant) -> None:
+        """Send a session that has just logged on a News(B) with the accepted losses that it has not been sent yet."""
+        state = owned.journal.state
+        announced_end = state.applied_resets.get(LOSS_NOTICE, 0)
+        losses = [(partition, loss) for partition, loss in self._list_losses() if loss.next_id >= announced_end]
+        if losses and owned.fix.established:
+            owned.fix.send_stored(*data_lost_news(losses), now)
+            notice = {LOSS_NOTICE: max(loss.next_id for _, loss in losses)}
+            owned.store.record_sent()  # first, so that a failover may repeat the News but never omits it
+            owned.store.request_state(partial(state.mark_resets_applied, notice))
+            owned.flush()
+
+    def remove_session(self, name: str) -> None:
+        """Remove a session and log out its client. Messages received until then are still processed."""
+        session = self._removed[name] = self.sessions.pop(name)
+        self._rejections.update(session.rejections)
+        session.rejections.clear()
+        session.log_out(GatewayRejectReason.SESSION_REMOVED.format(), ConnectionEnd.LOST)
+        log.info("session removed", session=name)
+
+    def rejections(self) -> Counter[str]:
+        """Return the counts of rejected messages, by code."""
+        counted = self._rejections.copy()
+        for session in self.sessions.values():
+            counted.update(session.rejections)
+            if session.owned is not None:
+                counted.update(session.owned.fix.rejections)
+        return counted

@@ -1,1 +1,0 @@
-"""The commands `status`, `book`, `tail` and `trace`."""

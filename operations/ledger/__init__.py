@@ -1,1 +1,0 @@
-"""The ledger process, its HTTP API and client, and statements."""

@@ -1,1 +1,0 @@
-"""FIX clients that generate order flow: the bots and `ordinal replay`."""

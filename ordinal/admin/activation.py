@@ -1,0 +1,266 @@
+"""Decoder version activation.
+
+Before a version produces output, the command partition records the input position at which it takes over. This is the
+previous version's last checkpoint, if nothing was published after it. Otherwise (the replicas were killed) the new
+version must first reproduce the output published since that checkpoint.
+"""
+
+import asyncio
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
+from ordinal.admin.replicas import RunningReplica, fetch_replica_status, poll_replica_status
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError, UsageError
+from ordinal.exchange.decoding.decisions import decisions_about, logged_decisions
+from ordinal.exchange.decoding.source_digest import SOURCE_DIGEST
+from ordinal.exchange.hosting.limits import SupervisionLimits
+from ordinal.exchange.hosting.status_client import StatusClient
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.platform.decoder_commands import (
+    STREAM,
+    DecoderActivated,
+    DecoderSuspended,
+    decode_decision,
+)
+from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.records.trading.reference_data import CONFIG
+from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.exchange.streams.levels import SEQUENCED, level_name
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import PartitionStatus
+from ordinal.history.audit.replay import DifferenceError, published_input_end
+from ordinal.history.venue_log import fetch_partitions, level_end, observer_config, read_log
+
+log = logger()
+
+_POLL_S = 0.05
+_CHECKED_POSITIONS = End(1_000_000)
+"""Retention removes the oldest records first, so checking the start of a long partition is enough."""
+
+
+class ReplicaPair(NamedTuple):
+    """Identifies the replicas of one decoder kind on one partition."""
+
+    kind: str
+    partition: str
+
+    def installed_version(self, venue: Venue) -> str:
+        """Return the locally installed version of the decoder."""
+        return venue.decoders[self.kind].factory(self.partition).version
+
+    def __str__(self) -> str:
+        return f"{self.kind} of {self.partition}"
+
+
+async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = False) -> None:
+    """Activate every installed decoder version that is not active yet, and wait until the records are settled.
+
+    With `only_new`, activate only decoders that have never had an active version. Call this before the decoders start.
+    Raises CheckFailedError if another version is running, or if a version cannot take over.
+    """
+    async with operator_peer(venue, data_dir) as peer:
+        await peer.open(COMMAND, STREAM)
+        decision_records = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
+        if any(not decisions_about(*pair, decision_records).version_ranges for pair in _pairs(venue)):
+            await asyncio.to_thread(check_input_retained, venue, data_dir)
+        activated = []
+        for pair in _pairs(venue):
+            active = decisions_about(*pair, decision_records).version
+            if active != pair.installed_version(venue) and (active is None or not only_new):
+                replicas = await fetch_replica_status(venue, peer.statuses, *pair, needs_all_nodes=active is not None)
+                running = [
+                    role for role, replica in replicas.items() if replica is not None and not replica.status.stopped
+                ]
+                if running and active is not None:  # with no active version, the replicas are about to pause
+                    arguments = f"{pair.kind} {pair.partition} --version {pair.installed_version(venue)} --why TEXT"
+                    message = (
+                        f"is not running the installed version; run: ordinal admin {venue.file} activate {arguments}"
+                    )
+                    raise CheckFailedError(f"{running[0]} {message}")
+                activated.append(await _build_activation(venue, data_dir, pair, CONFIG, "installed"))
+        await peer.publish(COMMAND, STREAM, [*map(encode, activated)])
+    for activation in activated:
+        log.info(
+            "version activated",
+            decoder=activation.decoder,
+            partition=activation.partition,
+            position=activation.position,
+            version=activation.version,
+        )
+
+
+def check_input_retained(venue: Venue, data_dir: Path) -> None:
+    """Raise CheckFailedError if a decoder that has never run cannot read its input from position 0."""
+    history = read_log(observer_config(venue, data_dir))
+    for pair in _pairs(venue):
+        if pair.partition not in history.partitions or logged_decisions(history, *pair).version_ranges:
+            continue
+        try:
+            list(history.search(pair.partition, Position(0), _CHECKED_POSITIONS, patterns=()))
+        except HistoryRemovedError as error:
+            raise CheckFailedError(
+                f"{pair}: must read {pair.partition} from position 0, but those records are gone ({error}); "
+                f"restore the segments, use a new data directory, or undo the change that added it to {venue.file}"
+            ) from error
+
+
+def _pairs(venue: Venue) -> list[ReplicaPair]:
+    return [ReplicaPair(*pair) for pair in venue.decoder_pairs]
+
+
+async def _build_activation(venue: Venue, data_dir: Path, pair: ReplicaPair, who: str, why: str) -> DecoderActivated:
+    """Build the activation record for the first input position whose output the installed version may publish.
+
+    Raises CheckFailedError if that version does not reproduce the output published since the last checkpoint.
+    """
+    await _wait_until_settled(venue, data_dir)
+    position = await asyncio.to_thread(_takeover_position, venue, data_dir, pair)
+    return DecoderActivated(*pair, position, pair.installed_version(venue), SOURCE_DIGEST, who, why)
+
+
+async def _wait_until_settled(venue: Venue, data_dir: Path) -> None:
+    """Wait until everything sequenced so far is settled, including the final output of replicas that have exited."""
+    if venue.jetstream is not None:
+        return  # JetStream sequences and settles a record in one step
+    deadline = time.monotonic() + TIMEOUT_S
+    sequenced: dict[str, End] = {}
+    while time.monotonic() < deadline:
+        status = await fetch_partitions(venue, data_dir)
+        if status is not None:
+            sequenced = sequenced or _ends(venue, status, SEQUENCED)
+            settled = _ends(venue, status, venue.settle_level)
+            if all(settled[name] >= end for name, end in sequenced.items()):
+                return
+        await asyncio.sleep(_POLL_S)
+    raise CheckFailedError(f"{data_dir}: the log is still not settled after {TIMEOUT_S:g} s; nothing was activated")
+
+
+def _ends(venue: Venue, status: Sequence[PartitionStatus], level: int) -> dict[str, End]:
+    return {name: level_end(venue, status, name, level_name(level)) for name in venue.partitions}
+
+
+def _takeover_position(venue: Venue, data_dir: Path, pair: ReplicaPair) -> End:
+    try:
+        return published_input_end(
+            read_log(observer_config(venue, data_dir)), venue.decoders[pair.kind], pair.partition
+        )
+    except DifferenceError as difference:
+        first = (
+            f"{pair}: installed version {pair.installed_version(venue)} cannot take over: since the last checkpoint, "
+            "the previous version has published output that this one does not reproduce. "
+            "Run the previous version and stop it cleanly, which writes a checkpoint"
+        )
+        raise CheckFailedError((first, *difference.lines)) from difference
+
+
+async def activate(
+    venue: Venue, data_dir: Path, peer: OperatorPeer, pair: ReplicaPair, version: str, who: str, why: str
+) -> str:
+    """Switch a running pair to the installed version at a single position, and return a summary.
+
+    Each replica first writes a checkpoint and exits. The new version is activated once all have exited; if that fails,
+    the previous version resumes. Pairs that share a process with `pair` are switched too, because a process runs one
+    installation. Raises UsageError or UnreachableError before anything is published, and CheckFailedError afterwards.
+    """
+    pairs = _affected_pairs(venue, pair, version)
+    await peer.open(COMMAND, STREAM)  # locks out other operators
+    decision_records = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
+    before = {affected: decisions_about(*affected, decision_records) for affected in pairs}
+    replaced = [
+        affected for affected, decisions in before.items() if decisions.version != affected.installed_version(venue)
+    ]
+    if pair not in replaced:
+        raise UsageError(f"--version: {version} is already active; install another version first")
+    running = await _replica_start_times(venue, peer.statuses, replaced)
+    await peer.publish(COMMAND, STREAM, [encode(DecoderSuspended(*affected, who, why)) for affected in replaced])
+    try:
+        await _wait_until_restarted(venue, peer.statuses, replaced, running)
+        activated = [await _build_activation(venue, data_dir, affected, who, why) for affected in replaced]
+    except CheckFailedError:
+        rollback = [
+            encode(DecoderActivated(*affected, last.first, last.version, last.source_digest, who, "goes on"))
+            for affected, decisions in before.items()
+            if affected in replaced
+            for last in decisions.version_ranges[-1:]
+        ]
+        await peer.publish(COMMAND, STREAM, rollback)
+        raise
+    publication = await peer.publish(COMMAND, STREAM, [*map(encode, activated)])
+    summary = [
+        f"{affected}: version {entry.version} from position {entry.position} on: {COMMAND} position {command_position}"
+        for affected, entry, command_position in zip(replaced, activated, publication.positions, strict=True)
+    ]
+    await _wait_until_resumed(venue, peer.statuses, replaced, summary)
+    return "\n".join(summary)
+
+
+def _affected_pairs(venue: Venue, pair: ReplicaPair, version: str) -> list[ReplicaPair]:
+    """Return `pair` and the pairs that share a process with it. Raise UsageError if `version` is not installed."""
+    pairs = _pairs(venue)
+    if pair not in pairs:
+        raise UsageError(f"no {pair}; allowed: {', '.join(map(str, pairs))}")
+    if version != pair.installed_version(venue):
+        raise UsageError(f"--version: {version} is not installed here; allowed: {pair.installed_version(venue)}")
+    processes = [
+        {(role.kind, role.partition) for role in process.roles} for process in venue.processes_in_family("decoders")
+    ]
+    together: set[tuple[str, str | None]] = {pair}
+    while any(roles & together and not roles <= together for roles in processes):
+        together.update(*(roles for roles in processes if roles & together))
+    return [affected for affected in pairs if affected in together]
+
+
+async def _replica_start_times(venue: Venue, client: StatusClient, pairs: list[ReplicaPair]) -> dict[str, int]:
+    """Return the process start time of each replica that must exit, by role.
+
+    Replicas that are already paused with the installed version are left out.
+    """
+    return {
+        role: replica.started
+        for pair in pairs
+        for role, replica in (await fetch_replica_status(venue, client, *pair, needs_all_nodes=True)).items()
+        if replica is not None
+        and (replica.status.version != pair.installed_version(venue) or not replica.status.stopped)
+    }
+
+
+async def _wait_until_restarted(
+    venue: Venue, client: StatusClient, pairs: list[ReplicaPair], running: dict[str, int]
+) -> None:
+    """Wait until every replica in `running` has restarted with the installed version and paused."""
+    deadline = time.monotonic() + TIMEOUT_S + venue.limits.select(SupervisionLimits).stop_grace_ms / 1000
+    awaited = dict(running)
+    while awaited:
+        if time.monotonic() > deadline:
+            raise CheckFailedError(f"{', '.join(awaited)}: did not restart; nothing was activated")
+        await asyncio.sleep(_POLL_S)
+        for pair in pairs:
+            for role, replica in (await poll_replica_status(venue, client, *pair)).items():
+                if replica is None or replica.started == running.get(role) or not replica.status.stopped:
+                    continue
+                if replica.status.version != pair.installed_version(venue):
+                    raise CheckFailedError(
+                        f"{role}: has version {replica.status.version} installed; nothing was activated"
+                    )
+                awaited.pop(role, None)
+
+
+async def _wait_until_resumed(venue: Venue, client: StatusClient, pairs: list[ReplicaPair], summary: list[str]) -> None:
+    """Wait until at least one replica of each pair has resumed."""
+    deadline = time.monotonic() + TIMEOUT_S
+    pending = pairs
+    while pending:
+        if time.monotonic() > deadline:
+            raise CheckFailedError((*summary, f"no replica resumed within {TIMEOUT_S:g} s: see ordinal status"))
+        await asyncio.sleep(_POLL_S)
+        replicas = {pair: (await poll_replica_status(venue, client, *pair)).values() for pair in pending}
+        pending = [pair for pair, statuses in replicas.items() if not any(map(_has_resumed, statuses))]
+
+
+def _has_resumed(replica: RunningReplica | None) -> bool:
+    return replica is not None and replica.status.position > 0 and not replica.status.stopped

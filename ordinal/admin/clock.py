@@ -1,0 +1,50 @@
+"""`ordinal admin accept-clock`: sets venue time to the system clock in every partition (decision 94)."""
+
+import asyncio
+from pathlib import Path
+
+from ordinal.admin.client import Attribution, encode_checked
+from ordinal.admin.operator_peer import operator_peer
+from ordinal.config.venue import Venue
+from ordinal.errors import UnreachableError
+from ordinal.exchange.record_text import time_text
+from ordinal.exchange.records.platform import venue_time
+from ordinal.exchange.records.platform.venue_time import ClockAccepted
+from ordinal.exchange.records.trading.clock import TICK_INTERVALS_MS
+from ordinal.exchange.streams.venue_clock import VenueClock
+from ordinal.history.venue_log import fetch_partitions, name_venue, partitions_changed_error
+from ordinal.monitor.health import read_clock
+
+_NEXT_TICK_S = 1.5 * max(TICK_INTERVALS_MS) / 1000
+"""Gateways learn venue time from clock ticks, and may reject orders until the next one has reached them."""
+
+
+async def accept_clock(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
+    """Publish ClockAccepted unless venue time agrees with the system clock, and return a summary.
+
+    Raises UnreachableError if the venue is not running, UsageError if it has other partitions than the config, and
+    CheckFailedError if a record is not confirmed. The command can then be repeated.
+    """
+    worst = max((await _fetch_clocks(venue, data_dir)).values(), key=lambda clock: abs(clock.time - clock.reading))
+    if worst.agrees:
+        return "venue time agrees with the system clock; nothing was published"
+    lines = [f"venue time set from {time_text(worst.time)} to {time_text(worst.reading)}"]
+    async with operator_peer(venue, data_dir) as peer:
+        for partition in venue.partitions:
+            await peer.open(partition, venue_time.STREAM)
+        # Read again: another operator may have held the streams for the same command.
+        for partition, clock in (await _fetch_clocks(venue, data_dir)).items():
+            payload = encode_checked(ClockAccepted(clock.time, attribution.who, attribution.why))
+            confirmation = await peer.publish(partition, venue_time.STREAM, [payload], repeatable=True)
+            lines.append(f"{partition} position {confirmation.positions[0]}")
+    await asyncio.sleep(_NEXT_TICK_S)
+    return "\n".join(lines)
+
+
+async def _fetch_clocks(venue: Venue, data_dir: Path) -> dict[str, VenueClock]:
+    status = await fetch_partitions(venue, data_dir)
+    if status is None:
+        raise UnreachableError(f"{name_venue(venue, data_dir)}: the venue is not running; start it, then repeat this")
+    if {partition.name for partition in status} != set(venue.partitions):
+        raise partitions_changed_error(venue, status)
+    return {partition.name: read_clock(partition) for partition in status}

@@ -1,0 +1,243 @@
+"""The operator's connection to the sequencers.
+
+Operator streams have a single writer, so concurrent commands are serialized. Publishing waits until the records are
+settled and, for a matcher command, until the matcher's response is settled too.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from ordinal.config.process_plan import OPERATOR, peer_config
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError, UnreachableError
+from ordinal.exchange.hosting.process import stream_clients
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.status_client import StatusClient, open_status_client
+from ordinal.exchange.records.partitions import SESSION
+from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
+from ordinal.exchange.records.trading import trade_tape
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.streams.api import ForeignRecordsError, Publication, ReadRun, StreamClient, StreamClientError
+from ordinal.exchange.streams.levels import SETTLED
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.sessions.passwords import claim_passwords
+from ordinal.history.venue_log import name_venue
+
+TIMEOUT_S = 10.0
+"""Timeout for each step of an operator command."""
+_POLL_S = 0.01
+
+
+class Confirmation:
+    """Subscribes before records are published, to collect their positions and the matcher's response."""
+
+    def __init__(self, writer: Publication, count: int, await_matcher: bool) -> None:
+        self.reading = False
+        self.positions: list[Position] = []
+        """Partition positions of the settled records, in order."""
+        self.response: trade_tape.TapePayload | None = None
+        """The first tape record caused by the first published record, apart from the cancels of a kill switch."""
+        self._stream = writer.name
+        self._next = writer.next
+        self._end = writer.next + count
+        self._await_matcher = await_matcher
+
+    @property
+    def settled(self) -> bool:
+        """Whether all records are settled."""
+        return self._next == self._end
+
+    @property
+    def done(self) -> bool:
+        """Whether all records are settled and the matcher has responded, if a response is expected."""
+        return self.settled and (self.response is not None or not self._await_matcher)
+
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Mark the subscription as active, so that it is safe to publish."""
+        self.reading = True
+
+    def on_truncated(self, cut: Position) -> Position:
+        """Restart at `cut`, because the subscription began beyond it. Settled records are never truncated."""
+        return cut
+
+    def on_records(self, run: ReadRun) -> None:
+        """Collect the positions of the published records, then the response that follows them."""
+        if run.stream == self._stream:
+            for offset in range(len(run.payloads)):
+                if run.first + offset == self._next < self._end:
+                    self.positions.append(Position(run.position + offset))
+                    self._next = StreamPosition(self._next + 1)
+        elif run.stream == trade_tape.STREAM and self.positions and self.response is None:
+            records = map(trade_tape.decode_tape, run.payloads)
+            responses = (record for record in records if record.cause == self.positions[0])
+            self.response = next((record for record in responses if not _is_kill_switch_cancel(record)), None)
+
+    def on_level(self, end: End) -> None:
+        """Ignore level updates."""
+
+
+def _is_kill_switch_cancel(record: trade_tape.TapePayload) -> bool:
+    return isinstance(record, trade_tape.OrderCanceled) and record.reason is CancelReason.KILL_SWITCH
+
+
+class OperatorPeer:
+    """Stream clients connected as the operator. Call `open` on a stream before publishing to it."""
+
+    def __init__(self, venue: Venue, config: ProcessConfig, statuses: StatusClient, only: str | None = None) -> None:
+        self.statuses = statuses
+        self.engine = "the sequencer" if venue.jetstream is None else "the NATS cluster"
+        """What error messages call the stream engine."""
+        self._venue = venue
+        self._clients = {name: client for name, client in stream_clients(config).items() if only in (None, name)}
+        self._writers: dict[tuple[str, str], Publication] = {}
+
+    @property
+    def distinct_clients(self) -> list[StreamClient]:
+        """One client per sequencer."""
+        return list(dict.fromkeys(self._clients.values()))
+
+    async def connect(self) -> None:
+        """Connect to every sequencer."""
+        for client in self.distinct_clients:
+            client.start()
+        for client in self.distinct_clients:
+            await _wait_connected(client)
+
+    async def close(self) -> None:
+        """Disconnect, which releases the streams to other writers."""
+        for client in self.distinct_clients:
+            await client.close()
+
+    async def open(self, partition: str, stream: str) -> None:
+        """Become a stream's exclusive writer. Raise UnreachableError if another operator holds it for too long."""
+        if (partition, stream) in self._writers:
+            return
+        client = self._clients[partition]
+        writer = self._writers[partition, stream] = client.publication(partition, stream, None, from_end=True)
+        try:
+            await _wait_until(lambda: writer.is_open, client)
+        except TimeoutError:
+            if not client.connected:
+                raise
+            why = f"timed out after {TIMEOUT_S:g} s waiting for another operator's command or for {self.engine}"
+            raise UnreachableError(f"{partition}: {why}; nothing was published") from None
+
+    async def claim_passwords(self, session: str) -> str:
+        """Claim a session's password stream and return its name. Raise UnreachableError on timeout."""
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                writer = await claim_passwords(self._clients[SESSION], session)
+        except TimeoutError:
+            raise self._timeout_error(SESSION) from None
+        self._writers[SESSION, writer.name] = writer
+        return writer.name
+
+    async def read(self, partition: str, stream: str) -> list[bytes]:
+        """Return every payload of a stream. Raise UnreachableError if the sequencer does not respond."""
+        collected: list[bytes] = []
+        last = False
+        while not last:
+            try:
+                async with asyncio.timeout(TIMEOUT_S):
+                    payloads, last = await self._clients[partition].read_stream(
+                        partition, stream, StreamPosition(len(collected))
+                    )
+            except TimeoutError:
+                raise self._timeout_error(partition) from None
+            collected += payloads
+        return collected
+
+    async def partition_end(self, partition: str) -> End:
+        """Return a partition's sequenced end. Raise UnreachableError if the sequencer does not respond."""
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                return (await self._clients[partition].state(partition, ())).end
+        except TimeoutError:
+            raise self._timeout_error(partition) from None
+
+    def end(self, partition: str, stream: str) -> int:
+        """Return the end of an open stream, including the records that this peer has published."""
+        return self._writers[partition, stream].next
+
+    async def publish(
+        self,
+        partition: str,
+        stream: str,
+        payloads: Sequence[bytes],
+        await_matcher: bool = False,
+        repeatable: bool = False,
+    ) -> Confirmation:
+        """Publish records and wait until they are settled.
+
+        With `await_matcher`, also wait for the matcher's response to the first record. Raises CheckFailedError on
+        timeout; its message states how far the records got, so that the operator does not publish them twice unless
+        they are `repeatable`. Raises UnreachableError if the sequencer stops responding before anything is sent.
+        """
+        client, writer = self._clients[partition], self._writers[partition, stream]
+        confirmation = Confirmation(writer, len(payloads), await_matcher)
+        if not payloads:
+            return confirmation
+        streams = (stream, trade_tape.STREAM) if await_matcher else (stream,)
+        client.subscribe(partition, confirmation, SETTLED, None, streams)
+        try:
+            await _wait_until(lambda: confirmation.reading, client)
+        except TimeoutError:
+            raise self._timeout_error(partition) from None
+        try:
+            writer.stage(list(payloads))
+            await _wait_until(lambda: confirmation.done, client)
+        except (TimeoutError, StreamClientError, ForeignRecordsError) as error:
+            raise CheckFailedError(self._describe_incomplete(writer, confirmation, error, repeatable)) from error
+        return confirmation
+
+    def _timeout_error(self, partition: str) -> UnreachableError:
+        text = f"{self.engine} did not respond within {TIMEOUT_S:g} s; nothing was published there"
+        return UnreachableError(f"{partition}: {text}")
+
+    def _describe_incomplete(
+        self, writer: Publication, confirmation: Confirmation, error: Exception, repeatable: bool
+    ) -> str:
+        partition, tail = writer.partition, f"ordinal tail {self._venue.file} {writer.partition}"
+        if confirmation.settled:
+            position = confirmation.positions[0]
+            advice = "" if repeatable else f". Do not repeat it; check {tail} --stream tape --from {position}"
+            return (
+                f"{partition} position {position}: published, but no matcher responded in {TIMEOUT_S:g} s. It will "
+                f"be applied when one runs{advice}"
+            )
+        why = f"not settled in {TIMEOUT_S:g} s" if isinstance(error, TimeoutError) else str(error)
+        advice = "" if repeatable else f". Before repeating it, check {tail} --stream {writer.name}"
+        return f"{partition}: published, but {why}{advice}"
+
+
+@asynccontextmanager
+async def operator_peer(venue: Venue, data_dir: Path, only: str | None = None) -> AsyncIterator[OperatorPeer]:
+    """Connect as the operator, to all partitions or `only` one. Raise UnreachableError if a sequencer is silent."""
+    config, name = peer_config(venue, data_dir, OPERATOR), only or name_venue(venue, data_dir)
+    async with open_status_client(config) as statuses:
+        peer = OperatorPeer(venue, config, statuses, only)
+        try:
+            await peer.connect()
+            yield peer
+        except (ConnectionError, TimeoutError) as error:
+            reason = next(iter(peer.distinct_clients)).reason
+            raise UnreachableError(f"{name}: {peer.engine} is not responding ({reason or reason_of(error)})") from error
+        except StreamClientError as error:
+            raise CheckFailedError(f"{name}: {error}") from error
+        finally:
+            await peer.close()
+
+
+async def _wait_connected(client: StreamClient) -> None:
+    await _wait_until(lambda: client.connected, client)
+
+
+async def _wait_until(reached: Callable[[], bool], client: StreamClient) -> None:
+    """Wait until `reached` returns True. Raise the client's failure, or TimeoutError."""
+    async with asyncio.timeout(TIMEOUT_S):
+        while not reached():
+            await asyncio.wait((client.failed,), timeout=_POLL_S)
+            if client.failed.done():
+                client.failed.result()

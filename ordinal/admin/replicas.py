@@ -1,0 +1,59 @@
+"""Fetches the status of a decoder's replicas, for activation and quarantine."""
+
+from typing import NamedTuple
+
+from msgspec import ValidationError
+
+from ordinal.config.venue import Venue
+from ordinal.errors import UnreachableError
+from ordinal.exchange.hosting.status_client import NodeUnreachableError, StatusClient
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import DecoderStatus
+from ordinal.monitor.health import find_decoder_status
+
+
+class RunningReplica(NamedTuple):
+    """A replica's status, and its process's start time in nanoseconds UTC, which reveals a restart."""
+
+    status: DecoderStatus
+    started: int
+
+
+async def fetch_replica_status(
+    venue: Venue, client: StatusClient, kind: str, partition: str, needs_all_nodes: bool = False
+) -> dict[str, RunningReplica | None]:
+    """Return each replica's status by role, or None if it is not running or its node does not respond.
+
+    Raises UnreachableError if a process exists but gives no valid status, because its state is then unknown. With
+    `needs_all_nodes`, it also does so if a node does not respond: that node may only be cut off, and still run.
+    """
+    replicas: dict[str, RunningReplica | None] = {}
+    for process in venue.processes_in_family("decoders"):
+        for role in process.roles:
+            if (role.kind, role.partition) != (kind, partition):
+                continue
+            try:
+                status = await client.fetch(process.name)
+            except TimeoutError as error:
+                raise UnreachableError(f"{process.name} is not responding; stop it first") from error
+            except ValidationError as error:
+                raise UnreachableError(f"{process.name} sent a malformed status ({error}); stop it first") from error
+            except (OSError, ValueError) as error:
+                if needs_all_nodes and isinstance(error, NodeUnreachableError):
+                    reason = f"{process.name} {reason_of(error)}, so it may still be running"
+                    raise UnreachableError(f"{reason}; start or replace that node first") from error
+                replicas[str(role)] = None
+            else:
+                replica = find_decoder_status(status, role)
+                replicas[str(role)] = None if replica is None else RunningReplica(replica, status.started)
+    return replicas
+
+
+async def poll_replica_status(
+    venue: Venue, client: StatusClient, kind: str, partition: str
+) -> dict[str, RunningReplica | None]:
+    """Like `fetch_replica_status`, but return {} while a process does not respond: it may only be busy."""
+    try:
+        return await fetch_replica_status(venue, client, kind, partition)
+    except UnreachableError:
+        return {}

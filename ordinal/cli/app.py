@@ -1,0 +1,361 @@
+"""The `ordinal` command line: parses arguments, runs an operation and maps its result to an exit code.
+
+Exit codes: 0 success, 1 check failed, 2 usage or config error, 3 venue unreachable, 4 audit incomplete.
+"""
+
+import json
+import os
+from dataclasses import asdict
+from importlib.metadata import version
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import typer
+import uvloop
+
+from ordinal.admin.activation import activate_installed
+from ordinal.admin.reference_data import publish_reference_data
+from ordinal.backup.manifest import load_backup
+from ordinal.cli import completion
+from ordinal.cli.admin_commands import admin_app
+from ordinal.cli.backup_commands import backup, restore
+from ordinal.cli.cluster_commands import nats_config, run_cluster
+from ordinal.cli.dropcopy_commands import dropcopy_app
+from ordinal.cli.fix_commands import certify, client, dictionary
+from ordinal.cli.health_command import health
+from ordinal.cli.init_command import init
+from ordinal.cli.invocation import invoke
+from ordinal.cli.ledger_commands import ledger_app
+from ordinal.cli.messages_command import messages
+from ordinal.cli.parameters import (
+    Config,
+    Data,
+    DeferChanges,
+    Host,
+    Json,
+    PlainTcp,
+    PortBase,
+    console,
+    progress_bars,
+    read_password,
+)
+from ordinal.cli.replay_command import replay
+from ordinal.cli.reporting_commands import export, surveillance
+from ordinal.cli.venue_command import describe_data, run
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import OPERATOR, default_data_dir, entry_module, plan_processes, run_dir
+from ordinal.config.venue import BOTS, Venue
+from ordinal.errors import NotProvedError, UsageError
+from ordinal.exchange.operating_system import count_usable_cpus
+from ordinal.exchange.record_text import record_to_json, record_to_line
+from ordinal.exchange.records.positions import End
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.telemetry.log import set_up_logging
+from ordinal.fix_tools.bots import launch
+from ordinal.gateway.sessions.credentials import hashed_password
+from ordinal.history.audit.continuous_audit import follow_audit
+from ordinal.history.audit.replay import (
+    AuditedStream,
+    DifferenceError,
+    UnprovedRange,
+    audit_venue,
+    format_audit_result,
+)
+from ordinal.history.book import print_book, view_book
+from ordinal.history.order_search import find_orders
+from ordinal.history.tail import TailQuery, tail_partition
+from ordinal.history.trace import print_trace, trace_order
+from ordinal.history.venue_log import read_settled_log
+from ordinal.monitor.status import print_status, venue_status
+from ordinal.supervisor.child_process import command_line
+from ordinal.supervisor.data_directory import is_backup, prepare_data_dir
+from ordinal.supervisor.node import write_process_config
+from ordinal.supervisor.supervision import pid_of
+
+_MAX_TRACES = 10
+"""If more orders match an identifier, `trace` only lists them."""
+
+app = typer.Typer(
+    name="ordinal",
+    no_args_is_help=True,
+    pretty_exceptions_enable=False,
+)
+app.add_typer(admin_app, name="admin")
+app.add_typer(dropcopy_app, name="dropcopy")
+app.add_typer(ledger_app, name="ledger")
+
+
+def _print_version(wanted: bool) -> None:
+    if wanted:
+        print(f"ordinal {version('ordinal-exchange')}")
+        raise typer.Exit
+
+
+@app.callback()
+def ordinal(
+    show_version: Annotated[
+        bool, typer.Option("--version", help="Show the version.", callback=_print_version, is_eager=True)
+    ] = False,
+) -> None:
+    """A FIX exchange built on sequenced streams."""
+
+
+app.command()(init)
+app.command()(run)
+app.command()(run_cluster)
+app.command()(nats_config)
+app.command()(health)
+
+
+@app.command()
+def process(
+    config: Config,
+    name: Annotated[
+        str,
+        typer.Argument(
+            metavar="NAME", help="A process of the config, `operator` or `bots`.", autocompletion=completion.processes
+        ),
+    ],
+    data: Data = None,
+    port_base: PortBase = None,
+    host: Host = None,
+    plain_tcp: PlainTcp = False,
+    defer_changes: DeferChanges = False,
+) -> None:
+    """Run a single process of the venue in the foreground (for containers).
+
+    The name `operator` publishes new reference data from the config, activates the installed decoders, and exits.
+    The name `bots` runs the config's trading bots.
+
+    Example: ordinal process config/demo.toml matcher-a --data /var/lib/ordinal
+    """
+    venue = load_venue(config, port_base, host, plain_tcp)
+    data_dir = prepare_data_dir(venue, data, venue.processes[name].node if name in venue.processes else None)
+    if name == OPERATOR:
+        set_up_logging(OPERATOR)
+        is_new = uvloop.run(publish_reference_data(venue, data_dir, defer_changes))
+        uvloop.run(activate_installed(venue, data_dir))
+        print(*describe_data(venue, data_dir, is_new), sep="\n")
+        return
+    if defer_changes:
+        raise UsageError(f"--defer-changes: applies only to the process {OPERATOR}")
+    names = (*venue.processes, *([BOTS] if venue.bots else []), OPERATOR)
+    if name not in names:
+        raise UsageError(f"{config}: no process {name}; allowed: {', '.join(names)}")
+    running = uvloop.run(pid_of(run_dir(data_dir) / f"{name}.sock"))
+    if running is not None:
+        raise UsageError(f"{config}: {name} is already running with pid {running}; stop it first")
+    if name == BOTS:
+        command = command_line(launch.ENTRY_MODULE, launch.write_plan(launch.plan_bots(venue, data_dir)))
+    else:
+        process_config = plan_processes(venue, data_dir)[name]
+        command = command_line(entry_module(process_config), write_process_config(process_config))
+    os.execv(command[0], command)
+
+
+@app.command()
+def status(config: Config, data: Data = None, port_base: PortBase = None, as_json: Json = False) -> None:
+    """Show processes, partitions with their levels, decoders with their lag, sessions, rejected logons and health.
+
+    Exits with 1 if health is failed, which includes a stopped venue.
+
+    Example: ordinal status config/demo.toml --json
+    """
+    venue = load_venue(config, port_base)
+    found = uvloop.run(venue_status(venue, data or default_data_dir(config)))
+    if as_json:
+        print(json.dumps(msgspec.to_builtins(found)))
+    else:
+        print_status(found, console())
+    if found.health.status == "failed":
+        raise typer.Exit(1)
+
+
+@app.command()
+def tail(
+    config: Config,
+    partition: Annotated[
+        str, typer.Argument(metavar="PARTITION", help="Such as sym-1.", autocompletion=completion.partitions)
+    ],
+    first: Annotated[int, typer.Option("--from", min=0, help="The first position shown.")] = 0,
+    end: Annotated[int | None, typer.Option("--to", min=0, help="The position to stop before.")] = None,
+    last: Annotated[int | None, typer.Option(min=1, metavar="N", help="Show only the last N records.")] = None,
+    stream: Annotated[
+        str | None, typer.Option(help="Show this stream only, such as tape.", autocompletion=completion.streams)
+    ] = None,
+    level: Annotated[str, typer.Option(help="sequenced, or committed:K (synced by K committers).")] = "committed:1",
+    follow: Annotated[bool, typer.Option(help="Keep printing new records.")] = False,
+    as_json: Json = False,
+    data: Data = None,
+    port_base: PortBase = None,
+) -> None:
+    """Show the records of a partition, decoded: all from position 0, or the latest with --last.
+
+    Works on a running venue and on a stopped one.
+
+    Example: ordinal tail config/demo.toml sym-1 --stream tape --last 20 --follow
+    """
+    venue = load_venue(config, port_base)
+    wanted = TailQuery(partition, first, end, stream, level, follow, last)
+
+    def show(record: Record) -> None:
+        print(json.dumps(record_to_json(record)) if as_json else record_to_line(record), flush=follow)
+
+    set_up_logging("tail", "error")
+    try:
+        uvloop.run(tail_partition(venue, data or default_data_dir(config), wanted, show))
+    except KeyboardInterrupt:
+        if not follow:  # Ctrl-C is the normal way to end --follow
+            raise
+
+
+@app.command()
+def book(
+    config: Config,
+    symbol: Annotated[
+        str, typer.Argument(metavar="SYMBOL", help="An instrument, such as ALFA.", autocompletion=completion.symbols)
+    ],
+    as_of: Annotated[
+        int | None,
+        typer.Option(min=0, help="Show the book just before this partition position. Default: now."),
+    ] = None,
+    partition: Annotated[
+        str | None, typer.Option(help="An earlier partition of an instrument that has moved. Default: its latest.")
+    ] = None,
+    as_json: Json = False,
+    data: Data = None,
+    port_base: PortBase = None,
+) -> None:
+    """Show the order book of an instrument, now or as it stood at any position of its partition.
+
+    Works on a running venue and on a stopped one.
+
+    Example: ordinal book config/demo.toml ALFA
+    """
+    venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
+    log, settled = uvloop.run(read_settled_log(venue, data_dir))
+    with progress_bars() as progress:
+        view = view_book(venue, log, settled, symbol, as_of, progress, partition)
+    if as_json:
+        print(json.dumps(msgspec.to_builtins(view)))
+    else:
+        print_book(view, console())
+
+
+@app.command()
+def trace(
+    config: Config,
+    identifier: Annotated[str, typer.Argument(metavar="ID", help="An OrderID(37), ClOrdID(11) or ExecID(17).")],
+    as_json: Json = False,
+    data: Data = None,
+    port_base: PortBase = None,
+) -> None:
+    """Show everything that one order caused: requests, acceptance, trades, and reports with their MsgSeqNums.
+
+    Several orders with the same ClOrdID are shown one after another. Works on a running venue and on a stopped one.
+
+    Example: ordinal trace config/demo.toml sym-1-1234
+    """
+    venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
+    log, settled = uvloop.run(read_settled_log(venue, data_dir))
+    with progress_bars() as progress:
+        matches = find_orders(venue, log, settled, identifier, progress)
+        shown = matches if len(matches) <= _MAX_TRACES else []
+        traces = [(match, *trace_order(venue, log, settled, match.order_id, progress)) for match in shown]
+    if not shown:
+        raise UsageError([f"{identifier} matches {len(matches)} orders; repeat with an OrderID:", *map(str, matches)])
+    for number, (match, traced, units) in enumerate(traces):
+        if as_json:
+            print("\n".join(json.dumps({"order_id": match.order_id, **entry.to_json()}) for entry in traced))
+            continue
+        if match.order_id != identifier:
+            print("\n" * bool(number) + str(match), flush=True)
+        print_trace(traced, units, console())
+
+
+@app.command()
+def audit(
+    config: Config,
+    partition: Annotated[
+        str | None, typer.Argument(metavar="[PARTITION]", help="Default: all.", autocompletion=completion.partitions)
+    ] = None,
+    from_checkpoint: Annotated[bool, typer.Option(help="Replay only from the latest checkpoints (faster).")] = False,
+    follow: Annotated[
+        bool, typer.Option(help="Start at the latest checkpoints and keep auditing records as they settle.")
+    ] = False,
+    jobs: Annotated[
+        int | None, typer.Option(min=1, help="Partitions to audit in parallel, without --follow. Default: one per CPU.")
+    ] = None,
+    as_json: Json = False,
+    data: Data = None,
+    port_base: PortBase = None,
+) -> None:
+    """Replay the input and compare the tape and every participant's stream with the log, byte for byte.
+
+    Exits with 1 and shows the first difference, if there is one. Exits with 4 if the only output that the installed
+    code does not reproduce was written by another decoder version. CONFIG may also be a backup's directory.
+
+    Example: ordinal audit config/demo.toml
+    """
+    venue, data_dir, has_all_history = _find_audited_venue(config, data, port_base)
+    from_checkpoint = from_checkpoint or not has_all_history
+    proved: dict[str, End] = {}
+    unproved: list[UnprovedRange] = []
+    try:
+        with progress_bars("following, no difference so far; press Ctrl-C to stop" if follow else "") as progress:
+            if follow:
+                audited, proved = follow_audit(venue, data_dir, partition, progress)
+            else:
+                jobs = jobs or count_usable_cpus()
+                audited, unproved = audit_venue(venue, data_dir, partition, progress, from_checkpoint, jobs)
+    except DifferenceError as error:
+        if as_json:
+            print(json.dumps({"difference": error.difference}))
+        raise
+    if as_json:
+        streams = [asdict(entry) for entry in audited]
+        not_proved = [entry._asdict() for entry in unproved]
+        print(json.dumps({"difference": None, "streams": streams, "not_proved": not_proved}))
+    else:
+        _print_audited(audited, from_checkpoint or follow)
+        for name, end in proved.items():
+            print(f"{name}: no difference below position {end}")
+    if unproved:
+        raise NotProvedError(map(str, unproved))
+
+
+def _find_audited_venue(config: Path, data: Path | None, port_base: int | None) -> tuple[Venue, Path, bool]:
+    """Return the venue, its data directory, and False for a backup that lacks old records. Verify a backup's files."""
+    if config.is_dir():
+        if data is not None:
+            raise UsageError(f"--data {data}: not allowed with the backup {config}, which has its own data; omit it")
+        manifest = load_backup(config)
+        return load_venue(config / manifest.config, port_base, is_backup=True), config, manifest.has_all_history
+    venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
+    return venue, data_dir, not is_backup(data_dir) or load_backup(data_dir).has_all_history
+
+
+def _print_audited(audited: list[AuditedStream], quick: bool) -> None:
+    for entry in audited:
+        print(format_audit_result(entry))
+    suffix = " since the latest checkpoints; earlier records were not checked" if quick else ""
+    print(f"no difference in {sum(entry.equal for entry in audited)} records{suffix}")
+
+
+for command in (backup, restore, messages, export, surveillance, client, replay, certify, dictionary):
+    app.command()(command)
+
+
+@app.command("hash-password")
+def hash_password() -> None:
+    """Read a password, and print its argon2 hash for the credentials file.
+
+    Example: ordinal hash-password
+    """
+    print(hashed_password(read_password("hash-password", "Password")))
+
+
+def run_command(arguments: list[str]) -> int:
+    """Run `ordinal` and return the exit code."""
+    return invoke(app, arguments)

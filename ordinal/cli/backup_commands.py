@@ -1,0 +1,61 @@
+"""`ordinal backup` and `ordinal restore`."""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from ordinal.backup.create import create_backup
+from ordinal.backup.manifest import CONFIG_DIR
+from ordinal.backup.restore import list_changed_files, restore_backup
+from ordinal.cli.admin_commands import By, Why, build_attribution
+from ordinal.cli.parameters import Config, Data, PortBase, progress_bars
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import default_data_dir
+from ordinal.exchange.record_text import time_text
+
+
+def backup(
+    config: Config,
+    directory: Annotated[Path, typer.Argument(metavar="DIR", help="A new or empty directory for the backup.")],
+    data: Data = None,
+    port_base: PortBase = None,
+) -> None:
+    """Copy the log, the config and the credentials of a running or stopped venue, and audit the copy.
+
+    Example: ordinal backup config/demo.toml /backups/monday
+    """
+    venue = load_venue(config, port_base)
+    with progress_bars() as progress:
+        manifest, report = create_backup(venue, data or default_data_dir(config), directory, progress)
+    scope = "" if manifest.has_all_history else " since the latest checkpoints"
+    print(f"{directory}: backup of {venue.name} up to {time_text(manifest.last_time)}")
+    print(f"audit: no difference in {sum(entry.equal for entry in report.streams)} records{scope}")
+    for unproved in report.unproved:
+        print(unproved)
+
+
+def restore(
+    config: Config,
+    directory: Annotated[Path, typer.Argument(metavar="BACKUP", help="A directory that `ordinal backup` has written.")],
+    data: Data = None,
+    by: By = None,
+    why: Why = "",
+) -> None:
+    """Restore a backup into a data directory that has no log. Everything after the backup is recorded as lost.
+
+    The next start halts every instrument, cancels every order and resets every session. No id is issued again.
+
+    Example: ordinal restore config/demo.toml /backups/monday --why "disk failure"
+    """
+    venue, data_dir = load_venue(config), data or default_data_dir(config)
+    attribution = build_attribution(by, why or "restored from a backup")
+    manifest = restore_backup(venue, directory, data_dir, attribution)
+    print(f"{data_dir}: restored up to {time_text(manifest.last_time)}; later records are lost")
+    print("The next start halts every instrument, cancels every order and resets every session.")
+    print(f"To reopen an instrument: ordinal admin {config} instrument resume SYMBOL")
+    changed = list_changed_files(venue, manifest)
+    for file in changed:
+        print(f"{file} has changed since the backup; the earlier one is in {directory / CONFIG_DIR}")
+    if venue.file in changed:
+        print("If ordinal run rejects a changed setting, start with --defer-changes, then reload.")

@@ -1,0 +1,78 @@
+"""`ordinal run-cluster` and `ordinal nats-config`, the commands that only a JetStream venue has."""
+
+from collections.abc import Mapping
+
+import uvloop
+
+from ordinal.cli.parameters import Bots, Config, Data, Host, Node, PlainTcp, PortBase
+from ordinal.cli.venue_command import describe_data, list_endpoints, print_banner
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import join_address, nats_store_dir
+from ordinal.errors import UsageError
+from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
+from ordinal.fix_tools.bots import launch
+from ordinal.supervisor.data_directory import prepare_data_dir
+from ordinal.supervisor.local_cluster import (
+    RESTART_DELAY_S,
+    check_local_cluster,
+    run_local_cluster,
+    server_process_name,
+)
+from ordinal.supervisor.nats_server import find_server, write_server_config
+
+
+def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, bots: Bots = False) -> None:
+    """Try a JetStream venue on this machine: start all its NATS servers and nodes, and stop them in order on Ctrl-C.
+
+    A node or server that is killed is restarted after a delay, so that you can watch the failover.
+
+    Example: ordinal run-cluster config/cluster.toml --bots
+    """
+    venue = load_venue(config, port_base)
+    check_local_cluster(venue)
+    program = find_server()
+    data_dir = prepare_data_dir(venue, data)
+    bot_plan = launch.plan_bots(venue, data_dir) if bots else None
+    is_new = not any(nats_store_dir(data_dir / node).exists() for node in venue.server_nodes)
+
+    def announce(pids: Mapping[str, int]) -> None:
+        lines = list_endpoints(venue, None, bots)
+        for name, node in venue.nodes.items():
+            lines.append(f"  {'node ' + name:<16} pid {pids[name]}")
+            if node.nats_port is not None:
+                lines[-1] += (
+                    f", NATS server pid {pids[server_process_name(name)]} on {join_address(node.host, node.nats_port)}"
+                )
+        lines += [f"  NATS             {program}", *describe_data(venue, data_dir, is_new)]
+        lines += [f"To watch a failover, kill -9 a node, its server or both. They restart after {RESTART_DELAY_S} s."]
+        print_banner(venue.name, lines)
+
+    hide_routine_events(True)
+    set_up_logging("cluster")
+    uvloop.run(run_local_cluster(venue, data_dir, program, announce, bot_plan))
+
+
+def nats_config(
+    config: Config,
+    node: Node = None,
+    data: Data = None,
+    port_base: PortBase = None,
+    host: Host = None,
+    plain_tcp: PlainTcp = False,
+) -> None:
+    """Write the config of a node's NATS server to nats.conf in its data directory, and print the file's path.
+
+    For an external cluster (jetstream.servers), omit --node: the file then has only the venue's account and users.
+
+    Example: ordinal nats-config config/cluster.toml --node n1
+    """
+    venue = load_venue(config, port_base, host, plain_tcp)
+    if venue.jetstream is None:
+        raise UsageError(f"{config}: uses the local engine, which needs no NATS server")
+    if venue.jetstream.servers:
+        if node is not None or host is not None:
+            raise UsageError(f"{config}: jetstream.servers names an external cluster; omit --node and --host")
+    elif node not in venue.server_nodes:
+        problem = "--node: missing" if node is None else f"--node {node}: not a node with a nats_port"
+        raise UsageError(f"{problem}; allowed: {', '.join(venue.server_nodes)}")
+    print(write_server_config(venue, node, prepare_data_dir(venue, data, node)))

@@ -1,0 +1,68 @@
+"""Shell completion of the names in a config. An invalid config gives no completions."""
+
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+import typer
+
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import OPERATOR
+from ordinal.config.venue import Venue
+from ordinal.errors import ConfigError
+from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
+from ordinal.exchange.records.ledger.streams import TRANSACTIONS, trades_stream
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.trading import clock, heartbeat, operator_commands, reference_data, trade_tape
+from ordinal.exchange.records.trading.order_entry import order_stream
+from ordinal.exchange.records.trading.user_feed import user_stream
+
+Complete = Callable[[typer.Context, str], list[str]]
+
+
+def _from_config(names: Callable[[Venue, str], Iterable[str]]) -> Complete:
+    """Build a completer that calls `names` with the config and the partition, if any, on the command line."""
+
+    def complete(ctx: typer.Context, incomplete: str) -> list[str]:
+        # While an option lacks its value, nothing is parsed and the raw words are in ctx.args.
+        given = _merged_params(ctx)
+        words = [str(given[name]) for name in ("config", "partition") if given.get(name)] or ctx.args
+        try:
+            venue = load_venue(Path(words[0]))
+        except (ConfigError, IndexError):
+            return []
+        return [name for name in names(venue, "".join(words[1:2])) if name.startswith(incomplete)]
+
+    return complete
+
+
+def _merged_params(ctx: typer.Context) -> dict[str, object]:
+    """Merge the parameters of a command and its parents: `admin` has the config, `halt` the symbol."""
+    given, ancestor = ctx.params, ctx.parent
+    while ancestor is not None:
+        given, ancestor = ancestor.params | given, ancestor.parent
+    return given
+
+
+def _streams(venue: Venue, partition: str) -> list[str]:
+    if partition in venue.symbol_partitions:
+        orders = [order_stream(session.participant, session.comp_id) for session in venue.sessions]
+        return [
+            trade_tape.STREAM,
+            clock.STREAM,
+            heartbeat.STREAM,
+            reference_data.STREAM,
+            operator_commands.STREAM,
+            *((CREDIT, BUDGETS) if venue.supports_credit else ()),
+            *orders,
+        ]
+    if partition == CLEARING:
+        return [TRANSACTIONS, RISK, clock.STREAM, reference_data.STREAM, *map(trades_stream, venue.symbol_partitions)]
+    members = [participant.name for participant in venue.participants if participant.user_partition == partition]
+    return [user_stream(source, participant) for source in venue.symbol_partitions for participant in members]
+
+
+partitions = _from_config(lambda venue, _: venue.partitions)
+processes = _from_config(lambda venue, _: (*venue.processes, OPERATOR))
+streams = _from_config(_streams)
+sessions = _from_config(lambda venue, _: [session.comp_id for session in venue.sessions])
+symbols = _from_config(lambda venue, _: [instrument.symbol for instrument in venue.instruments])

@@ -1,0 +1,39 @@
+"""The console script: `ordinal`."""
+
+import gc
+import os
+import sys
+
+
+def main() -> None:
+    """Run the command line.
+
+    Garbage collection is disabled during imports, where it would free nothing and take a quarter of the time.
+    """
+    _reopen_standard_streams()
+    gc.disable()
+    from ordinal.exchange.telemetry.log import set_up_logging
+
+    set_up_logging("ordinal", "critical")  # by default, the log would be mixed into a command's output
+    if sys.argv[1:2] == ["run"]:
+        from ordinal.cli.venue_command import run_command
+    elif sys.argv[1:2] == ["health"]:
+        from ordinal.cli.health_command import run_command
+    else:
+        from ordinal.cli.app import run_command
+
+    gc.freeze()
+    gc.enable()
+    sys.exit(run_command(sys.argv[1:]))
+
+
+def _reopen_standard_streams() -> None:
+    """Reopen closed standard streams on /dev/null, so that no socket gets descriptor 0, 1 or 2."""
+    for descriptor, (name, mode) in enumerate((("stdin", "r"), ("stdout", "w"), ("stderr", "w"))):
+        if getattr(sys, name) is None:
+            os.open(os.devnull, os.O_RDWR)  # returns the lowest free descriptor, which is this one
+            setattr(sys, name, open(descriptor, mode))  # noqa: PTH123, SIM115 - it stays open
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,385 @@
+"""The `ordinal dropcopy` commands. They import `backoffice` lazily, because SQLAlchemy would slow every command."""
+
+import getpass
+import json
+import logging
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, redirect_stdout
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+import uvloop
+
+from ordinal.cli.dropcopy_output import LogFormatter, format_time, print_health, print_rebuild, print_table
+from ordinal.cli.parameters import Json, progress_bars
+from ordinal.dropcopy.errors import DatabaseUnavailableError, IngestionError, InvalidInputError
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
+from ordinal.exchange.record_text import printable
+
+if TYPE_CHECKING:
+    from sqlalchemy import Connection
+
+    from ordinal.dropcopy.config.model import DropCopyConfig
+    from ordinal.dropcopy.database.store import Database
+    from ordinal.dropcopy.monitoring.health import Health
+
+_MAX_ID = 2**63 - 1
+_FILL_COLUMNS = ("time", "exec_id", "account", "symbol", "side", "quantity", "price", "fee")
+
+ConfigFile = Annotated[Path, typer.Argument(metavar="CONFIG", help="A drop-copy config, such as config/dropcopy.toml.")]
+Db = Annotated[
+    str | None,
+    typer.Option("--db", metavar="URL", envvar="ORDINAL_DROPCOPY_DB", help="Database URL. Overrides the config."),
+]
+Connect = Annotated[str | None, typer.Option(metavar="HOST:PORT", help="The venue's address. Overrides the config.")]
+Http = Annotated[str | None, typer.Option(metavar="HOST:PORT", help="Serve health and metrics on this address.")]
+
+dropcopy_app = typer.Typer(no_args_is_help=True, help="Record a member's drop copy from any FIX venue, and book it.")
+
+
+@dropcopy_app.command()
+def run(file: ConfigFile, db: Db = None, connect: Connect = None, http: Http = None) -> None:
+    """Run the recorder, the consumers and the health endpoints until SIGTERM or Ctrl-C. Creates the schema.
+
+    Example: ordinal dropcopy run config/dropcopy.toml
+    """
+    config = _load(file, db, connect, http)
+    _serve(config, ("recorder", *config.consumers), http=True)
+
+
+@dropcopy_app.command()
+def record(file: ConfigFile, db: Db = None, connect: Connect = None, http: Http = None) -> None:
+    """Run only the recorder.
+
+    Example: ordinal dropcopy record config/dropcopy.toml
+    """
+    _serve(_load(file, db, connect, http), ("recorder",), http is not None)
+
+
+@dropcopy_app.command()
+def consume(
+    file: ConfigFile,
+    db: Db = None,
+    http: Http = None,
+    only: Annotated[str | None, typer.Option(metavar="NAME", help="Run one consumer: trades or reporting.")] = None,
+) -> None:
+    """Run only the consumers.
+
+    Example: ordinal dropcopy consume config/dropcopy.toml --only trades
+    """
+    config = _load(file, db, http=http)
+    if only is not None and only not in config.consumers:
+        raise UsageError(f"--only: {only} is not enabled in {file}; allowed: {', '.join(config.consumers)}")
+    _serve(config, (only,) if only else config.consumers, http is not None)
+
+
+@dropcopy_app.command()
+def status(file: ConfigFile, db: Db = None, as_json: Json = False) -> None:
+    """Show health, watermarks, holes and the resend window. Exits with 1 if the order gate is closed.
+
+    Example: ordinal dropcopy status config/dropcopy.toml
+    """
+    with _open(file, db) as (config, database), database.read() as connection:
+        health = _read_health(connection, config)
+    if as_json:
+        print(json.dumps(asdict(health)))
+    else:
+        print_health(health)
+    raise typer.Exit(0 if health.is_ready else 1)
+
+
+@dropcopy_app.command()
+def positions(file: ConfigFile, db: Db = None, as_json: Json = False) -> None:
+    """Show net positions, average prices, realized PnL before fees, and fees.
+
+    Example: ordinal dropcopy positions config/dropcopy.toml --json
+    """
+    from ordinal.dropcopy.booking.queries import read_positions
+
+    with _open(file, db) as (config, database), database.read() as connection:
+        rows = read_positions(connection, config)
+        _warn_if_unhealthy(connection, config)
+    if as_json:
+        print(json.dumps(rows))
+    else:
+        print_table(("account", "symbol", "quantity", "average_price", "realized_pnl", "fees"), rows)
+
+
+@dropcopy_app.command()
+def fills(
+    file: ConfigFile,
+    db: Db = None,
+    account: Annotated[str | None, typer.Option(help="Only this account.")] = None,
+    symbol: Annotated[str | None, typer.Option(help="Only this symbol.")] = None,
+    limit: Annotated[int, typer.Option(min=1, max=10**9, help="Show at most this many of the latest fills.")] = 100,
+    hole: Annotated[
+        int | None, typer.Option(metavar="ID", help="Only the fills that the venue lost in this DATA_LOST hole.")
+    ] = None,
+    as_json: Json = False,
+) -> None:
+    """Show the latest booked fills in execution order, after busts and corrections.
+
+    Example: ordinal dropcopy fills config/dropcopy.toml --symbol ALFA
+    """
+    from ordinal.dropcopy.booking.queries import read_fills, read_lost_fills
+
+    with _open(file, db) as (config, database), database.read() as connection:
+        if hole is None:
+            rows = read_fills(connection, account, symbol, limit + 1)
+        else:
+            lost = read_lost_fills(connection, hole)
+            rows = [row for row in lost if account in (None, row["account"]) and symbol in (None, row["symbol"])]
+        _warn_if_unhealthy(connection, config)
+    if len(rows) > limit:
+        del rows[:-limit]
+        print(f"showing the latest {limit} fills; raise --limit for more", file=sys.stderr)
+    if as_json:
+        print(json.dumps(rows))
+    else:
+        print_table(_FILL_COLUMNS, [{**row, "time": format_time(row["transact_time"])} for row in rows])
+
+
+@dropcopy_app.command()
+def reconcile(
+    file: ConfigFile,
+    csv: Annotated[Path, typer.Argument(metavar="CSV", help="The clearing records.")],
+    hole: Annotated[
+        list[int] | None, typer.Option(metavar="ID", help="A hole that the file covers. Repeatable.")
+    ] = None,
+    who: Annotated[str, typer.Option(help="The person responsible. Required with --hole.")] = "",
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Compare, but change nothing.")] = False,
+    db: Db = None,
+    as_json: Json = False,
+) -> None:
+    """Book the clearing records that are missing, and list differences. Exits with 1 if a record conflicts.
+
+    Example: ordinal dropcopy reconcile config/dropcopy.toml clearing.csv --hole 1 --who ann
+    """
+    from ordinal.dropcopy.booking.reconcile import reconcile
+
+    if hole and not who.strip():
+        raise UsageError("--who: missing; name the person who confirms that the file covers the hole")
+    with _open(file, db) as (config, database), progress_bars() as progress:
+        result = reconcile(
+            database, config, csv, hole or (), who, time.time_ns(), partial(progress, "reconciling"), dry_run
+        )
+    summary = (
+        f"{result.booked} {'to book' if dry_run else 'booked'}, {result.matched} matched,"
+        f" {result.conflicts} in conflict, {result.unlisted} not in the file"
+    )
+    lines = [*result.differences, summary, *(f"resolved hole {number}" for number in result.resolved_holes)]
+    print(json.dumps(asdict(result)) if as_json else "\n".join(map(printable, lines)))
+    if result.conflicts:
+        raise CheckFailedError(f"{csv}: conflicts with the fill journal; no hole was resolved")
+    if hole and not result.confirms_books:
+        raise CheckFailedError(
+            f"{csv}: is empty or lacks booked fills, so no hole was resolved; add the fills or their busts,"
+            " or run `accept-loss`"
+        )
+
+
+@dropcopy_app.command("accept-loss")
+def accept_loss(
+    file: ConfigFile,
+    who: Annotated[str, typer.Option(help="The person responsible.")],
+    why: Annotated[str, typer.Option(help="The reason, for the audit trail.")],
+    hole: Annotated[int | None, typer.Option(metavar="ID", help="An open hole.")] = None,
+    position: Annotated[int | None, typer.Option(help="The log position at which a consumer has stopped.")] = None,
+    amendment: Annotated[int | None, typer.Option(metavar="ID", help="An unmatched bust or correction.")] = None,
+    order: Annotated[str | None, typer.Option(metavar="ID", help="The OrderID of a CumQty mismatch, or `all`.")] = None,
+    config_change: Annotated[
+        bool, typer.Option("--config-change", help="Keep booked fills that the config contradicts. For a pruned log.")
+    ] = False,
+    db: Db = None,
+    as_json: Json = False,
+) -> None:
+    """Continue past a hole or a message that cannot be processed. The decision is recorded permanently.
+
+    Example: ordinal dropcopy accept-loss config/dropcopy.toml --hole 1 --who ann --why "venue confirms no fills"
+    """
+    from ordinal.dropcopy.consumers import accept_loss as decisions
+
+    choices = [choice for choice in (hole, position, amendment, order, config_change or None) if choice is not None]
+    if len(choices) != 1 or (isinstance(choices[0], int) and not 1 <= choices[0] <= _MAX_ID):
+        options = "--hole, --position, --amendment, --order or --config-change"
+        raise UsageError(f"accept-loss: give one of {options}; see `ordinal dropcopy status`")
+    if not who.strip() or not why.strip():
+        raise UsageError("accept-loss: --who and --why must not be empty")
+    with _open(file, db) as (config, database):
+        now = time.time_ns()
+        if hole:
+            accepted = decisions.accept_hole(database, hole, who, why, now)
+        elif position:
+            accepted = decisions.accept_stop(database, position, who, why, now)
+        elif amendment:
+            accepted = decisions.discard_amendment(database, amendment, who, why, now)
+        elif order is not None:
+            accepted = decisions.accept_order(database, config, order, who, why, now)
+        else:
+            accepted = decisions.accept_config_change(database, config, who, why, now)
+    print(json.dumps({"accepted": accepted}) if as_json else f"accepted {printable(accepted)}")
+
+
+@dropcopy_app.command()
+def confirm(
+    file: ConfigFile,
+    who: Annotated[str, typer.Option(help="The person responsible.")],
+    why: Annotated[str, typer.Option(help="How you know that no fill is missing, for the audit trail.")],
+    db: Db = None,
+    as_json: Json = False,
+) -> None:
+    """Confirm that a quiet feed is current. This is recorded permanently, and is valid for one staleness limit.
+
+    Example: ordinal dropcopy confirm config/other-venue.toml --who ann --why "the venue's portal shows no new fills"
+    """
+    from ordinal.dropcopy.monitoring.confirmation import confirm_current
+
+    if not who.strip() or not why.strip():
+        raise UsageError("confirm: --who and --why must not be empty")
+    with _open(file, db) as (config, database):
+        now = time.time_ns()
+        confirm_current(database, config, who, why, now)
+    until = now + round(config.monitoring.staleness_limit_s * 10**9)
+    summary = f"confirmed until {format_time(until)}; health follows within a few seconds"
+    print(json.dumps({"confirmed_at": now, "valid_until": until}) if as_json else summary)
+
+
+@dropcopy_app.command()
+def prune(
+    file: ConfigFile,
+    keep_days: Annotated[int, typer.Option(min=0, max=36_500, help="Keep the messages of this many days.")],
+    db: Db = None,
+    as_json: Json = False,
+) -> None:
+    """Delete old log rows that every consumer has processed. Fills are never deleted.
+
+    Once the message of a booked fill is deleted, `rebuild` is no longer possible.
+
+    Example: ordinal dropcopy prune config/dropcopy.toml --keep-days 30
+    """
+    from ordinal.dropcopy.consumers.retention import prune
+
+    with _open(file, db) as (config, database), progress_bars() as progress:
+        result = prune(database, config, time.time_ns() - keep_days * 86_400 * 10**9, partial(progress, "pruning"))
+    summary = f"deleted {result.rows} rows; the log starts at {result.first_position}, limited by {result.limited_by}"
+    print(json.dumps(result._asdict()) if as_json else summary)
+
+
+@dropcopy_app.command()
+def rebuild(
+    file: ConfigFile,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the differences, but change nothing.")] = False,
+    clearing: Annotated[
+        Path | None, typer.Option(metavar="CSV", help="Reconciled records with their new ExecIDs, symbols or accounts.")
+    ] = None,
+    who: Annotated[str, typer.Option(help="The person responsible. Default: the login name.")] = "",
+    db: Db = None,
+    as_json: Json = False,
+) -> None:
+    """Book the log again under this config, show the differences, and replace the books. Asks first on a terminal.
+
+    Example: ordinal dropcopy rebuild config/dropcopy.toml --dry-run
+    """
+    from ordinal.dropcopy.consumers.rebuild import Rebuild, rebuild
+
+    asks = sys.stdin.isatty() and not dry_run
+
+    def approve(differences: Rebuild) -> bool:
+        bars.close()
+        if asks or not as_json:
+            with redirect_stdout(sys.stderr if as_json else sys.stdout):
+                print_rebuild(differences)
+        return typer.confirm("Replace the books?", err=True) if asks else not dry_run
+
+    with _open(file, db) as (config, database), ExitStack() as bars:
+        progress = partial(bars.enter_context(progress_bars()), "rebuilding")
+        result = rebuild(database, config, who.strip() or _find_login_name(), approve, clearing, progress)
+    if as_json:
+        print(json.dumps(asdict(result)))
+    elif result.swapped:
+        print("replaced the books; restart any consumer that runs with another config")
+    else:
+        print("changed nothing")
+    raise typer.Exit(0 if result.swapped or dry_run else 1)
+
+
+@dropcopy_app.command("rebuild-reporting")
+def rebuild_reporting(file: ConfigFile, db: Db = None) -> None:
+    """Rewrite the Parquet reporting copy from the log.
+
+    Example: ordinal dropcopy rebuild-reporting config/dropcopy.toml
+    """
+    from ordinal.dropcopy.consumers.reporting import rebuild_reporting
+
+    with _open(file, db) as (config, database), progress_bars() as progress:
+        files = rebuild_reporting(database, config, partial(progress, "rebuilding"))
+    print(f"wrote {files} {'file' if files == 1 else 'files'}")
+
+
+def _find_login_name() -> str:
+    try:
+        return getpass.getuser()
+    except (KeyError, OSError):  # a container's user may have no name
+        return "unknown"
+
+
+def _load(file: Path, db: str | None, connect: str | None = None, http: str | None = None) -> "DropCopyConfig":
+    from ordinal.dropcopy.config.loader import load_config
+
+    overrides: dict[str, Any] = {"database": db}
+    if connect is not None:
+        overrides["source"] = {"connect": connect}
+    if http is not None:
+        overrides["monitoring"] = {"http": http}
+    with _translate_errors():
+        return load_config(file, overrides)
+
+
+@contextmanager
+def _open(file: Path, db: str | None) -> Iterator[tuple["DropCopyConfig", "Database"]]:
+    from ordinal.dropcopy.database.store import Database
+
+    config = _load(file, db)
+    with _translate_errors(), closing(Database(config.database)) as database:
+        database.verify(config.source.identity)
+        yield config, database
+
+
+def _serve(config: "DropCopyConfig", roles: Sequence[str], http: bool) -> None:
+    from ordinal.dropcopy.service import create_role, run_until_signal
+
+    handler = logging.StreamHandler()
+    handler.setFormatter(LogFormatter())
+    logging.basicConfig(handlers=[handler])
+    logging.getLogger("backoffice").setLevel(logging.INFO)
+    with _translate_errors():
+        uvloop.run(run_until_signal(config, {name: create_role(name, config) for name in roles}, http))
+
+
+def _read_health(connection: "Connection", config: "DropCopyConfig") -> "Health":
+    from ordinal.dropcopy.monitoring.facts import read_facts
+    from ordinal.dropcopy.monitoring.health import assess_health
+
+    return assess_health(read_facts(connection), config, time.time_ns())
+
+
+def _warn_if_unhealthy(connection: "Connection", config: "DropCopyConfig") -> None:
+    if not (health := _read_health(connection, config)).is_ready:
+        print(f"warning: the books may be incomplete: {printable(health.problems[0])}", file=sys.stderr)
+
+
+@contextmanager
+def _translate_errors() -> Iterator[None]:
+    try:
+        yield
+    except InvalidInputError as error:
+        raise UsageError(str(error).splitlines()) from error
+    except DatabaseUnavailableError as error:
+        raise UnreachableError(str(error)) from error
+    except IngestionError as error:
+        raise CheckFailedError(str(error)) from error

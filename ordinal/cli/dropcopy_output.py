@@ -1,0 +1,103 @@
+"""Text output of the `ordinal dropcopy` commands. Text from the venue is escaped."""
+
+import logging
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING, Any
+
+from rich.console import Console
+from rich.table import Table
+
+from ordinal.exchange.record_text import printable
+
+if TYPE_CHECKING:
+    from ordinal.dropcopy.consumers.rebuild import Rebuild
+    from ordinal.dropcopy.monitoring.health import Health
+
+_NUMBERS = {"quantity", "price", "average_price", "realized_pnl", "fee", "fees", "age_s", "watermark", "lag"}
+
+
+class LogFormatter(logging.Formatter):
+    """One line per event, with the time in UTC."""
+
+    def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - overrides the standard library
+        """Format everything but the traceback."""
+        return f"{format_time(int(record.created * 10**9))} {record.levelname} {printable(record.message)}"
+
+
+def format_time(nanoseconds: int) -> str:
+    """Format a time since 1970 as ISO 8601 in UTC, with milliseconds."""
+    return f"{datetime.fromtimestamp(nanoseconds // 10**9, UTC):%Y-%m-%dT%H:%M:%S}.{nanoseconds // 10**6 % 1000:03}Z"
+
+
+def print_table(columns: Sequence[str], rows: Iterable[Mapping[str, object]]) -> None:
+    """Print the given keys of each row. Amounts are never truncated to fit the terminal."""
+    table = Table(box=None, pad_edge=False)
+    for column in columns:
+        table.add_column(column, justify="right" if column in _NUMBERS else "left", overflow="fold")
+    for row in rows:
+        table.add_row(*(_format_cell(_select_value(row, column)) for column in columns))
+    Console(width=1000, markup=False, emoji=False).print(table)
+
+
+def print_health(health: "Health") -> None:
+    """Print the output of `status`."""
+    end, window = health.last_position or 0, health.resend_window
+    print(f"health: {health.status}; the order gate is {'open' if health.is_ready else 'closed'}")
+    for problem in health.problems:
+        print(f"  {printable(problem)}")
+    print(f"last log position: {end}")
+    if window is None:
+        print("resend window: no limit in the venue profile")
+    elif window.remaining_s:
+        print(f"resend window: {timedelta(seconds=window.remaining_s)} left, until {format_time(window.closes_at)}")
+    else:
+        print(f"resend window: closed at {format_time(window.closes_at)}")
+    print()
+    print_table(("name", "connected", "caught_up", "current", "age_s"), map(asdict, health.checks))
+    print()
+    print_table(
+        ("consumer", "watermark", "lag"),
+        ({"consumer": it.name, "watermark": it.watermark, "lag": end - it.watermark} for it in health.consumers),
+    )
+    if health.holes:
+        print()
+        print_table(
+            ("hole", "position", "kind", "detected", "detail"),
+            (asdict(hole) | {"hole": hole.id, "detected": format_time(hole.detected_at)} for hole in health.holes),
+        )
+    if len(health.order_mismatches) > 1:
+        print()
+        print(*map(printable, health.order_mismatches), sep="\n")
+
+
+def _select_value(row: Mapping[str, Any], column: str) -> object:
+    if column in ("fee", "fees") and row.get("fees_by_currency"):
+        return " + ".join(f"{amount} {currency}".rstrip() for currency, amount in row["fees_by_currency"].items())
+    return row[column]
+
+
+def print_rebuild(result: "Rebuild") -> None:
+    """Print the differences that `rebuild` has found."""
+    rows: list[Mapping[str, object]] = [
+        {**(position or {}), "account": change["account"], "symbol": change["symbol"], "books": books}
+        for change in result.positions
+        for books, position in (("before", change["before"]), ("after", change["after"]))
+    ]
+    if rows:
+        columns = ("books", "account", "symbol", "quantity", "average_price", "realized_pnl", "fees")
+        print_table(columns, (dict.fromkeys(columns) | dict(row) for row in rows))
+    else:
+        print("no net position changes")
+    print(f"fills: {result.added} added, {result.removed} removed, {result.changed} changed")
+    positions = f"{result.first_position} to {result.watermark_after}"
+    print(f"booked log positions {positions}; the present books reach {result.watermark_before}", flush=True)
+    if result.stop:
+        print(f"the consumer will stop: {printable(result.stop)}", flush=True)
+
+
+def _format_cell(value: object) -> str:
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    return "-" if value is None else printable(str(value))

@@ -1,0 +1,163 @@
+"""The FIX client commands of `ordinal`. They need no config or data directory."""
+
+import getpass
+import ssl
+import time
+from pathlib import Path
+from typing import Annotated
+
+import typer
+import uvloop
+from rich.console import RenderableType
+
+from ordinal.cli.parameters import console
+from ordinal.errors import CheckFailedError, UsageError
+from ordinal.exchange.record_text import printable
+from ordinal.exchange.streams.tls import client_context
+from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.fix_tools.certify import Certification, TranscriptResult, play_all, render_record
+from ordinal.fix_tools.fix_terminal import LogonSettings, run_terminal
+from ordinal.fix_tools.quickfix_dictionary import quickfix_dictionaries
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.message_table import Port
+
+_HTTP_PORT_DISTANCE = 9080 - 9001
+"""From the order-entry port to the monitor's port in the example configs, at any port base."""
+
+Authorities = Annotated[
+    Path | None, typer.Option("--tls", metavar="FILE", help="Connect by TLS, trusting the certificates in this file.")
+]
+Certificate = Annotated[
+    Path | None, typer.Option("--certificate", metavar="FILE", help="With --tls: the client certificate and key.")
+]
+
+
+def client(
+    address: Annotated[str, typer.Argument(metavar="HOST:PORT", help="One of the venue's FIX ports.")],
+    session: Annotated[str, typer.Option(help="SenderCompID of the session, such as ACME-1.")],
+    password: Annotated[str | None, typer.Option(help="Password. Prompted for if omitted.")] = None,
+    target: Annotated[str, typer.Option(help="TargetCompID: the venue.")] = "ORDINAL",
+    tls: Authorities = None,
+    certificate: Certificate = None,
+    http_port: Annotated[
+        int | None,
+        typer.Option(
+            min=1,
+            max=65535,
+            help="Port of the REST API, for `book` on an order-entry session.",
+            show_default="PORT + 79",
+        ),
+    ] = None,
+) -> None:
+    """Trade from a terminal: log on, buy, sell, replace, cancel, watch the reports, and see the book.
+
+    Example: ordinal client 127.0.0.1:9001 --session ACME-1 --password demo
+    """
+    host, port = parse_address(address)
+    if password is None:
+        password = getpass.getpass(f"Password for {session}: ")
+    authority = f"[{host}]" if ":" in host else host
+    api_url = f"{'https' if tls else 'http'}://{authority}:{http_port or port + _HTTP_PORT_DISTANCE}"
+    logon = LogonSettings(host, port, session, target, password, parse_tls(tls, certificate))
+    out = console()
+
+    def show(renderable: RenderableType) -> None:
+        out.print(renderable, highlight=False, markup=False, soft_wrap=True)
+
+    uvloop.run(run_terminal(logon, api_url, show))
+
+
+def certify(
+    address: Annotated[str, typer.Argument(metavar="HOST:PORT", help="Address to connect to, or to --listen on.")],
+    script: Annotated[Path, typer.Option(help="A transcript, or a directory with *.fix or *.def.")],
+    session: Annotated[str, typer.Option(help="Our SenderCompID, such as ACME-1.")],
+    target: Annotated[str, typer.Option(help="Our TargetCompID.")] = "ORDINAL",
+    password: Annotated[str, typer.Option(help="Value of <PASSWORD>. If empty, its tag is omitted.")] = "",
+    symbol: Annotated[str, typer.Option(help="Value of <SYMBOL>.")] = "ALFA",
+    begin_string: Annotated[str, typer.Option(help="Value of <VERSION>.")] = "FIX.4.4",
+    listen: Annotated[bool, typer.Option("--listen", help="Wait for an initiator instead of connecting.")] = False,
+    any_text: Annotated[bool, typer.Option("--any-text", help="Accept any value in Text(58).")] = False,
+    wait: Annotated[float, typer.Option(help="Timeout for each expected event, in seconds.")] = 10.0,
+    record: Annotated[Path | None, typer.Option(help="Write the results to this file as JSON.")] = None,
+    check_orders: Annotated[bool, typer.Option(help="Abort if a session has open orders.")] = True,
+    tls: Authorities = None,
+    certificate: Certificate = None,
+) -> None:
+    """Play FIX transcripts against an acceptor or an initiator, and report which pass.
+
+    Example: ordinal certify 127.0.0.1:9001 --script config/conformance/order-entry --session ACME-1 --password demo
+    """
+    host, port = parse_address(address)
+    if listen and tls is not None:
+        raise UsageError(f"--tls {tls}: cannot be used with --listen")
+    names = {
+        "SENDER": session, "TARGET": target, "PASSWORD": password, "VERSION": begin_string, "SYMBOL": symbol,
+    }  # fmt: skip
+    certification = Certification(host, port, names, listen, any_text, wait, parse_tls(tls, certificate), check_orders)
+    started = time.time_ns()
+    outcomes = uvloop.run(_print_outcomes(certification, script))
+    if record is not None:
+        _write(record, render_record(certification, outcomes, started, time.time_ns()), "--record")
+    failed = sum(bool(outcome.failure) for outcome in outcomes)
+    if failed:
+        raise CheckFailedError(f"{failed} of {len(outcomes)} transcripts failed")
+
+
+def _write(file: Path, text: str, option: str) -> None:
+    try:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+    except OSError as error:
+        raise UsageError(f"{option} {file}: {system_reason_of(error)}; choose a writable path") from error
+
+
+async def _print_outcomes(certification: Certification, script: Path) -> list[TranscriptResult]:
+    outcomes = []
+    async for outcome in play_all(certification, script):
+        outcomes.append(outcome)
+        print(f"{outcome.name}: {printable(outcome.failure) or 'PASS'}", flush=True)
+    return outcomes
+
+
+def dictionary(
+    version: Annotated[Version, typer.Option(help="The session's FIX version.")] = Version.FIX_4_4,
+    dialect: Annotated[Dialect, typer.Option(help="The session's configured dialect.")] = Dialect.STRICT,
+    gateway: Annotated[Port, typer.Option(help="The port that the session uses.")] = Port.ORDER_ENTRY,
+    directory: Annotated[Path | None, typer.Option(help="Write to this directory, with standard names.")] = None,
+) -> None:
+    """Print a QuickFIX data dictionary of the messages that the venue sends and accepts.
+
+    FIX.5.0SP2 has two, FIXT11.xml and FIX50SP2.xml, which are written with --directory.
+
+    Example: ordinal dictionary --version FIX.4.4 --gateway drop_copy > ORDINAL44.xml
+    """
+    dictionaries = quickfix_dictionaries(version, dialect, gateway)
+    if directory is None and len(dictionaries) > 1:
+        raise UsageError(f"--version {version}: requires --directory, because it has {' and '.join(dictionaries)}")
+    for name, text in dictionaries.items():
+        if directory is None:
+            print(text, end="")
+        else:
+            _write(directory / name, text, "--directory")
+
+
+def parse_address(address: str) -> tuple[str, int]:
+    """Split HOST:PORT. Raise UsageError if it is invalid."""
+    host, _, port = address.rpartition(":")
+    if not (host and port.isdecimal() and 1 <= int(port) <= 65535):
+        raise UsageError(f"{address} is not allowed; allowed: HOST:PORT, such as 127.0.0.1:9001")
+    return host, int(port)
+
+
+def parse_tls(authorities: Path | None, certificate: Path | None) -> ssl.SSLContext | None:
+    """Return the TLS client context, or None for plain TCP. Raise UsageError for invalid options."""
+    if authorities is None:
+        if certificate is not None:
+            raise UsageError(f"--certificate {certificate}: requires --tls")
+        return None
+    try:
+        return client_context(authorities, certificate)
+    except OSError as error:
+        allowed = "PEM files; the --certificate file must include its key"
+        raise UsageError(f"--tls: {system_reason_of(error)}; allowed: {allowed}") from error

@@ -1,0 +1,88 @@
+"""`ordinal health`. The console script loads it without the other commands, because probes run it every few seconds."""
+
+import asyncio
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import typer
+
+from ordinal.cli.invocation import invoke
+from ordinal.errors import CheckFailedError, UnreachableError
+from ordinal.exchange.telemetry.health import FAILED, OK, Health
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import ChildStatus, ProcessStatus
+from ordinal.exchange.telemetry.status_socket import read_status
+
+_TIMEOUT_S = 5.0
+
+
+class _ProbedStatus(ProcessStatus):
+    """The fields that a probe needs from any kind of status document, including those of a supervisor and a monitor."""
+
+    open: bool = True
+    processes: list[ChildStatus] = []
+    health: Health | None = None
+
+
+def health(
+    data: Annotated[Path, typer.Argument(metavar="DATA", help="The data directory of a running venue or node.")],
+    name: Annotated[
+        str | None, typer.Argument(metavar="[NAME]", help="A process. Default: all that `ordinal run` supervises.")
+    ] = None,
+) -> None:
+    """Check a venue or one of its processes, for container healthchecks. Needs no config and no open port.
+
+    Prints `ok` or `degraded`. Exits with 1 if the process is not ready or health is failed, and with 3 if there is no
+    response.
+
+    Example: ordinal health data/demo gateway-1
+    """
+    print(asyncio.run(_check_node(data) if name is None else _check_process(data, name)))
+
+
+async def _check_node(data: Path) -> str:
+    """Return the monitor's result, or `ok` if the node has no monitor and all its processes respond."""
+    node = await _fetch(data, "node")
+    if not node.open:
+        raise CheckFailedError(f"{data}: the venue is starting")
+    statuses = await asyncio.gather(*(_fetch(data, child.name) for child in node.processes), return_exceptions=True)
+    for status in statuses:
+        if isinstance(status, _ProbedStatus) and status.health is not None:
+            return _judge(status)
+    for status in statuses:
+        if isinstance(status, BaseException):
+            raise status
+        _judge(status)
+    return OK
+
+
+async def _check_process(data: Path, name: str) -> str:
+    return _judge(await _fetch(data, name))
+
+
+async def _fetch(data: Path, name: str) -> _ProbedStatus:
+    path = data / "run" / f"{name}.sock"
+    try:
+        return msgspec.json.decode(await read_status(path, _TIMEOUT_S), type=_ProbedStatus)
+    except (OSError, ValueError) as error:
+        raise UnreachableError(f"{name} does not respond at {path}: {reason_of(error)}") from error
+
+
+def _judge(status: _ProbedStatus) -> str:
+    if not status.ready:
+        reasons = [f"{name}: {link.reason}" for name, link in status.sequencers.items() if not link.connected]
+        raise CheckFailedError([f"{status.name} is not ready", *reasons])
+    if status.health is None:
+        return OK
+    if status.health.status == FAILED:
+        reasons = [f"{check.name}: {check.reason}" for check in status.health.checks if check.reason]
+        raise CheckFailedError(["health is failed", *reasons])
+    return status.health.status
+
+
+def run_command(arguments: list[str]) -> int:
+    """Run `ordinal`, whose first argument must be `health`, and return the exit code."""
+    app = typer.Typer(pretty_exceptions_enable=False, callback=lambda: None)  # a callback keeps `health` a subcommand
+    app.command()(health)
+    return invoke(app, arguments)

@@ -1,0 +1,137 @@
+"""`ordinal init`: writes the config and credentials of a new venue."""
+
+import os
+import secrets
+import shlex
+import tomllib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from ordinal.cli.invocation import CONFIG_VARIABLE
+from ordinal.config.loader import default_credentials_file
+from ordinal.errors import UsageError
+from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.gateway.http.tokens import generate_token, hash_token
+from ordinal.gateway.sessions.credentials import hashed_password
+
+_CONFIG = """\
+# An Ordinal venue. The keys are described in docs/reference/config.md of the Ordinal repository.
+# To apply a change to the running venue: ordinal admin venue.toml reload
+
+[venue]
+name = "venue"
+comp_id = "ORDINAL"                     # clients send it as TargetCompID(56)
+port_base = 9000                        # order entry 9001, drop copy 9002, market data 9003, console 9080
+# day_end = "17:00"                     # when Day orders expire
+# time_zone = "America/New_York"
+
+[[instrument]]
+symbol = "BTC/USD"
+tick = "0.01"                           # the price step, in USD
+lot = "0.0001"                          # the quantity step, in BTC
+largest_order = "100"                   # in BTC
+
+[[participant]]
+name = "ACME"
+
+[[participant]]
+name = "BOLT"
+
+# Each session needs a password hash in venue.credentials.toml.
+
+[[session]]
+comp_id = "ACME-1"                      # the client's SenderCompID(49); an order-entry session by default
+participant = "ACME"
+
+[[session]]
+comp_id = "BOLT-1"
+participant = "BOLT"
+
+[[session]]
+comp_id = "ACME-DC"
+participant = "ACME"
+purpose = "drop_copy"
+
+[[session]]
+comp_id = "ACME-MD"
+participant = "ACME"
+purpose = "market_data"
+"""
+
+_CREDENTIALS = """\
+# Hashes of the venue's passwords and tokens. `ordinal hash-password` generates the hash of a new password.
+# Keep this file out of version control, with mode 0600.
+
+[passwords]
+{hashes}
+[tokens.console]
+sha256 = "{token_hash}"
+permission = "admin"
+"""
+
+_PASSWORDS = """\
+# The venue does not read this file. Give each member its passwords, store the token, and delete the file.
+
+[passwords]
+{passwords}
+[tokens]
+console = "{token}"  # opens the console's operator views from another machine
+"""
+
+_NEXT_STEPS = """\
+wrote {config}: BTC/USD, two participants and their FIX sessions
+wrote {credentials}: the password hashes
+wrote {passwords}: the passwords in plain text; hand them out, then delete the file
+
+Start the venue:
+  cd {directory}
+  export {variable}={name}
+  ordinal run
+
+Trade from another terminal:
+  ordinal client 127.0.0.1:9001 --session ACME-1"""
+
+
+def init(directory: Annotated[Path, typer.Argument(metavar="DIR", help="Created if it does not exist.")]) -> None:
+    """Write the config of a new venue, with generated passwords. No file is ever overwritten.
+
+    Example: ordinal init my-venue
+    """
+    config = directory / "venue.toml"
+    credentials, plain = default_credentials_file(config), directory / "passwords.toml"
+    # Hexadecimal text needs no quoting in a shell or in a FIX engine's settings.
+    passwords = {session["comp_id"]: secrets.token_hex(12) for session in tomllib.loads(_CONFIG)["session"]}
+    hashes, token = {name: hashed_password(password) for name, password in passwords.items()}, generate_token()
+    _create_files(
+        directory,
+        {
+            config: (_CONFIG, 0o666),
+            credentials: (_CREDENTIALS.format(hashes=_format_keys(hashes), token_hash=hash_token(token)), 0o600),
+            plain: (_PASSWORDS.format(passwords=_format_keys(passwords), token=token), 0o600),
+        },
+    )
+    names = {"directory": shlex.quote(str(directory)), "variable": CONFIG_VARIABLE, "name": config.name}
+    print(_NEXT_STEPS.format(config=config, credentials=credentials, passwords=plain, **names))
+
+
+def _format_keys(values: Mapping[str, str]) -> str:
+    return "".join(f'{key} = "{value}"\n' for key, value in values.items())
+
+
+def _create_files(directory: Path, files: Mapping[Path, tuple[str, int]]) -> None:
+    """Create all files, each with its text and mode, or none of them. Raise UsageError if one cannot be created."""
+    created: list[Path] = []
+    try:
+        directory.mkdir(parents=True, exist_ok=True)
+        for path, (text, mode) in files.items():
+            with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w") as file:
+                created.append(path)
+                file.write(text)
+    except OSError as error:
+        for path in created:
+            path.unlink()
+        problem = f"{error.filename or directory}: {system_reason_of(error).lower()}"
+        raise UsageError(f"{problem}; nothing was written, choose another directory") from error

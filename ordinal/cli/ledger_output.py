@@ -1,0 +1,99 @@
+"""Text output of the `ordinal ledger` commands. Names and references are escaped."""
+
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime
+
+import msgspec
+from msgspec.structs import asdict
+
+from ordinal.exchange.record_text import printable
+from ordinal.gateway.ledger_schemas.responses import Balances, Entry, Outcome, Page, Status, Transaction
+
+_NUMBERS = {"id", "amount", "total", "held", "available", "set_aside", "scale", "version", "key", "value", "code"}
+
+
+def print_json(result: object) -> None:
+    """Print a response as the API sends it."""
+    print(msgspec.json.format(msgspec.json.encode(result), indent=0).decode())
+
+
+def print_rows(items: Iterable[Mapping[str, object] | msgspec.Struct], empty: str = "none") -> None:
+    """Print a table whose columns are the fields of the items. Nothing is truncated to fit the terminal."""
+    rows = [asdict(item) if isinstance(item, msgspec.Struct) else item for item in items]
+    if not rows:
+        print(empty)
+        return
+    columns = []
+    for name in rows[0]:
+        cells = [name, *(_format_value(row[name]) for row in rows)]
+        width = max(map(len, cells))
+        columns.append([cell.rjust(width) if name in _NUMBERS else cell.ljust(width) for cell in cells])
+    for line in zip(*columns, strict=True):
+        print("  ".join(line).rstrip())
+
+
+def print_outcomes(outcomes: Sequence[Outcome]) -> None:
+    """Print one line per outcome. Rejects go to stderr."""
+    for index, outcome in enumerate(outcomes):
+        line = ": ".join(filter(None, (f"transaction {outcome.transaction}", outcome.status, outcome.explain())))
+        prefix = f"[{index}] " if len(outcomes) > 1 else ""
+        print(prefix + printable(line), file=sys.stdout if outcome.status == "ok" else sys.stderr)
+
+
+def print_balances(balances: Balances) -> None:
+    """Print one row per asset."""
+    rows = ({"asset": asset, **asdict(balance)} for asset, balance in balances.balances.items())
+    print_rows(rows, empty="all balances are zero")
+
+
+def print_transaction(transaction: Transaction) -> None:
+    """Print the fields of a transaction, and then its lists."""
+    fields = {name: value for name, value in asdict(transaction).items() if not isinstance(value, list | None)}
+    _print_fields([*fields.items(), *(("effect", effect) for effect in transaction.effects)])
+    entries = [_to_row(entry) | {"": "fee" if entry.fee else ""} for entry in transaction.entries]
+    for rows in (entries, transaction.functions, transaction.alerts):
+        if rows:
+            print()
+            print_rows(rows)
+
+
+def print_history(account: str, page: Page[Transaction]) -> None:
+    """Print one row per entry of the account, newest first."""
+    print_rows(
+        {"id": item.id, "time": item.time, "operation": "fee" if entry.fee else item.operation["type"]}
+        | {name: value for name, value in _to_row(entry).items() if name != "account"}
+        for item in page.items
+        for entry in reversed(item.entries)
+        if entry.account == account
+    )
+
+
+def print_alerts(page: Page[Transaction]) -> None:
+    """Print one row per alert."""
+    print_rows({"id": item.id, "time": item.time, **asdict(alert)} for item in page.items for alert in item.alerts)
+
+
+def print_status(status: Status) -> None:
+    """Print the indexes and the alert counts."""
+    _print_fields(list(asdict(status).items()))
+
+
+def _to_row(entry: Entry) -> dict[str, object]:
+    return {name: value for name, value in asdict(entry).items() if name != "fee"}
+
+
+def _print_fields(fields: Sequence[tuple[str, object]]) -> None:
+    width = max(len(name) for name, _ in fields)
+    for name, value in fields:
+        print(f"{name:{width}}  {_format_value(value)}")
+
+
+def _format_value(value: object) -> str:
+    if isinstance(value, dict):
+        return " ".join(item if key == "type" else f"{key}={_format_value(item)}" for key, item in value.items())
+    if isinstance(value, list):
+        return f"[{', '.join(map(_format_value, value))}]"
+    if isinstance(value, datetime):
+        return value.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    return "-" if value is None else printable(str(value))

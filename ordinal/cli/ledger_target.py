@@ -1,0 +1,131 @@
+"""Connects the `ordinal ledger` commands to a running venue's service or to a stopped venue's log."""
+
+import asyncio
+import sys
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from datetime import date
+from decimal import Decimal
+from pathlib import Path
+from typing import TypeVar
+
+import uvloop
+
+from ordinal.client.ledger import LedgerClient, Transport
+from ordinal.client.ledger_operator import call_ledger
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import OPERATOR, default_data_dir, peer_config, run_dir
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
+from ordinal.exchange.ledger.service.errors import LedgerError
+from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
+from ordinal.exchange.ledger.service.queries import open_stored_queries
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.reference.published_calendar import read_calendar
+from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
+from ordinal.gateway.http.tokens import OPERATOR_TOKEN
+from ordinal.gateway.ledger_api.dispatch import call_target
+from ordinal.gateway.ledger_api.routes import Context
+from ordinal.gateway.ledger_api.statements import write_statement
+from ordinal.gateway.ledger_schemas.operations import SetAside, Submission, Wait
+from ordinal.gateway.ledger_schemas.responses import Outcome
+from ordinal.history.venue_log import (
+    DATA_DIR_HINT,
+    fetch_partitions,
+    observer_config,
+    read_log,
+    read_settled_log,
+)
+
+_Result = TypeVar("_Result")
+_RECALL_TIMEOUT_S = 3
+_RECALL_POLL_S = 0.05
+
+
+class LedgerTarget:
+    """The ledger of one config and data directory. Its methods raise CommandError."""
+
+    def __init__(self, config: Path, data: Path | None, port_base: int | None) -> None:
+        self._venue = load_venue(config, port_base)
+        self._data_dir = data or default_data_dir(config)
+        self._observer = observer_config(self._venue, self._data_dir)
+        self._limits = self._venue.limits.select(LedgerServiceLimits)
+        if not self._venue.has_clearing:
+            raise UsageError(f"{config}: has no ledger; add [partition.clearing], as in config/ledger.toml")
+
+    def submit(self, batch: list[Submission], wait: Wait, reference: str) -> list[Outcome]:
+        """Submit a batch. If its outcome is unknown, tell the user to repeat the command with `--ref reference`."""
+        with _translate_errors():
+            try:
+                return uvloop.run(self._call_service(lambda ledger: ledger.submit_batch(batch, wait)))
+            except (ApiError, KeyboardInterrupt) as error:
+                if isinstance(error, ApiError) and error.code != "outcome_unknown":
+                    raise
+                raise UnreachableError(f"the outcome is unknown; repeat the command with --ref {reference}") from error
+
+    def query(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
+        """Run a query against the service or, if the venue is stopped, against its log."""
+
+        async def run() -> _Result:
+            if await fetch_partitions(self._venue, self._data_dir) is None:
+                return await request(LedgerClient(self._open_log()))
+            return await self._call_service(request)
+
+        with _translate_errors():
+            return uvloop.run(run())
+
+    def await_funds(self, request: SetAside) -> None:
+        """Wait briefly for funds that were set aside, and warn if they are not all available."""
+
+        async def poll(ledger: LedgerClient) -> None:
+            deadline = time.monotonic() + _RECALL_TIMEOUT_S
+            while True:
+                [funds] = (each for each in await ledger.list_budgets(request.account) if each.asset == request.asset)
+                if Decimal(funds.available) >= Decimal(funds.set_aside):
+                    return
+                if time.monotonic() >= deadline:
+                    remedy = "if open orders need the rest, cancel them and set it aside again"
+                    print(f"only {funds.available} {funds.asset} is available so far; {remedy}", file=sys.stderr)
+                    return
+                await asyncio.sleep(_RECALL_POLL_S)
+
+        self.query(poll)
+
+    def print_statement(self, day: date | None, account: str | None) -> None:
+        """Write the statement of `day`, or of the current trading day, to stdout. Warn if it is not final."""
+        log, settled = uvloop.run(read_settled_log(self._venue, self._data_dir))
+        with _translate_errors():
+            day = day or read_calendar(log).find_day(time.time_ns())
+            if not write_statement(log, day, sys.stdout, account, settled.get(CLEARING)):
+                print(f"not final: the ledger has not yet passed the end of {day}", file=sys.stderr)
+
+    async def _call_service(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
+        config = peer_config(self._venue, self._data_dir, OPERATOR)
+        services = [process.name for process in self._venue.processes_in_family("ledger")]
+        timeout_s = 1.5 * self._limits.ledger_timeout_ms / 1000  # the service's own error is more precise
+        try:
+            return await call_ledger(config, services, request, timeout_s)
+        except ApiError as error:
+            if error.code != "unreachable":
+                raise
+            where = f"in {run_dir(self._data_dir)}; start the venue, or {DATA_DIR_HINT}"
+            if config.jetstream is not None:
+                where = f"({error.message}); see ordinal status"
+            raise UnreachableError(f"no ledger service responds {where}") from error
+
+    def _open_log(self) -> Transport:
+        context = Context(OPERATOR_TOKEN, open_stored_queries(read_log(self._observer), self._limits))
+        return lambda target, _body: call_target(context, "GET", target, b"")
+
+
+@contextmanager
+def _translate_errors() -> Iterator[None]:
+    try:
+        yield
+    except UnicodeEncodeError as error:
+        raise UsageError(f"{error.object!a}: not valid UTF-8") from error
+    except (ApiError, LedgerError) as error:
+        failure = error if isinstance(error, ApiError) else ApiError(error.code, str(error))
+        if failure.code in TEMPORARY_CODES:
+            raise UnreachableError(str(failure)) from error
+        raise (UsageError if failure.http_status in (400, 413) else CheckFailedError)(str(failure)) from error

@@ -1,0 +1,85 @@
+"""Shared by the `ordinal` commands: common parameters, password input and console output."""
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from ordinal.errors import UsageError
+
+if TYPE_CHECKING:  # the functions import rich themselves, because the supervisor does not need it
+    from rich.console import Console
+
+Config = Annotated[
+    Path,
+    typer.Argument(metavar="CONFIG", help="The venue's config, such as venue.toml. Omit it if ORDINAL_CONFIG is set."),
+]
+"""`invoke` fills in a command's first argument from the environment if its parameter is named `config`."""
+DeferChanges = Annotated[
+    bool,
+    typer.Option("--defer-changes", help="Keep the published instruments and day end until `ordinal admin reload`."),
+]
+Data = Annotated[
+    Path | None,
+    typer.Option("--data", help="Data directory. Default: data/NAME next to NAME.toml, or next to config/."),
+]
+PortBase = Annotated[int | None, typer.Option("--port-base", help="Shift every port: with 9100, 9001 becomes 9101.")]
+Host = Annotated[str | None, typer.Option("--host", help="Listen address. Overrides the config.")]
+PlainTcp = Annotated[
+    bool, typer.Option("--plain-tcp", help="Allow ports without TLS to listen on a non-loopback address.")
+]
+Node = Annotated[str | None, typer.Option("--node", metavar="NAME", help="A node of a JetStream venue, such as n1.")]
+Bots = Annotated[bool, typer.Option("--bots", help="Also start the config's trading bots.")]
+Json = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
+
+
+def console() -> "Console":
+    """Return a console for tables. In a pipe it is wide enough that no column is truncated."""
+    from rich.console import Console
+
+    # Without emoji=False, rich would replace the ":X:" in a symbol such as "A:X:B".
+    return Console(width=None if sys.stdout.isatty() else 200, emoji=False)
+
+
+@contextmanager
+def progress_bars(follow_notice: str = "") -> Iterator[Callable[[str, int, int], None]]:
+    """Show a progress bar per name if stderr is a terminal.
+
+    `follow_notice` is printed once when the first bar is full, for commands that keep running.
+    """
+    from rich.console import Console
+    from rich.progress import Progress, TaskID
+
+    with Progress(console=Console(stderr=True), transient=True, disable=not sys.stderr.isatty()) as bars:
+        tasks: dict[str, TaskID] = {}
+
+        def progress(name: str, done: int, total: int) -> None:
+            nonlocal follow_notice
+            if name not in tasks:
+                tasks[name] = bars.add_task(name, total=total)
+            bars.update(tasks[name], completed=done, total=total)
+            if done == total and follow_notice and not bars.disable:
+                bars.print(follow_notice)
+                follow_notice = ""
+
+        yield progress
+
+
+def read_password(command: str, prompt: str) -> str:
+    """Read a new password: prompt twice on a terminal, or read one line from a pipe.
+
+    Raises UsageError, naming `command`, if the line is empty or not UTF-8.
+    """
+    if sys.stdin.isatty():
+        return str(typer.prompt(prompt, hide_input=True, confirmation_prompt="Repeat password", err=True))
+    try:
+        password = sys.stdin.readline().rstrip("\n")
+        password.encode()  # in the C locale, invalid bytes are read as surrogates
+    except UnicodeError:
+        password = ""
+    if not password:
+        raise UsageError(f"{command}: no password; allowed: one line of at least one character, in UTF-8")
+    return password

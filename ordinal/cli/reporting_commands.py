@@ -1,0 +1,123 @@
+"""The `export` and `surveillance` commands."""
+
+import json
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from datetime import datetime
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import typer
+import uvloop
+
+from ordinal.cli.parameters import Config, Data, Json, PortBase, console, progress_bars
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import default_data_dir, run_dir
+from ordinal.errors import CheckFailedError, UnreachableError
+from ordinal.exchange.hosting.status_client import NODE
+from ordinal.exchange.records.positions import End
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError
+from ordinal.history.reporting.export import FileFormat, check_format, export_events
+from ordinal.history.reporting.merged_tape import Coverage, MergedTape, parse_cut
+from ordinal.history.reporting.surveillance import analyze_events, print_findings
+from ordinal.history.venue_log import fetch_partitions, observer_config, read_log_with_ends
+from ordinal.supervisor.supervision import pid_of
+
+Day = Annotated[
+    datetime | None,
+    typer.Option(formats=["%Y-%m-%d"], metavar="YYYY-MM-DD", help="A trading day. Default: the latest in the log."),
+]
+After = Annotated[
+    str | None,
+    typer.Option(metavar="CUT", help="Start at the end cut of an earlier run. Without --day, read to the end."),
+]
+
+
+def export(
+    config: Config,
+    day: Day = None,
+    after: After = None,
+    out: Annotated[Path, typer.Option(metavar="DIR", help="The directory for the files.")] = Path(),
+    file_format: Annotated[FileFormat, typer.Option("--format", help="The format of the files.")] = FileFormat.CSV,
+    as_json: Json = False,
+    data: Data = None,
+    port_base: PortBase = None,
+) -> None:
+    """Write a trading day's order events and trades to two files, in the same order on every run.
+
+    Works on a running venue and on a stopped one.
+
+    Example: ordinal export config/demo.toml --day 2026-06-30 --format parquet --out reports
+    """
+    check_format(file_format)
+    cut = None if after is None else parse_cut(after)
+    with _open_tape(config, data, port_base, day, cut) as tape, progress_bars() as progress:
+        label = [] if tape.day is None else [str(tape.day)]
+        if cut is not None:
+            label += ["after", *(str(cut[partition]) for partition in sorted(cut))]
+        orders, trades = export_events(tape.read(progress), out, "-".join(label), file_format)
+    coverage = tape.describe()
+    if as_json:
+        print(json.dumps(msgspec.to_builtins(coverage) | msgspec.to_builtins({"orders": orders, "trades": trades})))
+    else:
+        print(f"{orders.path}: {orders.rows} rows\n{trades.path}: {trades.rows} rows")
+        _print_coverage(coverage)
+
+
+def surveillance(
+    config: Config,
+    day: Day = None,
+    after: After = None,
+    as_json: Json = False,
+    data: Data = None,
+    port_base: PortBase = None,
+) -> None:
+    """Report a trading day's self-trades, and the order-to-trade ratios of each participant and instrument.
+
+    Works on a running venue and on a stopped one.
+
+    Example: ordinal surveillance config/demo.toml --day 2026-06-30
+    """
+    cut = None if after is None else parse_cut(after)
+    with _open_tape(config, data, port_base, day, cut) as tape, progress_bars() as progress:
+        findings = analyze_events(tape.read(progress))
+    coverage = tape.describe()
+    if as_json:
+        print(json.dumps(msgspec.to_builtins(coverage) | msgspec.to_builtins(findings)))
+    else:
+        print_findings(findings, console())
+        print()
+        _print_coverage(coverage)
+
+
+@contextmanager
+def _open_tape(
+    config: Path, data: Path | None, port_base: int | None, day: datetime | None, cut: Mapping[str, End] | None
+) -> Iterator[MergedTape]:
+    """Open the merged tape. If it cannot be read, here or in the block, raise CheckFailedError with the remedy."""
+    venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
+    status = uvloop.run(fetch_partitions(venue, data_dir)) or ()
+    if not status and venue.jetstream is None and uvloop.run(pid_of(run_dir(data_dir) / f"{NODE}.sock")) is not None:
+        # Reading it as a stopped venue would include unsettled records.
+        raise UnreachableError(f"{data_dir}: the venue is running, but no sequencer responds; see ordinal status")
+    settled = {entry.name: End(entry.levels[f"committed:{venue.settle_level}"]) for entry in status}
+    try:
+        log, settled = read_log_with_ends(observer_config(venue, data_dir), settled)
+        yield MergedTape(log, settled, None if day is None else day.date(), cut)
+    except HistoryRemovedError as error:
+        remedy = "choose a later --day or --after, or pass a backup to --data"
+        raise CheckFailedError(f"part of this range is no longer in the log: {error}; {remedy}") from error
+    except LogError as error:
+        if error.retryable:
+            raise
+        raise CheckFailedError(f"the log is damaged: {error}; restore the file from a backup") from error
+
+
+def _print_coverage(coverage: Coverage) -> None:
+    if coverage.day is not None:
+        print(f"trading day: {coverage.day} ({'complete' if coverage.complete else 'incomplete'})")
+    print(f"end cut: {coverage.end_cut}", flush=True)
+    for note in coverage.notes:
+        print(note, file=sys.stderr)

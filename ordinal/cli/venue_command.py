@@ -1,0 +1,117 @@
+"""`ordinal run`. The console script loads it without the other commands, because the supervisor keeps running."""
+
+import errno
+import sys
+from pathlib import Path
+from typing import Annotated
+
+import typer
+import uvloop
+
+from ordinal.cli.invocation import discard_stdout, invoke
+from ordinal.cli.parameters import Bots, Config, Data, DeferChanges, Host, Node, PlainTcp, PortBase
+from ordinal.config.loader import load_venue
+from ordinal.config.ports import FIX_PORTS
+from ordinal.config.venue import Venue
+from ordinal.errors import CommandError, UsageError
+from ordinal.exchange.hosting.status_client import NODE
+from ordinal.exchange.record_text import printable
+from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
+from ordinal.fix_tools.bots import launch
+from ordinal.supervisor.data_directory import check_node, prepare_data_dir
+from ordinal.supervisor.node import run_venue
+
+
+def run(
+    config: Config,
+    data: Data = None,
+    port_base: PortBase = None,
+    host: Host = None,
+    plain_tcp: PlainTcp = False,
+    echo: Annotated[
+        bool, typer.Option("--echo", help="Echo orders back instead of trading. No passwords are checked.")
+    ] = False,
+    bots: Bots = False,
+    node: Node = None,
+    defer_changes: DeferChanges = False,
+) -> None:
+    """Start every process of the venue on this node, and stop them in order on SIGTERM, SIGHUP or Ctrl-C.
+
+    A restart recovers all state, including the order books, from the data directory. A JetStream venue needs --node,
+    and recovers from its NATS servers.
+
+    Example: ordinal run config/demo.toml --data /tmp/demo --port-base 9100
+    """
+    try:
+        venue = load_venue(config, port_base, host, plain_tcp)
+        _check_echo(venue, echo)
+        check_node(venue, node)
+        data_dir = prepare_data_dir(venue, data, node)
+        bot_plan = launch.plan_bots(venue, data_dir, node) if bots else None
+        name = venue.name if node is None else f"node {node} of {venue.name}"
+
+        def announce(is_new: bool) -> None:
+            print_banner(name, [*list_endpoints(venue, node, bots), *describe_data(venue, data_dir, is_new)])
+
+        hide_routine_events(True)
+        set_up_logging(NODE if node is None else f"{NODE}-{node}")
+        uvloop.run(run_venue(venue, data_dir, announce, bot_plan, node, defer_changes))
+    except CommandError as error:
+        if sys.stdout.isatty() and not sys.stderr.isatty():  # stderr is redirected, so also show the error here
+            print("\n".join(map(printable, error.lines)))
+        raise
+
+
+def _check_echo(venue: Venue, echo: bool) -> None:
+    """Require --echo for a venue without passwords, and reject it for a venue that trades."""
+    if echo and not venue.echoes:
+        what = "disables passwords, but this venue trades; use a config without instruments and decoders"
+        raise UsageError(f"--echo: {venue.file}: {what}, as in config/certification.toml")
+    if venue.echoes and not echo:
+        raise UsageError(f"{venue.file}: has no instruments and no decoders; add them, or pass --echo")
+
+
+def list_endpoints(venue: Venue, node: str | None, bots: bool) -> list[str]:
+    """Return the banner's lines for the ports of the venue, or of one node."""
+
+    def list_addresses(port: str) -> list[str]:
+        processes = (it for it in venue.processes.values() if port in it.ports and node in (None, it.node))
+        return list(dict.fromkeys(f"{venue.listen_host(it)}:{it.ports[port]}" for it in processes))  # may be shared
+
+    lines = [f"  FIX {port.name.replace('_', ' '):<12} {at}" for port in FIX_PORTS for at in list_addresses(port.name)]
+    if lines:
+        lines[0] += f"  (TargetCompID {venue.comp_id})"
+    scheme = "http" if venue.tls is None else "https"
+    lines += [f"  ledger           {scheme}://{address}" for address in list_addresses("ledger")]
+    for address in list_addresses("http"):
+        origin = f"{scheme}://{address}"
+        if venue.jetstream is None or node is not None:  # keeps the banner of a whole cluster short
+            lines += [f"  metrics          {origin}/metrics", f"  health           {origin}/health/ready"]
+        lines += [f"  console          {origin}/"]
+    if bots:
+        lines += [f"  bots             trading {', '.join(table.symbol for table in venue.bot_instruments)}"]
+    return lines
+
+
+def describe_data(venue: Venue, data_dir: Path, is_new: bool) -> list[str]:
+    """Return the banner's lines that name the data directory, and say whether the venue is new or continues."""
+    source = "the log in this directory" if venue.jetstream is None else "the cluster's log"
+    history = "NEW VENUE: no earlier log was found, so IDs start again" if is_new else f"continued from {source}"
+    return [f"  data             {data_dir.resolve()}", f"  history          {history}"]
+
+
+def print_banner(name: str, lines: list[str]) -> None:
+    """Announce that a venue or node is open."""
+    try:
+        print("\n".join([f"{name} is open", *lines, "Ctrl-C stops it"]), flush=True)
+    except OSError as error:
+        if error.errno != errno.EIO:  # EIO: the terminal was closed during the start
+            raise
+        discard_stdout()
+
+
+def run_command(arguments: list[str]) -> int:
+    """Run `ordinal`, whose first argument must be `run`, and return the exit code."""
+    app = typer.Typer(pretty_exceptions_enable=False, callback=lambda: None)  # a callback keeps `run` a subcommand
+    app.command()(run)
+    return invoke(app, arguments)

@@ -1,0 +1,201 @@
+"""An asynchronous client for the ledger API.
+
+    async with connect("http://127.0.0.1:9070", "demo") as ledger:
+        await ledger.submit(Transfer("ACME", "BOLT", "10.50", "USD"), reference="invoice-17")
+
+The operations are in `ordinal.gateway.ledger_schemas.operations`. Every method raises ApiError if its request fails.
+"""
+
+import asyncio
+import io
+import ssl
+import time
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import ExitStack, asynccontextmanager
+from datetime import date
+from pathlib import Path
+from typing import TypeVar
+from urllib.parse import quote, urlencode
+
+import aiohttp
+import msgspec
+
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.unix_sockets import unix_address
+from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
+from ordinal.gateway.ledger_schemas.operations import Operation, Submission, Wait, add_references, generate_reference
+from ordinal.gateway.ledger_schemas.responses import (
+    Asset,
+    Balances,
+    Budgets,
+    Error,
+    Function,
+    FunctionValue,
+    Hold,
+    Outcome,
+    Page,
+    Status,
+    Transaction,
+)
+
+Transport = Callable[[str, bytes | None], Awaitable[bytes]]
+"""Takes a path with its query, and the body of a POST or None for a GET. Returns the response, or raises ApiError."""
+
+_Response = TypeVar("_Response")
+_FIRST_DELAY_S = 0.05
+_MAX_DELAY_S = 1.0
+_KEEPALIVE_S = 5
+"""Below the server's default `ledger_client_timeout_ms`, so that the client closes an idle connection first."""
+
+
+class LedgerClient:
+    """Submits operations and queries. Create it with `connect`. Tasks may share one client."""
+
+    def __init__(self, transport: Transport) -> None:
+        self._send = transport
+
+    async def submit(self, operation: Operation, reference: str | None = None, wait: Wait = "readable") -> Outcome:
+        """Execute one operation. A reject raises ApiError with the status as its code.
+
+        Without a `reference`, the client generates one for its own retries. Pass one to be able to repeat the call
+        after `outcome_unknown` or a crash.
+        """
+        body = msgspec.json.encode(Submission(operation, generate_reference() if reference is None else reference))
+        return msgspec.json.decode(await self._send(f"/v1/operations?wait={wait}", body), type=Outcome)
+
+    async def submit_batch(self, batch: Iterable[Submission | Operation], wait: Wait = "readable") -> list[Outcome]:
+        """Execute independent operations in order. Rejects do not raise: check the `status` of each outcome."""
+        body = msgspec.json.encode(add_references(batch, generate_reference()))
+        return msgspec.json.decode(await self._send(f"/v1/batches?wait={wait}", body), type=list[Outcome])
+
+    async def get_balances(self, account: str) -> Balances:
+        """Return an account's balances."""
+        return await self._get(Balances, "accounts", account, "balances")
+
+    async def get_transaction(self, transaction: int) -> Transaction:
+        """Return a committed transaction."""
+        return await self._get(Transaction, "transactions", str(transaction))
+
+    async def get_status(self) -> Status:
+        """Return the pipeline's indexes and the alert counts."""
+        return await self._get(Status, "status")
+
+    async def get_statement(self, day: date, account: str = "", final: bool = False) -> str:
+        """Return the CSV statement of a trading day for one account or all. With `final`, fail if it may change."""
+        query = urlencode({"account": account, "final": str(final).lower()})
+        return (await self._send(f"/v1/statements/{day}?{query}", None)).decode()
+
+    async def list_history(self, account: str, cursor: str = "", limit: int = 100) -> Page[Transaction]:
+        """Return a page of an account's transactions, newest first. `cursor` is the previous page's `next`."""
+        return await self._get(Page[Transaction], "accounts", account, "history", cursor=cursor, limit=limit)
+
+    async def list_alerts(self, cursor: str = "", limit: int = 100) -> Page[Transaction]:
+        """Return a page of the transactions that have alerts, newest first."""
+        return await self._get(Page[Transaction], "alerts", cursor=cursor, limit=limit)
+
+    async def list_accounts(self, cursor: str = "", limit: int = 100) -> Page[str]:
+        """Return a page of account names."""
+        return await self._get(Page[str], "accounts", cursor=cursor, limit=limit)
+
+    async def list_holds(self, account: str = "", cursor: str = "", limit: int = 100) -> Page[Hold]:
+        """Return a page of the open holds of one account or of all."""
+        return await self._get(Page[Hold], "holds", account=account, cursor=cursor, limit=limit)
+
+    async def list_budgets(self, account: str) -> list[Budgets]:
+        """Return an account's credit budgets in each asset."""
+        return await self._get(list[Budgets], "accounts", account, "budgets")
+
+    async def list_assets(self) -> list[Asset]:
+        """Return the assets and their scales."""
+        return await self._get(list[Asset], "assets")
+
+    async def list_functions(self) -> list[Function]:
+        """Return the latest version of each function."""
+        return await self._get(list[Function], "functions")
+
+    async def list_function_state(self, name: str, cursor: str = "", limit: int = 100) -> Page[FunctionValue]:
+        """Return a page of a function's key-value state."""
+        return await self._get(Page[FunctionValue], "functions", name, "state", cursor=cursor, limit=limit)
+
+    async def _get(self, schema: type[_Response], *segments: str, **query: str | int) -> _Response:
+        path = "/".join(quote(segment, safe="") for segment in segments)
+        return msgspec.json.decode(await self._send(f"/v1/{path}?{urlencode(query)}", None), type=schema)
+
+
+@asynccontextmanager
+async def connect(
+    address: str | Path, token: str = "", tls: ssl.SSLContext | None = None, timeout_s: float = 30
+) -> AsyncIterator[LedgerClient]:
+    """Yield a client for a URL such as `https://host:9070`, or for the path of the operator's Unix socket.
+
+    `tls` replaces the system's certificate authorities. A request is retried for up to `timeout_s` seconds while the
+    service is restarting or overloaded. If the very first connection fails, the request fails at once.
+    """
+    with ExitStack() as stack:
+        connector: aiohttp.BaseConnector
+        if isinstance(address, Path):
+            try:
+                path = stack.enter_context(unix_address(address))
+            except OSError as error:
+                raise ApiError("unreachable", reason_of(error)) from error
+            url, connector = "http://localhost", aiohttp.UnixConnector(path, keepalive_timeout=_KEEPALIVE_S)
+        else:
+            url, connector = address.rstrip("/"), aiohttp.TCPConnector(ssl=tls or True, keepalive_timeout=_KEEPALIVE_S)
+        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+        async with aiohttp.ClientSession(connector=connector, headers=headers, timeout=aiohttp.ClientTimeout()) as http:
+            yield LedgerClient(_HttpTransport(http, url, timeout_s).send)
+
+
+class RetryingTransport(ABC):
+    """Retries requests. That is safe because every submission has a reference."""
+
+    def __init__(self, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
+        self._has_connected = False
+
+    async def send(self, path: str, body: bytes | None) -> bytes:
+        """Send a request, as a Transport."""
+        deadline, delay_s = time.monotonic() + self._timeout_s, _FIRST_DELAY_S
+        unknown: ApiError | None = None
+        while True:
+            try:
+                return await self._send_once(path, body, deadline - time.monotonic())
+            except ApiError as error:
+                is_temporary = error.code in TEMPORARY_CODES and self._has_connected
+                if not is_temporary or time.monotonic() + delay_s >= deadline:
+                    if unknown is not None and error.outcome is None:
+                        raise unknown from error  # this error would suggest that nothing was executed
+                    raise
+                if error.code == "outcome_unknown":
+                    unknown = error
+            await asyncio.sleep(delay_s)
+            delay_s = min(2 * delay_s, _MAX_DELAY_S)
+
+    @abstractmethod
+    async def _send_once(self, path: str, body: bytes | None, timeout_s: float) -> bytes:
+        """Make one attempt, and set `_has_connected` if it reaches the service."""
+
+
+class _HttpTransport(RetryingTransport):
+    def __init__(self, http: aiohttp.ClientSession, url: str, timeout_s: float) -> None:
+        super().__init__(timeout_s)
+        self._http = http
+        self._url = url
+
+    async def _send_once(self, path: str, body: bytes | None, timeout_s: float) -> bytes:
+        method, data = ("GET", None) if body is None else ("POST", io.BytesIO(body))
+        try:
+            async with asyncio.timeout(timeout_s), self._http.request(method, self._url + path, data=data) as response:
+                self._has_connected = True
+                content = await response.read()
+            if response.status == 200:
+                return content
+            failure = msgspec.json.decode(content, type=Error)
+        except (aiohttp.ClientConnectorError, aiohttp.InvalidURL, aiohttp.NonHttpUrlClientError) as error:
+            raise ApiError("unreachable", reason_of(error)) from error
+        except (aiohttp.ClientError, OSError, msgspec.DecodeError) as error:  # a proxy's error page is not JSON
+            self._has_connected = True
+            code = "unreachable" if body is None else "outcome_unknown"
+            raise ApiError(code, f"no valid response: {reason_of(error)}") from error
+        raise ApiError(failure.code, failure.message, failure.outcome)

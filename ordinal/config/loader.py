@@ -1,0 +1,465 @@
+"""Loads the venue and credentials TOML files, and validates them completely before anything starts.
+
+`load_venue` returns a Venue or raises ConfigError, in which each line names the file, the key and the allowed values.
+Unused keys are rejected, because a misspelled key would otherwise silently leave the default in force.
+"""
+
+import os
+import re
+import ssl
+import tomllib
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from itertools import pairwise
+from pathlib import Path
+from typing import Any, TypeVar
+
+import argon2
+from pydantic import ValidationError
+
+from ordinal.config.assets import check_assets
+from ordinal.config.bots import check_bots
+from ordinal.config.checks import (
+    check_durability,
+    check_echo_options,
+    check_names,
+    check_plain_tcp,
+    check_projected_scopes,
+    check_projections,
+    check_roles,
+    check_session_reset,
+    check_streams_tls,
+    check_time_zone,
+)
+from ordinal.config.cluster import check_cluster, check_cluster_tls, check_engine_keys
+from ordinal.config.limits import check_limits, read_limits
+from ordinal.config.ports import PORTS
+from ordinal.config.standard_layout import add_standard_layout
+from ordinal.config.tables import (
+    AccountTable,
+    AssetTable,
+    BotInstrumentTable,
+    BotsTable,
+    CredentialsTables,
+    DurabilityTable,
+    InstrumentTable,
+    JetStreamTable,
+    NodeTable,
+    ParticipantTable,
+    PartitionTable,
+    ProcessSettings,
+    ProcessTable,
+    ProjectionTable,
+    ScheduleTable,
+    SessionTable,
+    Table,
+    TlsTable,
+    TokenTable,
+    VenueTable,
+    format_value,
+)
+from ordinal.config.venue import AUDITOR, BOTS, INDEXER, PROJECTION, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
+from ordinal.errors import ConfigError, ConfigErrors
+from ordinal.exchange.hosting.decoders import DECODERS
+from ordinal.exchange.hosting.process_config import CLOCK, Role, TokenEntry
+from ordinal.exchange.partitioners.projection_entry import kind_of_projection
+from ordinal.exchange.records.partitions import VENUE_PARTITIONS
+from ordinal.exchange.streams.address import JETSTREAM
+from ordinal.exchange.streams.tls import TlsEntry, server_context
+from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
+
+RESERVED_PROCESS_NAMES = ("node", "observer", "operator", BOTS)
+_PAIR_KINDS = (*(spec.kind for spec in DECODERS), CLOCK)
+_TOKEN_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,31}")
+_SHA256 = re.compile(r"[0-9a-f]{64}")
+_PROCESS_NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
+
+
+def load_venue(
+    file: Path, port_base: int | None = None, host: str | None = None, plain_tcp: bool = True, is_backup: bool = False
+) -> Venue:
+    """Load a config and its credentials file. Raise ConfigError if either is invalid.
+
+    `port_base` shifts every port, and `host` overrides the listen address. `plain_tcp` allows a non-loopback address
+    without TLS; callers that open ports must pass it explicitly. With `is_backup`, the credentials file is next to the
+    config, and the TLS files need not exist.
+    """
+    text = add_standard_layout(_parse(file))
+    if file.is_symlink():  # a config must mean the same under every name, so its paths are relative to the target
+        file = file.resolve()
+    errors = ConfigErrors(file)
+    venue = _read_tables(text, errors)
+    if venue is not None and venue.tls is not None and not is_backup:
+        _check_tls_files(venue.tls, errors)
+    errors.raise_if_any()
+    assert venue is not None  # an invalid table would have raised above
+    check_engine_keys(text, errors)
+    errors.raise_if_any()
+    venue = replace(venue, host=host or venue.host)
+    settings = text.get("venue", {})
+    plain_tcp = plain_tcp or settings.get("plain_tcp", False)
+    check_plain_tcp(venue, plain_tcp, errors)
+    check_cluster_tls(venue, plain_tcp, errors)
+    check_cluster(venue, errors)
+    check_names(venue, errors)
+    check_assets(venue, errors)
+    check_bots(venue, errors)
+    check_projected_scopes(venue, errors)
+    check_roles(venue, errors)
+    check_durability(venue, errors)
+    check_limits(venue.limits, venue.has_clearing, errors)
+    check_time_zone(venue, errors)
+    check_session_reset(venue, errors)
+    check_streams_tls(venue, errors)
+    check_echo_options(venue, errors)
+    credentials = _find_credentials(venue, settings.get("credentials"), errors)
+    if credentials is not None and is_backup:
+        credentials = file.with_name(credentials.name)
+    errors.raise_if_any()
+    return _shift_ports(_with_system_partitions(_with_credentials(venue, credentials)), port_base)
+
+
+def default_credentials_file(config: Path) -> Path:
+    """Return the credentials file of a config that names none: `venue.credentials.toml` for `venue.toml`."""
+    return config.with_name(f"{config.stem}.credentials.toml")
+
+
+def _find_credentials(venue: Venue, configured: str | None, errors: ConfigErrors) -> Path | None:
+    """Return the path of the credentials file, or None if there is none. Record an error if the venue needs one."""
+    if configured:
+        return venue.file.parent / configured
+    default = default_credentials_file(venue.file)
+    if os.path.lexists(default):
+        return default
+    if venue.jetstream or not (venue.echoes or venue.is_ledger_only):
+        remedy = 'create it with a [passwords] table of SESSION = "HASH" lines (ordinal hash-password makes a hash)'
+        errors.add("venue.credentials", f"missing, and there is no {default.name}; {remedy}")
+    return None
+
+
+def _with_system_partitions(venue: Venue) -> Venue:
+    if venue.jetstream is not None:
+        names = (*venue.partitions, *VENUE_PARTITIONS)
+        return replace(venue, partitions=dict.fromkeys(names, PartitionTable(home=JETSTREAM)))
+    home = PartitionTable(home=venue.processes_in_family("sequencer")[0].name)
+    own = {name: home for name in VENUE_PARTITIONS if name not in venue.partitions}
+    return replace(venue, partitions={**venue.partitions, **own})
+
+
+def _parse(file: Path) -> dict[str, Any]:
+    try:
+        return tomllib.loads(file.read_text())
+    except OSError as error:
+        raise ConfigError([f"{file}: {system_reason_of(error).lower()}; allowed: a readable file"]) from error
+    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+        raise ConfigError([f"{file}: not TOML: {reason_of(error)}"]) from error
+
+
+_TABLES = (
+    "venue", "durability", "limits", "partition", "process", "instrument", "participant", "account", "session",
+    "projection", "tls", "asset", "bots", "jetstream", "node", "schedule",
+)  # fmt: skip
+_Model = TypeVar("_Model", bound=Table)
+
+
+def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
+    for key in text:
+        if key not in _TABLES:
+            errors.add(key, f"no such table; allowed: {', '.join(_TABLES)}")
+    venue = read_table(VenueTable, text.get("venue", {}), "venue", errors)
+    durability = read_table(DurabilityTable, text.get("durability", {}), "durability", errors)
+    tls = _read_tls(text["tls"], errors) if "tls" in text else None
+    schedule = _read_schedule(text["schedule"], errors) if "schedule" in text else None
+    partitions = _read_named(PartitionTable, text, "partition", errors)
+    processes = _read_named(ProcessTable, text, "process", errors)
+    instruments = _read_array(InstrumentTable, text, "instrument", "symbol", errors)
+    assets = _read_array(AssetTable, text, "asset", "name", errors)
+    participants = _read_array(ParticipantTable, text, "participant", "name", errors)
+    accounts = _read_array(AccountTable, text, "account", "name", errors)
+    sessions = _read_array(SessionTable, text, "session", "comp_id", errors)
+    bots, bot_instruments = _read_bots(text["bots"], errors) if "bots" in text else (None, ())
+    limits = read_limits(text.get("limits", {}), errors)
+    projections = _read_named(ProjectionTable, text, "projection", errors) if "projection" in text else {}
+    check_projections(projections, errors)
+    parsed = {name: _parse_process(name, table, projections, errors) for name, table in processes.items()}
+    clustered = venue is not None and venue.engine == JETSTREAM
+    jetstream = _read_jetstream(text.get(JETSTREAM, {}), errors) if clustered else None
+    nodes = _read_named(NodeTable, text, "node", errors) if clustered else {}
+    if venue is None or durability is None or errors.lines:
+        return None
+    indexers = [Process(f"{INDEXER}-{node}", INDEXER, (Role(INDEXER),), {}, "unix", node=node) for node in nodes]
+    owners = (
+        {account.name: account.participant for account in accounts},
+        {it.comp_id: it.participant for it in sessions},
+    )
+    return Venue(
+        file=Path(errors.file),
+        name=venue.name,
+        comp_id=venue.comp_id,
+        host="" if clustered else venue.host,
+        port_base=venue.port_base,
+        day_end=venue.day_end_s,
+        time_zone=venue.time_zone,
+        schedule=schedule,
+        partitions=partitions,
+        processes={process.name: process for process in (*indexers, *parsed.values()) if process is not None},
+        instruments=instruments,
+        participants=participants,
+        sessions=sessions,
+        settle_level=durability.settle_level,
+        history=durability.history,
+        limits=limits,
+        password_hashes={},
+        secrets={},
+        projections={name: table.entry(*owners) for name, table in projections.items()},
+        accounts=accounts,
+        session_reset=venue.session_reset,
+        message_log=venue.message_log,
+        tls=tls,
+        assets=assets,
+        http_hosts=tuple(venue.http_hosts),
+        bots=bots,
+        bot_instruments=bot_instruments,
+        jetstream=jetstream,
+        nodes=nodes,
+    )
+
+
+def _read_schedule(text: object, errors: ConfigErrors) -> ScheduleTable | None:
+    """Parse `[schedule]` and check that its times ascend."""
+    table = read_table(ScheduleTable, text, "schedule", errors)
+    for (earlier_key, earlier), (key, time) in pairwise(table.times.items()) if table else ():
+        if time <= earlier:
+            allowed = f'a time after {earlier_key} ("{getattr(table, earlier_key)}") on the same day'
+            errors.add(f"schedule.{key}", f'"{getattr(table, key)}" is not allowed; allowed: {allowed}')
+    return table
+
+
+def _read_jetstream(text: object, errors: ConfigErrors) -> JetStreamTable | None:
+    """Parse `[jetstream]` and make its paths absolute. Only the hosts of the servers need `certificate` and `key`."""
+    table = read_table(JetStreamTable, text, JETSTREAM, errors)
+    if table is None:
+        return None
+    directory = Path(errors.file).parent.resolve()
+    names = table.model_dump(include={"authorities", "certificate", "key"}, exclude_none=True)
+    table = table.model_copy(update={key: str(directory / name) for key, name in names.items()})
+    if table.authorities is not None:
+        try:
+            ssl.create_default_context(cafile=table.authorities)
+        except OSError as error:
+            errors.add("jetstream.authorities", f"{system_reason_of(error)}; allowed: a file of PEM certificates")
+    return table
+
+
+def _read_bots(text: object, errors: ConfigErrors) -> tuple[BotsTable | None, tuple[BotInstrumentTable, ...]]:
+    nested = {"bots.instrument": text.pop("instrument", [])} if isinstance(text, dict) else {}
+    instruments = _read_array(BotInstrumentTable, nested, "bots.instrument", "symbol", errors)
+    return read_table(BotsTable, text, "bots", errors), instruments
+
+
+def _read_tls(text: object, errors: ConfigErrors) -> TlsEntry | None:
+    table = read_table(TlsTable, text, "tls", errors)
+    if table is None:
+        return None
+    directory = Path(errors.file).parent.resolve()
+    files = {key: str(directory / name) for key, name in table.model_dump(exclude_none=True).items()}
+    return TlsEntry(**files)
+
+
+def _check_tls_files(entry: TlsEntry, errors: ConfigErrors) -> None:
+    """Test-load the files of `[tls]`, because a gateway that cannot read them would crash repeatedly."""
+    try:
+        server_context(entry)
+        server_context(replace(entry, client_authorities=entry.operator_authorities))
+    except OSError as error:
+        errors.add("tls", f"{system_reason_of(error)}; allowed: PEM files, and the key of the certificate")
+
+
+def read_table(model: type[_Model], table: object, key: str, errors: ConfigErrors) -> _Model | None:
+    """Parse a table. If it does not match `model`, record an error per invalid key and return None."""
+    if not isinstance(table, dict):
+        errors.add(key, f"not a table; allowed: [{key}]")
+        return None
+    try:
+        return model.model_validate(table)
+    except ValidationError as error:
+        for problem in error.errors():
+            field = str(problem["loc"][0])
+            errors.add(f"{key}.{field}", _describe(model, field, problem["type"], problem["input"]))
+        return None
+
+
+def _describe(model: type[Table], field: str, problem: str, value: object) -> str:
+    if problem == "extra_forbidden":
+        return f"no such key; allowed: {', '.join(model.model_fields)}"
+    allowed = model.model_fields[field].description
+    message = "missing" if problem == "missing" else f"{format_value(value)} is not allowed"
+    return f"{message}; allowed: {allowed}"
+
+
+def _read_named(model: type[_Model], text: Mapping[str, Any], key: str, errors: ConfigErrors) -> dict[str, _Model]:
+    tables = text.get(key)
+    if not isinstance(tables, dict) or not tables:
+        errors.add(key, f"missing; allowed: at least one [{key}.NAME]")
+        return {}
+    read = {name: read_table(model, table, f"{key}.{name}", errors) for name, table in tables.items()}
+    return {name: table for name, table in read.items() if table is not None}
+
+
+def _read_array(
+    model: type[_Model], text: Mapping[str, Any], key: str, name_key: str, errors: ConfigErrors
+) -> tuple[_Model, ...]:
+    tables = text.get(key, [])
+    if not isinstance(tables, list):
+        errors.add(key, f"not an array of tables; allowed: [[{key}]]")
+        return ()
+    read = []
+    for number, table in enumerate(tables, 1):
+        name = table.get(name_key, number) if isinstance(table, dict) else number
+        read.append(read_table(model, table, f"{key}[{name}]", errors))
+    return tuple(table for table in read if table is not None)
+
+
+def _parse_process(
+    name: str, table: ProcessSettings, projections: Mapping[str, ProjectionTable], errors: ConfigErrors
+) -> Process | None:
+    key = f"process.{name}"
+    if not _PROCESS_NAME.fullmatch(name) or name in RESERVED_PROCESS_NAMES:
+        errors.add(key, f"invalid name; allowed: 1 to 32 of a-z 0-9 -, none of {', '.join(RESERVED_PROCESS_NAMES)}")
+    roles = []
+    for text in table.runs:
+        role = _parse_role(text, projections)
+        if role is None:
+            pairs = ", ".join(f"{kind}:P:T" for kind in _PAIR_KINDS)
+            kinds = f"{', '.join(SERVICE_KINDS)}, {AUDITOR}:P, or {pairs}, {PROJECTION}:NAME:T"
+            errors.add(f"{key}.runs", f"{format_value(text)} is not a role; allowed: {kinds} with T = a or b")
+        else:
+            roles.append(role)
+    families = sorted({role.family for role in roles})
+    if len(families) > 1:
+        errors.add(f"{key}.runs", f"{' and '.join(families)} in one process; allowed: roles of one family")
+    if len(families) != 1:
+        return None
+    for port in PORTS:
+        if port.name in table.ports and families[0] != port.family:
+            errors.add(f"{key}.{port.key}", f"unused; applies only to a process that runs {port.family}")
+    if table.directory is None and families[0] == "committer":
+        errors.add(f"{key}.directory", f"missing; allowed: {ProcessTable.model_fields['directory'].description}")
+    for committer_key in ("directory", "replicates"):
+        if getattr(table, committer_key) is not None and families[0] != "committer":
+            errors.add(f"{key}.{committer_key}", "unused; applies only to a process that runs committer")
+    settings = (table.sequencer_transport, table.directory, table.replicates, table.node)
+    return Process(name, families[0], tuple(roles), table.ports, *settings)
+
+
+def _parse_role(text: str, projections: Mapping[str, ProjectionTable]) -> Role | None:
+    """Parse a role, or return None. A projection becomes a decoder role of its own kind on its input partition."""
+    try:
+        role = Role.parse(text)
+    except ValueError:
+        return None
+    if role.kind == PROJECTION:
+        table = projections.get(str(role.partition))
+        if table is None or role.tag not in REPLICA_TAGS:
+            return None
+        return Role(kind_of_projection(str(role.partition)), table.partition, role.tag)
+    if role.tag is not None:
+        return role if role.kind in _PAIR_KINDS and role.tag in REPLICA_TAGS else None
+    return role if role.kind in (SERVICE_KINDS if role.partition is None else (AUDITOR,)) else None
+
+
+def _with_credentials(venue: Venue, file: Path | None) -> Venue:
+    errors = ConfigErrors(file or venue.file)
+    text = {} if file is None else _parse(file)
+    credentials = CredentialsTables(passwords={})
+    tokens = read_tokens(text.pop("tokens", {}), errors)
+    if tokens and not (venue.processes_in_family("ledger") or venue.processes_in_family("monitor")):
+        errors.add("tokens", "unused; remove the tokens, or add a process that runs `ledger` or `monitor`")
+    for key, value in text.items():
+        if key not in CredentialsTables.model_fields:
+            errors.add(key, f"no such table; allowed: {', '.join(CredentialsTables.model_fields)}")
+        elif not isinstance(value, dict) or not all(isinstance(item, str) for item in value.values()):
+            errors.add(key, f"not allowed; allowed: {CredentialsTables.model_fields[key].description}")
+        else:
+            credentials = credentials.model_copy(update={key: value})
+    sessions = [] if venue.echoes else [session.comp_id for session in venue.sessions]
+    listeners = [process.name for process in venue.processes_in_family("sequencer") if "streams" in process.ports]
+    _check_owners("passwords", credentials.passwords, sessions, "a session", errors)
+    if venue.jetstream is not None and JETSTREAM not in credentials.secrets:
+        errors.add(f"secrets.{JETSTREAM}", "missing; allowed: 32 or more random characters (openssl rand -hex 32)")
+    else:
+        owners = [JETSTREAM] if venue.jetstream else listeners
+        _check_owners("secrets", credentials.secrets, owners, "a process with a streams_port", errors)
+    for name, text_hash in credentials.passwords.items():
+        if not _is_argon2(text_hash):
+            errors.add(f"passwords.{name}", "not an argon2 hash; create one with ordinal hash-password")
+    for name, secret in credentials.secrets.items():
+        if len(secret) < 32:
+            errors.add(f"secrets.{name}", f"{len(secret)} characters; allowed: 32 or more")
+    errors.raise_if_any()
+    # An empty hash matches no password.
+    hashes = {session.comp_id: "" for session in venue.sessions} | credentials.passwords
+    secrets = dict(credentials.secrets)
+    return replace(venue, password_hashes=hashes, secrets=secrets, tokens=tokens, credentials_file=file)
+
+
+def read_tokens(tables: object, errors: ConfigErrors) -> tuple[TokenEntry, ...]:
+    """Parse `[tokens]`, and add its problems to `errors`. An invalid hash is not quoted, since it may be the token."""
+    named = {} if tables == {} else _read_named(TokenTable, {"tokens": tables}, "tokens", errors)
+    tokens: dict[str, TokenEntry] = {}
+    for name, table in named.items():
+        key = f"tokens.{name}"
+        if name == "operator" or not _TOKEN_NAME.fullmatch(name):
+            errors.add(key, "invalid name; allowed: 1 to 32 of A-Z a-z 0-9 _ -, except `operator`")
+        if not _SHA256.fullmatch(table.sha256):
+            errors.add(f"{key}.sha256", f"not a hash; allowed: {TokenTable.model_fields['sha256'].description}")
+        elif table.sha256 in tokens:
+            errors.add(f"{key}.sha256", f"the same as that of {tokens[table.sha256].name}; generate another token")
+        if table.accounts and table.permission != "read":
+            errors.add(f"{key}.accounts", f'not allowed with permission "{table.permission}"; allowed: with "read"')
+        accounts = tuple(table.accounts) if table.accounts else None
+        tokens[table.sha256] = TokenEntry(name, table.sha256, table.permission, accounts)
+    return tuple(tokens.values())
+
+
+def _check_owners(
+    table: str, entries: Mapping[str, str], owners: Iterable[str], message: str, errors: ConfigErrors
+) -> None:
+    expected = list(owners)
+    for name in entries:
+        if name not in expected:
+            errors.add(f"{table}.{name}", f"unused; not the name of {message}, so remove or correct it")
+    for name in expected:
+        if name not in entries:
+            errors.add(f"{table}.{name}", f"missing; allowed: {CredentialsTables.model_fields[table].description}")
+
+
+def _is_argon2(text: str) -> bool:
+    try:
+        argon2.extract_parameters(text)
+    except argon2.exceptions.InvalidHashError:
+        return False
+    return True
+
+
+def _shift_ports(venue: Venue, port_base: int | None) -> Venue:
+    base = venue.port_base if port_base is None else port_base
+    errors = ConfigErrors(venue.file)
+    processes = {}
+    for name, process in venue.processes.items():
+        ports = {port: number - venue.port_base + base for port, number in process.ports.items()}
+        for port in PORTS:
+            if port.name in ports and not 1 <= ports[port.name] <= 65535:
+                errors.add(
+                    f"process.{name}.{port.key}", f"{ports[port.name]} with --port-base {base}; allowed: 1 to 65535"
+                )
+        processes[name] = replace(process, ports=ports)
+    nodes = {}
+    for name, node in venue.nodes.items():
+        ports = {key: number - venue.port_base + base for key, number in node.ports.items()}
+        for key, number in ports.items():
+            if not 1 <= number <= 65535:
+                errors.add(f"node.{name}.{key}", f"{number} with --port-base {base}; allowed: 1 to 65535")
+        nodes[name] = node.model_copy(update=ports)
+    errors.raise_if_any()
+    return replace(venue, processes=processes, nodes=nodes, port_base=base)

@@ -1,0 +1,99 @@
+"""Derives the config of a NATS server from a JetStream venue's config (docs/operators/cluster.md)."""
+
+import json
+from collections.abc import Mapping
+from pathlib import Path
+
+from ordinal.config.process_plan import OBSERVER, OPERATOR, access_table, join_address, nats_password
+from ordinal.config.venue import AUDITOR, INDEXER, Venue
+from ordinal.exchange.hosting.nats_users import SubjectPermissions, Subjects, subject_permissions
+
+_ROUTE_USER = "ROUTE"
+"""The user as which servers connect to each other. No process can have this name, or derive its password."""
+_SYSTEM_ACCOUNT = "$SYS"
+_MAX_FILE_STORE = 2**60
+"""No limit. The default is three quarters of the space that is free at start-up, and freeing more does not raise it."""
+_STATUS_READERS = ("monitor", AUDITOR, OPERATOR, OBSERVER)
+_LEDGER_METHODS = {"monitor": ("GET",), OPERATOR: ("GET", "POST")}
+
+
+def user_permissions(venue: Venue) -> dict[str, SubjectPermissions]:
+    """Return the permissions of every NATS user, by name: one user per process, OPERATOR and OBSERVER."""
+    access = access_table(venue)
+    families = {name: process.family for name, process in venue.processes.items()}
+    return {
+        name: subject_permissions(
+            venue.name,
+            name,
+            access,
+            indexes=family == INDEXER,
+            reads_status=family in _STATUS_READERS,
+            serves_status=family == OPERATOR,
+            ledger_methods=_LEDGER_METHODS.get(family, ()),
+            serves_ledger=family == "ledger",
+        )
+        for name, family in (families | {OPERATOR: OPERATOR, OBSERVER: OBSERVER}).items()
+    }
+
+
+def format_account(venue: Venue) -> str:
+    """Return the venue's account, as an entry for the `accounts` block of an external cluster."""
+    return _format_entries(_build_account(venue))
+
+
+def format_server_config(venue: Venue, node: str, store_dir: Path) -> str:
+    """Return the complete config of a node's server, which stores its streams under `store_dir`."""
+    assert venue.jetstream is not None
+    own, settings = venue.nodes[node], venue.jetstream
+    host = venue.host or own.host
+    config: dict[str, object] = {
+        "server_name": node,
+        "listen": join_address(host, own.nats_port),
+        # Without this sync setting, a server acknowledges records that a power failure can still destroy.
+        "jetstream": {"store_dir": str(store_dir), "sync_interval": "always", "max_file_store": _MAX_FILE_STORE},
+    }
+    password = nats_password(venue, _ROUTE_USER)
+    others = [join_address(it.host, it.route_port) for name, it in venue.server_nodes.items() if name != node]
+    cluster: dict[str, object] = {
+        "name": f"ordinal-{venue.name}",
+        "listen": join_address(host, own.route_port),
+        "no_advertise": True,
+        # By default, a server keeps routing reads to a host that has failed silently for over a minute.
+        "ping_interval": "1s",
+        "ping_max": 3,
+        "authorization": {"user": _ROUTE_USER, "password": password},
+        "routes": [f"nats-route://{_ROUTE_USER}:{password}@{address}" for address in others],
+    }
+    if settings.authorities is not None:
+        tls = config["tls"] = {"cert_file": settings.certificate, "key_file": settings.key}
+        cluster["tls"] = tls | {"ca_file": settings.authorities}
+    if others:
+        config["cluster"] = cluster
+    subjects = Subjects(venue.name)
+    services = {"$SYS.REQ.SERVER.PING.JSZ": subjects.stores, "$SYS.REQ.SERVER.*.RELOAD": subjects.reload("*")}
+    imports = [{"service": {"account": _SYSTEM_ACCOUNT, "subject": name}, "to": to} for name, to in services.items()]
+    system = {"exports": [{"service": name} for name in services]}
+    config["accounts"] = {_SYSTEM_ACCOUNT: system} | _build_account(venue, imports=imports)
+    config["system_account"] = _SYSTEM_ACCOUNT
+    return _format_entries(config)
+
+
+def _build_account(venue: Venue, **settings: object) -> dict[str, object]:
+    users = [
+        {
+            "user": name,
+            "password": nats_password(venue, name),
+            "permissions": {
+                "publish": list(allowed.publish),
+                "subscribe": list(allowed.subscribe),
+                "allow_responses": True,
+            },
+        }
+        for name, allowed in user_permissions(venue).items()
+    ]
+    return {f"ordinal-{venue.name}": {"jetstream": "enabled", "users": users, **settings}}
+
+
+def _format_entries(entries: Mapping[str, object]) -> str:
+    """Format each entry as `"key": JSON`, which the server's config syntax accepts."""
+    return "".join(f'"{key}": {json.dumps(value, indent=2, ensure_ascii=False)}\n' for key, value in entries.items())

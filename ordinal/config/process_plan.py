@@ -1,0 +1,350 @@
+"""Derives one ProcessConfig per process from a Venue, in start order."""
+
+import hmac
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+from ordinal.config.venue import AUDITOR, INDEXER, Process, Venue
+from ordinal.errors import UsageError
+from ordinal.exchange.hosting.decoders import decoder_specs
+from ordinal.exchange.hosting.local_storage import SEQUENCERS
+from ordinal.exchange.hosting.process_config import (
+    CLOCK,
+    CommitterEntry,
+    GatewayEntry,
+    LedgerServiceEntry,
+    MonitorEntry,
+    NodeEntry,
+    PartitionHome,
+    ProcessConfig,
+    Role,
+    SessionEntry,
+)
+from ordinal.exchange.records.ledger.streams import TRANSACTIONS, TRANSACTOR, operations_stream
+from ordinal.exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE
+from ordinal.exchange.records.platform import damage, decoder_commands, passwords, venue_time
+from ordinal.exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
+from ordinal.exchange.records.trading import clock, market_data, moved_orders, operator_commands, reference_data
+from ordinal.exchange.streams.access import Access
+from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress, SequencerAddress
+
+OPERATOR = "operator"
+"""The peer name under which `run`, `admin` and `process CONFIG operator` write reference data and commands."""
+OBSERVER = "observer"
+"""The peer name of read-only tools such as `tail`."""
+
+_START_ORDER = ("committer", "sequencer", INDEXER, "decoders", "gateway", "ledger", "monitor", "auditor")
+_STOP_ORDER = ("auditor", "gateway", "ledger", "decoders", "monitor", INDEXER, "sequencer", "committer")
+"""Publishers stop first. The sequencer and its committers stop last, because they settle the others' final records."""
+
+_Permission = tuple[str, tuple[str, ...], tuple[str, ...]]
+"""A partition, and the patterns of the streams in it that may be read and written."""
+
+_ENTRY_MODULES = {
+    "sequencer": "ordinal.exchange.hosting.run_sequencer",
+    "committer": "ordinal.exchange.hosting.run_committer",
+    INDEXER: "ordinal.exchange.hosting.run_indexer",
+    "decoders": "ordinal.exchange.hosting.run_decoders",
+    "gateway": "ordinal.gateway.run_gateway",
+    "ledger": "ordinal.gateway.ledger_api.run_ledger",
+    "monitor": "ordinal.monitor.run_monitor",
+    "auditor": "ordinal.history.audit.run_auditor",
+}
+
+
+def default_data_dir(config: Path) -> Path:
+    """Return the data directory to use without `--data`. It does not depend on the working directory.
+
+    It is `data/NAME` next to the config `NAME.toml`, or next to the config's directory if that is named `config`.
+    """
+    file = config.resolve()
+    root = file.parent.parent if file.parent.name == "config" else file.parent
+    return root / "data" / file.stem
+
+
+def nats_store_dir(data_dir: Path) -> Path:
+    """Return the directory in which a node's NATS server stores the logs."""
+    return data_dir / "nats"
+
+
+def run_dir(data_dir: Path) -> Path:
+    """Return the directory for sockets and process configs."""
+    return data_dir / "run"
+
+
+def sequencer_dir(venue: Venue, data_dir: Path, sequencer: str) -> Path:
+    """Return a sequencer's data directory. The sequencer of the command partition uses `data_dir` itself."""
+    return data_dir if venue.partitions[COMMAND].home == sequencer else data_dir / SEQUENCERS / sequencer
+
+
+def entry_module(config: ProcessConfig) -> str:
+    """Return the module that the process runs."""
+    return _ENTRY_MODULES[config.family]
+
+
+def start_rank(config: ProcessConfig) -> tuple[int, int]:
+    """Return the process's rank in the start order. Processes of equal rank start together."""
+    return _START_ORDER.index(config.family), _first_start_order(config)
+
+
+def stop_rank(config: ProcessConfig) -> tuple[int, int]:
+    """Return the process's rank in the stop order. A process with several roles stops with the last of them."""
+    return _STOP_ORDER.index(config.family), -_first_start_order(config)
+
+
+def serves_only_market_data(config: ProcessConfig) -> bool:
+    """Return whether a process is a market data decoder or gateway and nothing else. The venue trades without it."""
+    if config.gateway is not None:
+        return not config.gateway.serves_reports
+    return all(Role.parse(role).kind == market_data.DECODER for role in config.roles)
+
+
+def _first_start_order(config: ProcessConfig) -> int:
+    orders = {kind: spec.start_order for kind, spec in decoder_specs(config.projections).items()}
+    return min(orders.get(Role.parse(role).kind, 0) for role in config.roles)
+
+
+def plan_processes(venue: Venue, data_dir: Path, node: str | None = None) -> dict[str, ProcessConfig]:
+    """Return the config of every process, or of those on `node`, in start order.
+
+    Raises UsageError if `data_dir` is not valid UTF-8.
+    """
+    data_dir = data_dir.resolve()
+    try:
+        str(data_dir).encode()  # process configs and status documents are JSON
+    except UnicodeEncodeError as error:
+        raise UsageError(f"--data {str(data_dir)!a}: not valid UTF-8; choose another directory") from error
+    access = access_table(venue)
+    processes = (process for process in venue.processes.values() if node in (None, process.node))
+    configs = (_process_config(venue, process, data_dir, access) for process in processes)
+    return {config.name: config for config in sorted(configs, key=start_rank)}
+
+
+def peer_config(venue: Venue, data_dir: Path, peer: str, node: str | None = None) -> ProcessConfig:
+    """Return the config of a peer that is not a venue process: OPERATOR or OBSERVER. It prefers `node`'s server."""
+    data_dir = data_dir.resolve()
+    process = Process(peer, peer, (), {}, "unix", node=node)
+    return _process_config(venue, process, data_dir, access_table(venue))
+
+
+def nats_password(venue: Venue, user: str) -> str:
+    """Derive a NATS user's password from the cluster's secret. A process cannot compute the others' from its own."""
+    return hmac.new(venue.secrets[JETSTREAM].encode(), f"{venue.name}/{user}".encode(), "sha256").hexdigest()
+
+
+def join_address(host: str, port: int | None) -> str:
+    """Return `HOST:PORT`, with brackets around an IPv6 address."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def access_table(venue: Venue) -> tuple[Access, ...]:
+    """Return the least-privilege stream permissions of every process in every partition."""
+    allowed: dict[tuple[str, str], tuple[set[str], set[str]]] = {}
+
+    def allow(process: str, partition: str, reads: Iterable[str], writes: Iterable[str]) -> None:
+        readable, writable = allowed.setdefault((process, partition), (set(), set()))
+        readable.update(reads)
+        writable.update(writes)
+
+    for process in venue.processes.values():
+        for role in process.roles:
+            for partition, reads, writes in _role_permissions(venue, process.name, role):
+                allow(process.name, partition, reads, writes)
+    operator_writes: dict[str, tuple[str, ...]] = {
+        COMMAND: (damage.STREAM, decoder_commands.STREAM),
+        CLEARING: (reference_data.STREAM,),
+        SESSION: (f"{passwords.STREAMS}*",),
+    }
+    operator_streams = (moved_orders.STREAM, operator_commands.STREAM, reference_data.STREAM)
+    operator_writes |= dict.fromkeys(venue.symbol_partitions, operator_streams)
+    for partition in venue.partitions:
+        allow(OPERATOR, partition, ("*",), (*operator_writes.get(partition, ()), venue_time.STREAM))
+        allow(OBSERVER, partition, ("*",), ())
+    return tuple(
+        Access(process, partition, tuple(sorted(reads)), tuple(sorted(writes)))
+        for (process, partition), (reads, writes) in allowed.items()
+    )
+
+
+def _market_data_permissions(venue: Venue) -> list[_Permission]:
+    """Return the permissions of a market data feed, which starts from the decoder's checkpoint."""
+    return [
+        permission
+        for name in venue.market_data_partitions
+        for permission in (
+            (name, (market_data.STREAM,), ()),
+            (COMMAND, (checkpoint_stream(market_data.DECODER, name, "*"),), ()),
+            (STATE, (snapshot_stream(market_data.DECODER, name, "*"),), ()),
+        )
+    ]
+
+
+def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permission]:
+    """Return the permissions that a role needs."""
+    if role.kind == "gateway":
+        # No access to the tape: gateways get settled results from the user partitions (architecture, rule 3).
+        control_streams = (operator_commands.STREAM, reference_data.STREAM, venue_time.STREAM)
+        orders = [
+            (name, (*control_streams, "orders/*"), ("gateways/*", "orders/*")) for name in venue.symbol_partitions
+        ]
+        journal = (SESSION, ("*",), ("*",))
+        if set(venue.processes[process].ports) == {"market_data"}:
+            controls = [(name, control_streams, ()) for name in venue.symbol_partitions]
+            return [*controls, journal, *_market_data_permissions(venue)]
+        reports = [(name, ("*",), ()) for name in venue.user_partitions]
+        return [*orders, *reports, journal, *_market_data_permissions(venue)]
+    if venue.jetstream is not None and role.kind in (INDEXER, "monitor", AUDITOR):  # they have no log files to read
+        return [(name, ("*",), ()) for name in venue.partitions]
+    if role.kind == "monitor":
+        return _market_data_permissions(venue)
+    if role.kind == "ledger":
+        # Statements need the trading calendar, which the local engine's history reads from the log files.
+        calendars = venue.symbol_partitions if venue.jetstream is not None else ()
+        return [
+            *((name, (reference_data.STREAM, venue_time.STREAM), ()) for name in calendars),
+            (CLEARING, (TRANSACTIONS,), (operations_stream(process),)),
+            (COMMAND, (checkpoint_stream(TRANSACTOR, CLEARING, "*"),), ()),
+            (STATE, (snapshot_stream(TRANSACTOR, CLEARING, "*"),), ()),
+        ]
+    if role.partition is None or role.kind == AUDITOR:  # an auditor reads the log
+        return []
+    if role.kind == CLOCK:
+        return [(role.partition, (), (clock.STREAM,))]
+    assert role.tag is not None  # checked by load_venue
+    own_checkpoints = checkpoint_stream(role.kind, role.partition, role.tag)
+    own_snapshots = snapshot_stream(role.kind, role.partition, role.tag)
+    pair_checkpoints = checkpoint_stream(role.kind, role.partition, "*")
+    pair_snapshots = snapshot_stream(role.kind, role.partition, "*")
+    spec = venue.decoders[role.kind]
+    return [
+        (role.partition, ("*",), ()),
+        *((name, (), writes) for name in venue.partitions if (writes := spec.output_patterns(name, role.partition))),
+        (COMMAND, (decoder_commands.STREAM, pair_checkpoints), (own_checkpoints,)),
+        (STATE, (pair_snapshots,), (own_snapshots,)),
+    ]
+
+
+def _process_config(venue: Venue, process: Process, data_dir: Path, access: tuple[Access, ...]) -> ProcessConfig:
+    runs_sequencer = process.family == "sequencer"
+    return ProcessConfig(
+        name=process.name,
+        venue=venue.name,
+        data_dir=str(sequencer_dir(venue, data_dir, process.name) if runs_sequencer else data_dir),
+        run_dir=str(run_dir(data_dir)),
+        roles=tuple(str(role) for role in process.roles),
+        partitions=tuple(PartitionHome(name, table.home) for name, table in venue.partitions.items()),
+        sequencers=_sequencers(venue, process, data_dir),
+        # Only a sequencer or an indexer needs the whole table. Other processes get just their own rows.
+        access=tuple(row for row in access if process.family in ("sequencer", INDEXER) or row.process == process.name),
+        settle_level=venue.settle_level,
+        history=venue.history,
+        limits=venue.limits,
+        gateway=_gateway_entry(venue, process) if process.family == "gateway" else None,
+        monitor=_monitor_entry(venue, process) if process.family == "monitor" else None,
+        ledger=LedgerServiceEntry(venue.listen_host(process), process.ports["ledger"], venue.tls, venue.tokens)
+        if process.family == "ledger"
+        else None,
+        committers={
+            committer.name: CommitterEntry(
+                str(data_dir / str(committer.directory)),
+                str(_streams_socket(data_dir, committer.name)),
+                venue.replicated_sequencer(committer),
+            )
+            for committer in venue.processes_in_family("committer")
+            if not runs_sequencer or venue.replicated_sequencer(committer) == process.name
+        },
+        market_data_partitions=venue.market_data_partitions,
+        port_base=venue.port_base,
+        projections=dict(venue.projections),
+        jetstream=_jetstream_address(venue, process),
+        node=process.node,
+        nats_store=str(nats_store_dir(data_dir)) if process.node in venue.server_nodes else None,
+        nodes=_node_entries(venue) if process.family in ("monitor", AUDITOR, OPERATOR, OBSERVER) else {},
+    )
+
+
+def _node_entries(venue: Venue) -> dict[str, NodeEntry]:
+    return {
+        str(indexer.node): NodeEntry(
+            indexer.name, tuple(name for name, process in venue.processes.items() if process.node == indexer.node)
+        )
+        for indexer in venue.processes_in_family(INDEXER)
+    }
+
+
+def _jetstream_address(venue: Venue, process: Process) -> JetStreamAddress | None:
+    settings = venue.jetstream
+    if settings is None:
+        return None
+    own_first = sorted(venue.server_nodes.items(), key=lambda item: item[0] != process.node)
+    servers = settings.servers or [f"nats://{join_address(node.host, node.nats_port)}" for _, node in own_first]
+    password = nats_password(venue, process.name)
+    return JetStreamAddress(venue.name, tuple(servers), password, settings.authorities, settings.replicas)
+
+
+def _sequencers(venue: Venue, process: Process, data_dir: Path) -> dict[str, SequencerAddress]:
+    addresses = {}
+    for sequencer in venue.processes_in_family("sequencer"):
+        unix = str(_streams_socket(data_dir, sequencer.name))
+        port, secret = sequencer.ports.get("streams"), venue.secrets.get(sequencer.name)
+        if process.family == "sequencer" and "streams" in sequencer.ports:
+            addresses[sequencer.name] = SequencerAddress(unix, venue.host, port, secret, venue.tls)
+        elif process.family != "sequencer" and process.sequencer_transport == "tcp":
+            addresses[sequencer.name] = SequencerAddress(None, venue.host, port, secret, venue.tls)
+        else:
+            addresses[sequencer.name] = SequencerAddress(unix_path=unix)
+    return addresses
+
+
+def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
+    return GatewayEntry(
+        comp_id=venue.comp_id,
+        host=venue.listen_host(process),
+        ports=process.ports,
+        sessions=tuple(
+            SessionEntry(
+                session.comp_id,
+                session.participant,
+                session.purpose,
+                session.home_partition,
+                venue.password_hashes[session.comp_id],
+                session.options,
+            )
+            for session in venue.sessions
+        ),
+        symbol_partitions=venue.symbol_partitions,
+        user_partitions={participant.name: participant.user_partition for participant in venue.participants},
+        tls=venue.tls,
+        echoes=venue.echoes,
+        reset_on_logon=tuple(session.comp_id for session in venue.sessions if session.reset_on_logon),
+        message_log=venue.message_log,
+    )
+
+
+def _monitor_entry(venue: Venue, process: Process) -> MonitorEntry:
+    served = {participant.user_partition for participant in venue.participants}
+    return MonitorEntry(
+        host=venue.listen_host(process),
+        port=process.ports["http"],
+        processes=tuple(venue.processes),
+        decoder_roles=decoder_roles(venue.processes),
+        without_participants=tuple(name for name in venue.user_partitions if name not in served),
+        ledgers=tuple(ledger.name for ledger in venue.processes_in_family("ledger")),
+        tls=venue.tls,
+        http_hosts=venue.http_hosts,
+        tokens=venue.tokens,
+        monitors=tuple(monitor.name for monitor in venue.processes_in_family("monitor")),
+    )
+
+
+def decoder_roles(processes: Mapping[str, Process]) -> dict[str, tuple[str, ...]]:
+    """Return the roles of each decoder and auditor process, by name. These processes report an input position."""
+    return {
+        name: tuple(str(role) for role in process.roles)
+        for name, process in processes.items()
+        if process.family in ("decoders", AUDITOR)
+    }
+
+
+def _streams_socket(data_dir: Path, process: str) -> Path:
+    return run_dir(data_dir) / f"{process}.streams.sock"

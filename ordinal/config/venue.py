@@ -1,0 +1,182 @@
+"""The validated venue config, as used by the rest of `operations`."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from ordinal.exchange.decoding.spec import DecoderSpec
+from ordinal.exchange.hosting.decoders import decoder_specs
+from ordinal.exchange.hosting.limits import LimitTable
+from ordinal.exchange.hosting.process_config import Role, TokenEntry
+from ordinal.exchange.ledger.risk.decoder import RiskDecoder
+from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
+from ordinal.exchange.records.partitions import CLEARING, PartitionKind
+from ordinal.exchange.records.trading import market_data
+from ordinal.exchange.streams.tls import TlsEntry
+
+if TYPE_CHECKING:  # lets the monitor and auditors import this module without loading pydantic
+    from ordinal.config.tables import (
+        AccountTable,
+        AssetTable,
+        BotInstrumentTable,
+        BotsTable,
+        InstrumentTable,
+        JetStreamTable,
+        NodeTable,
+        ParticipantTable,
+        PartitionTable,
+        ScheduleTable,
+        SessionTable,
+    )
+
+SERVICE_KINDS = ("sequencer", "committer", "gateway", "ledger", "monitor")
+"""Role kinds that name no partition. Several processes may run the same one."""
+
+AUDITOR = "auditor"
+"""The role kind that audits one partition continuously."""
+
+INDEXER = "indexer"
+"""The role kind that maintains the logs of a JetStream venue. Each node runs one, named `indexer-NODE`."""
+
+PROJECTION = "projection"
+"""The role kind that runs a projection. Each projection is a separate decoder kind."""
+
+BOTS = "bots"
+"""The name of the process that runs the bots. It has no `[process.NAME]` table, because it is a client of the venue."""
+
+REPLICA_TAGS = ("a", "b")
+"""The tags of the two replicas in a pair."""
+
+
+@dataclass(frozen=True, slots=True)
+class Process:
+    """A `[process.NAME]` table, with its roles parsed and its ports shifted to the port base."""
+
+    name: str
+    family: str
+    roles: tuple[Role, ...]
+    ports: Mapping[str, int]
+    """The configured port numbers, by the names in `PORTS`."""
+    sequencer_transport: str
+    directory: str | None = None
+    replicates: str | None = None
+    node: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Venue:
+    """A validated config.
+
+    `limits` has every `[limits]` key. `password_hashes` is keyed by session and `secrets` by process. `day_end` is in
+    seconds after midnight in `time_zone`. `session_reset` is a ordinal.gateway.sessions.reset_schedule, or empty for none.
+    `jetstream` is None, and `nodes` empty, on the local engine. On JetStream, `host` is empty unless `--host` sets it.
+    """
+
+    file: Path
+    name: str
+    comp_id: str
+    host: str
+    port_base: int
+    day_end: int | None
+    partitions: Mapping[str, "PartitionTable"]
+    processes: Mapping[str, Process]
+    instruments: tuple["InstrumentTable", ...]
+    participants: tuple["ParticipantTable", ...]
+    sessions: tuple["SessionTable", ...]
+    settle_level: int
+    history: str
+    limits: LimitTable
+    password_hashes: Mapping[str, str]
+    secrets: Mapping[str, str]
+    projections: Mapping[str, ProjectionEntry]
+    accounts: tuple["AccountTable", ...] = ()
+    session_reset: str = ""
+    time_zone: str = "UTC"
+    tls: TlsEntry | None = None
+    tokens: tuple[TokenEntry, ...] = ()
+    assets: tuple["AssetTable", ...] = ()
+    http_hosts: tuple[str, ...] = ()
+    message_log: bool = True
+    bots: "BotsTable | None" = None
+    bot_instruments: tuple["BotInstrumentTable", ...] = ()
+    jetstream: "JetStreamTable | None" = None
+    nodes: Mapping[str, "NodeTable"] = field(default_factory=dict)
+    credentials_file: Path | None = None
+    schedule: "ScheduleTable | None" = None
+
+    @property
+    def server_nodes(self) -> dict[str, "NodeTable"]:
+        """The nodes that have a NATS server, by name."""
+        return {name: node for name, node in self.nodes.items() if node.nats_port is not None}
+
+    @property
+    def has_clearing(self) -> bool:
+        """Whether the venue has a ledger."""
+        return CLEARING in self.partitions
+
+    @property
+    def is_ledger_only(self) -> bool:
+        """Whether the venue has a ledger but no market, and so needs no gateway."""
+        return self.has_clearing and not self.symbol_partitions
+
+    @property
+    def echoes(self) -> bool:
+        """Whether this is an echo venue: it has no instruments or decoders, and its gateways echo orders back."""
+        return not self.instruments and not self.has_clearing and not self.processes_in_family("decoders")
+
+    @property
+    def decoders(self) -> Mapping[str, DecoderSpec]:
+        """The decoders that the venue can run, including its projections, by kind."""
+        return decoder_specs(self.projections)
+
+    @property
+    def decoder_pairs(self) -> tuple[tuple[str, str], ...]:
+        """The (kind, input partition) of each decoder with at least one configured replica."""
+        kinds = self.decoders
+        roles = (role for process in self.processes.values() for role in process.roles if role.kind in kinds)
+        return tuple(dict.fromkeys((role.kind, str(role.partition)) for role in roles))
+
+    @property
+    def supports_credit(self) -> bool:
+        """Whether the venue runs the risk decoder, without which a credit-checked participant gets no budget."""
+        return (RiskDecoder.kind, CLEARING) in self.decoder_pairs
+
+    @property
+    def served_purposes(self) -> frozenset[str]:
+        """The session purposes for which a gateway has a port."""
+        return frozenset(purpose for gateway in self.processes_in_family("gateway") for purpose in gateway.ports)
+
+    @property
+    def market_data_partitions(self) -> tuple[str, ...]:
+        """The names of the symbol partitions on which the market data decoder runs, in config order."""
+        pairs = self.decoder_pairs
+        return tuple(name for name in self.symbol_partitions if (market_data.DECODER, name) in pairs)
+
+    @property
+    def audited_partitions(self) -> tuple[str, ...]:
+        """The names of the partitions that can hold decoder output, in config order."""
+        specs = self.decoders.values()
+        return tuple(name for name in self.partitions if any(spec.output_patterns(name) for spec in specs))
+
+    @property
+    def symbol_partitions(self) -> tuple[str, ...]:
+        """The names of the partitions that hold order books, in config order."""
+        return PartitionKind.SYMBOL.select(self.partitions)
+
+    @property
+    def user_partitions(self) -> tuple[str, ...]:
+        """The names of the partitions that hold participants' reports, in config order."""
+        return PartitionKind.USER.select(self.partitions)
+
+    def listen_host(self, process: Process) -> str:
+        """Return the address on which a process's ports listen."""
+        return self.host or self.nodes[str(process.node)].host
+
+    def replicated_sequencer(self, committer: Process) -> str:
+        """Return the name of the sequencer whose log an extra committer replicates."""
+        return committer.replicates or self.processes_in_family("sequencer")[0].name
+
+    def processes_in_family(self, family: str) -> tuple[Process, ...]:
+        """Return the processes of a family: `decoders`, `auditor`, `indexer` or one of SERVICE_KINDS."""
+        return tuple(process for process in self.processes.values() if process.family == family)

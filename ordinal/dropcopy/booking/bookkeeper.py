@@ -1,0 +1,296 @@
+"""Decides what each report changes in the fill journal. The result does not depend on the order of arrival."""
+
+from decimal import Decimal, localcontext
+
+from msgspec.structs import replace
+
+from ordinal.dropcopy.booking.entry import (
+    CONFLICTING_AMENDMENT,
+    CONFLICTING_DUPLICATE,
+    CONFLICTING_HALVES,
+    EXACT,
+    ZERO,
+    BookingError,
+    Entry,
+    build_sort_key,
+    infer_resolution,
+    is_same_time,
+    list_differences,
+)
+from ordinal.dropcopy.booking.journal import Journal
+from ordinal.dropcopy.booking.orders import Order
+from ordinal.dropcopy.booking.rules import BookingRules
+from ordinal.dropcopy.config.calendar import DAY, SECOND
+from ordinal.dropcopy.database.amount import Fees
+
+_ASK_VENUE = "ask the venue which is right"
+_MAX_CANDIDATES = 1000
+
+
+class Bookkeeper:
+    """Books reports into a journal that has loaded their related entries."""
+
+    def __init__(self, journal: Journal, rules: BookingRules) -> None:
+        self._journal, self._rules, self._orders = journal, rules, journal.orders
+
+    def book(self, report: Entry, received_at: int) -> bool:
+        """Book a report, and return False if it is a duplicate. Raise BookingError if it contradicts the journal."""
+        with localcontext(EXACT):
+            if (report.action == "status" or report.may_repeat_fill) and not self._is_new_fill(report):
+                self._orders.add_status(report, report.quantity)
+                return True
+            identity = self._rules.identify(report)
+            if known := self._journal.by_identity.get(identity):
+                self._merge_duplicate(known, report, received_at)
+                return False
+            report.generation = identity[1]
+            self._add(report, received_at)
+            return True
+
+    def _add(self, report: Entry, received_at: int) -> None:
+        amendments = self._journal.by_ref_exec_id.get(report.exec_id, [])
+        for amendment in amendments:
+            if amendment.status != "pending" and self._rules.may_amend(amendment, report):
+                detail = f"ExecID {report.exec_id} matches {amendment.action} {amendment.exec_id}, which was applied"
+                raise BookingError(f"{detail} to another trade generation; {_ASK_VENUE}", CONFLICTING_AMENDMENT)
+        self._journal.contracts.add(report, self._rules.contract_tags)
+        self._journal.add(report)
+        if report.action == "fill":
+            report.account = report.account or self._find_account(report)
+            report.status = "summary" if report.multileg == "summary" else "booked"
+            report.sort_key = build_sort_key(report)
+            report.multiplier, fee_rate = self._rules.find_terms(report)
+            report.fee = _compute_fee(report, report.reported_fee, fee_rate)
+            self._orders.add_trade(report, report.order_id, report.quantity)
+            if report.multileg != "summary":
+                self._pair(report, received_at)
+            if amendments:
+                self._attach(amendments)
+        else:
+            self._attach([report])
+        if report.account == self._rules.booking.placeholder_account:
+            raise BookingError(f"account {report.account} is reserved; change booking.placeholder_account")
+
+    def _find_account(self, fill: Entry) -> str:
+        """Return the account of a fill that reports none: that of its order's earlier reports, or the default."""
+        order = self._orders.find(fill, fill.order_id) if fill.cum_qty else None
+        return order.account if order and order.account else self._rules.booking.default_account
+
+    def _is_new_fill(self, report: Entry) -> bool:
+        """Return whether a status report's LastQty must be booked. Raise BookingError if the profile forbids it."""
+        if not report.may_repeat_fill or self._rules.identify(report) in self._journal.by_identity:
+            return False
+        order, cum_qty = self._orders.find(report, report.order_id), report.cum_qty
+        if report.action == "fill":
+            if order is None or cum_qty is None or order.describe_mismatch():
+                return True
+            return not report.quantity <= cum_qty - order.earlier_qty <= order.booked
+        if order is None or cum_qty is None or cum_qty > max(order.highest_qty, order.earlier_qty + order.booked):
+            raise BookingError(
+                f"status report {report.exec_id} has a LastQty(32) of {report.quantity:f} that is not booked; if the"
+                " venue reports fills with ExecType(150) I, set profile.fills_in_status_reports = true"
+            )
+        return False
+
+    def match_clearing_records(self, order: Order) -> None:
+        """Assign to an order that lacks fills the clearing records that fit it and name no order."""
+        with localcontext(EXACT):
+            if order.first_time is None or (shortfall := order.find_shortfall()) <= 0:
+                return
+            lacks_start = order.first_qty > order.earlier_qty
+            since = order.first_time - (DAY if lacks_start else SECOND)
+            until = max(order.first_time, order.last_time) + SECOND
+            fills = self._journal.load_fills_without_order(order.symbol, order.side, since, until, _MAX_CANDIDATES)
+            fills = [fill for fill in fills if order.account in ("", fill.account)]
+            for fill in sorted(fills, key=lambda fill: fill.quantity != shortfall):
+                # A busted fill explains a CumQty from before the bust.
+                if (self._find_quantity(fill) or fill.quantity) <= order.find_shortfall():
+                    order = self._assign_order(fill, order.order_id) or order
+
+    def book_placeholder(self, fill: Entry) -> None:
+        """Book the opposite of a lone half to the placeholder account."""
+        side, account = "sell" if fill.side == "buy" else "buy", self._rules.booking.placeholder_account
+        placeholder = Entry(
+            "placeholder", fill.exec_id, side, "", account, fill.symbol, transact_time=fill.transact_time
+        )
+        placeholder.generation, placeholder.fill_id = fill.generation, fill.id
+        self._journal.add(placeholder)
+        self._journal.load_dependents(fill).append(placeholder)
+        self._journal.edit(fill)
+        fill.pairing, fill.waiting_since = "placeholder", None
+        self._restate(fill)
+
+    def _merge_duplicate(self, known: Entry, report: Entry, received_at: int) -> None:
+        """Keep the details that only the duplicate has, as if it had arrived first."""
+        if differences := list_differences(known, report):
+            raise BookingError(
+                f"ExecID {report.exec_id}: {'; '.join(differences)}; {_ASK_VENUE}", CONFLICTING_DUPLICATE
+            )
+        self._journal.contracts.add(report, self._rules.contract_tags)
+        self._count_duplicate(known, report)
+        for name in ("liquidity", "order_id", "account"):  # only a pending amendment can lack its account
+            if not getattr(known, name) and (value := getattr(report, name)):
+                self._journal.edit(known)
+                setattr(known, name, value)
+        if report.trade_id and not known.trade_id:
+            self._journal.edit(known)
+            known.trade_id = report.trade_id
+            self._journal.by_trade_id[report.trade_id].append(known)
+            self._pair(known, received_at)
+        timed = known if known.transact_time == report.transact_time else min(known, report, key=_rank_time)
+        fee = report.reported_fee if known.reported_fee is None else known.reported_fee
+        if timed.transact_time != known.transact_time or fee != known.reported_fee:
+            self._journal.edit(known)
+            known.transact_time, known.is_time_estimated = timed.transact_time, timed.is_time_estimated
+            known.reported_fee = fee
+            if known.status not in ("pending", "discarded"):
+                self._restate(self._journal.load_fill(known))
+
+    def _count_duplicate(self, known: Entry, report: Entry) -> None:
+        """Let the order learn from a duplicate. The report of a reconciled fill is the first to give its CumQty."""
+        if known.action == "fill" and report.order_id and report.order_id != known.order_id:
+            self._assign_order(known, report.order_id, report)
+        elif report.cum_qty != known.cum_qty and known.action == "fill":
+            self._orders.add_status(report)
+
+    def _assign_order(self, fill: Entry, order_id: str, report: Entry | None = None) -> Order | None:
+        """Move a fill to the order that a later report names, or whose CumQty it explains. Return that order."""
+        quantity = self._find_quantity(fill)
+        self._orders.add_trade(replace(fill, cum_qty=None), fill.order_id, -quantity, is_exact=False)
+        self._orders.add_trade(report or fill, order_id, quantity, is_exact=fill.is_in_force)
+        if order := self._orders.find(fill, order_id):
+            order.removed += sum(it.quantity for it in self._journal.load_dependents(fill) if it.action == "correction")
+        self._journal.edit(fill)
+        fill.order_id = order_id
+        return order
+
+    def _find_quantity(self, fill: Entry) -> Decimal:
+        """Return a fill's quantity after its amendments."""
+        entries = [fill, *self._journal.load_dependents(fill)]
+        return next((entry.quantity for entry in entries if entry.is_in_force), ZERO)
+
+    def _pair(self, fill: Entry, received_at: int) -> None:
+        profile, find_generation = self._rules.profile, self._rules.find_generation
+        if profile.pairing == "exec_id":
+            candidates = self._journal.by_exec_id[fill.exec_id]
+        elif fill.trade_id:
+            candidates = self._journal.by_trade_id[fill.trade_id]
+        elif profile.both_halves:
+            raise BookingError(f"ExecID {fill.exec_id} has no trade ID; check profile.trade_id_tag")
+        else:
+            return
+        for other in candidates:
+            if other is fill or other.action != "fill" or other.symbol != fill.symbol:
+                continue
+            if find_generation(other.transact_time) != find_generation(fill.transact_time):
+                continue
+            if other.side == fill.side or other.quantity != fill.quantity or other.price != fill.price:
+                halves = " and ".join(f"{e.exec_id} ({e.side} {e.quantity} at {e.price})" for e in (other, fill))
+                raise BookingError(f"ExecIDs {halves} are halves of one trade; {_ASK_VENUE}", CONFLICTING_HALVES)
+            self._journal.edit(other)
+            had_placeholder = other.pairing == "placeholder"
+            fill.pairing, other.pairing, other.waiting_since = "paired", "paired", None
+            if had_placeholder:
+                self._restate(other)
+        if profile.both_halves and not fill.pairing:
+            fill.pairing, fill.waiting_since = "waiting", received_at
+
+    def _attach(self, amendments: list[Entry]) -> None:
+        """Apply the pending amendments whose fill is known, and then those that waited for them."""
+        remaining = list(amendments)
+        while remaining:
+            amendment = remaining.pop()
+            if amendment.status == "pending" and (target := self._find_target(amendment)):
+                fill = self._journal.load_fill(target)
+                if amendment.order_id and not fill.order_id:
+                    self._assign_order(fill, amendment.order_id)
+                before, is_next_version = self._find_quantity(fill), target.is_in_force
+                self._journal.load_dependents(fill).append(amendment)
+                self._journal.edit(amendment)
+                amendment.fill_id, amendment.account = fill.id, amendment.account or target.account
+                amendment.multileg = fill.multileg
+                self._restate(fill)
+                self._count_amendment(amendment, fill, self._find_quantity(fill) - before, is_next_version)
+                remaining += self._journal.by_ref_exec_id.get(amendment.exec_id, ())
+
+    def _count_amendment(self, amendment: Entry, fill: Entry, change: Decimal, is_exact: bool) -> None:
+        # After a replace, the fill's CumQty may continue under another OrderID. A clearing file has its own OrderIDs.
+        order_id = amendment.order_id if amendment.log_position else None
+        report = replace(amendment, order_lifetime=None if order_id not in (None, fill.order_id) else 0)
+        if is_same_time(amendment.transact_time, fill.transact_time):  # it repeats the time of the trade
+            report.is_time_estimated = True
+        self._orders.add_trade(report, order_id or fill.order_id, change, is_exact)
+
+    def _find_target(self, amendment: Entry) -> Entry | None:
+        candidates = self._journal.by_exec_id[amendment.ref_exec_id or ""]
+        targets = [entry for entry in candidates if entry is not amendment and self._rules.may_amend(amendment, entry)]
+        if not targets:
+            return None
+        target = targets[0]
+        if len(targets) > 1:
+            problem = "exists in several trade generations; book the amendment with `reconcile` and a ref_time"
+        elif target.action == "bust" or (target.side, target.symbol) != (amendment.side, amendment.symbol):
+            problem = f"is a {target.action} of a {target.side} of {target.symbol}; {_ASK_VENUE}"
+        else:
+            return None if target.status == "pending" else target
+        detail = f"{amendment.action} {amendment.exec_id} refers to ExecID {target.exec_id}, which {problem}"
+        if amendment.id < target.id:
+            detail += f"; to discard the {amendment.action}, run `accept-loss --amendment {amendment.id}`"
+        raise BookingError(detail, CONFLICTING_AMENDMENT)
+
+    def _restate(self, fill: Entry) -> None:
+        """Derive the status, place and value of a fill and its dependents from their reports."""
+        entries = [fill, *self._journal.load_dependents(fill)]
+        versions = {entry.exec_id: entry for entry in entries if entry.action in ("fill", "correction")}
+        latest = _find_latest(list(versions.values()))
+        busted_at = max((entry.transact_time for entry in entries if entry.action == "bust"), default=None)
+        if busted_at is not None and latest is not fill and _is_later(latest.transact_time, busted_at):
+            detail = f"correction {latest.exec_id} follows the bust of ExecID {fill.exec_id}; {_ASK_VENUE}"
+            raise BookingError(detail, CONFLICTING_AMENDMENT)
+        sort_key = build_sort_key(fill)
+        for entry in entries:
+            self._journal.edit(entry)
+            entry.sort_key, entry.multiplier = sort_key, fill.multiplier
+            counts = entry is latest
+            if entry.action == "placeholder":
+                entry.quantity, entry.price, counts = latest.quantity, latest.price, fill.pairing == "placeholder"
+            if busted_at is not None:
+                entry.status = "busted"
+            elif counts:
+                entry.status = "summary" if fill.multileg == "summary" else "booked"
+            else:
+                entry.status = "replaced"
+        version = latest
+        while version.reported_fee is None and version.ref_exec_id in versions:
+            version = versions.pop(version.ref_exec_id)
+        if latest is not fill or fill.reported_fee is not None:
+            latest.fee = _compute_fee(latest, version.reported_fee, self._rules.find_terms(fill)[1])
+
+
+def _find_latest(versions: list[Entry]) -> Entry:
+    """Return the version of a fill that applies. Raise BookingError if neither references nor times decide."""
+    corrected = {entry.ref_exec_id for entry in versions}
+    *others, latest = sorted([it for it in versions if it.exec_id not in corrected] or versions, key=build_sort_key)
+    for other in others:
+        if other.transact_time == latest.transact_time and list_differences(other, latest):
+            detail = f"corrections {other.exec_id} and {latest.exec_id} of one fill have the same TransactTime"
+            raise BookingError(f"{detail}; {_ASK_VENUE}, and `reconcile` a later correction", CONFLICTING_AMENDMENT)
+    return latest
+
+
+def _is_later(time: int, other: int) -> bool:
+    return time > other and not is_same_time(time, other)
+
+
+def _rank_time(report: Entry) -> tuple[bool, int]:
+    """Rank the most precise TransactTime first, and then the earliest SendingTime."""
+    time = report.transact_time
+    return report.is_time_estimated, time if report.is_time_estimated else infer_resolution(time)
+
+
+def _compute_fee(entry: Entry, reported: Fees | None, rate: Decimal) -> Fees:
+    if reported is not None or not rate:
+        return reported or ()
+    multiply = EXACT.multiply
+    fee = multiply(multiply(entry.quantity, entry.price.copy_abs()), multiply(entry.multiplier, rate))
+    return (("", fee),) if fee else ()

@@ -1,0 +1,99 @@
+"""Reads clearing records from a CSV file."""
+
+import csv
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+
+from ordinal.dropcopy.booking.entry import Action, BookingError, Entry, sum_fees
+from ordinal.dropcopy.booking.values import (
+    SIDES,
+    parse_amount,
+    parse_choice,
+    parse_currency,
+    parse_optional_text,
+    parse_quantity,
+    parse_text,
+    parse_time,
+)
+from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.database.amount import Fees
+from ordinal.dropcopy.errors import InvalidInputError, reason_of
+
+_REQUIRED = ("exec_id", "transact_time", "account", "symbol", "side", "quantity", "price")
+_OPTIONAL = ("liquidity", "fee", "trade_id", "order_id", "action", "ref_exec_id", "ref_time")
+_ACTIONS: dict[str, Action] = {"": "fill", "fill": "fill", "bust": "bust", "correction": "correction"}
+_SIDES = {"buy": "buy", "sell": "sell", **SIDES}
+_LIQUIDITY = {"": "", "add": "add", "remove": "remove", "1": "add", "2": "remove"}
+_ISO_TIME = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d)(\.\d+)?(Z|[+-][\d:]+)")
+
+
+def read_clearing_records(path: Path, config: DropCopyConfig) -> Iterator[tuple[int, Entry, dict[str, str]]]:
+    """Yield each record with its line number and columns. Raise InvalidInputError at the first invalid line."""
+    line = 1
+    try:
+        # Latin-1, as for FIX messages, so that equal bytes are equal identifiers.
+        with path.open(encoding="latin-1", newline="") as file:
+            if file.read(3) != "\xef\xbb\xbf":  # spreadsheets write a byte order mark
+                file.seek(0)
+            reader = csv.reader(file, strict=True)
+            header = [name.strip() for name in next(reader, [])]
+            if not {*_REQUIRED} <= {*header} <= {*_REQUIRED, *_OPTIONAL} or len({*header}) != len(header):
+                allowed = f"required: {','.join(_REQUIRED)}; optional: {','.join(_OPTIONAL)}"
+                raise BookingError(f"the header is {','.join(header)[:200]!a}; {allowed}")
+            for values in filter(None, reader):
+                line = reader.line_num
+                if len(values) != len(header):
+                    raise BookingError(f"found {len(values)} values; expected {len(header)}")
+                stripped = (value.strip(" \t") for value in values)  # Latin-1's other spaces occur within UTF-8
+                columns = dict(zip(header, stripped, strict=True))
+                yield line, parse_record(columns, config), columns
+    except BookingError as error:
+        raise InvalidInputError(f"{path}:{line}: {reason_of(error)}") from None
+    except (OSError, csv.Error) as error:
+        raise InvalidInputError(f"{path}: {reason_of(error)}; expected a regular CSV file") from error
+
+
+def parse_record(record: dict[str, str], config: DropCopyConfig) -> Entry:
+    """Convert the columns of one line to a report. Raise BookingError for an invalid value."""
+    action = parse_choice("action", record.get("action", "").lower(), _ACTIONS)
+    entry = Entry(
+        action,
+        parse_text("exec_id", record["exec_id"]),
+        parse_choice("side", record["side"].lower(), _SIDES),
+        parse_choice("liquidity", record.get("liquidity", "").lower(), _LIQUIDITY),
+        parse_optional_text("account", record["account"]) or "",
+        parse_text("symbol", record["symbol"]),
+        transact_time=_parse_any_time("transact_time", record["transact_time"]),
+        order_id=parse_optional_text("order_id", record.get("order_id")),
+    )
+    if action != "bust":
+        entry.quantity = parse_quantity("quantity", record["quantity"], action)
+        entry.price = parse_amount("price", record["price"])
+        if record.get("fee") and config.booking.fees == "reported":
+            entry.reported_fee = _parse_fees(record["fee"])
+    if action != "fill":
+        entry.ref_exec_id = parse_text("ref_exec_id", record.get("ref_exec_id"))
+        entry.ref_time = _parse_any_time("ref_time", record["ref_time"]) if record.get("ref_time") else None
+        if entry.ref_exec_id == entry.exec_id:
+            entry.exec_id += f"/{action}"
+    elif record.get("ref_exec_id"):
+        raise BookingError("ref_exec_id is set on a fill; set action to bust or correction")
+    elif config.profile.pairing == "trade_id":
+        entry.trade_id = parse_optional_text("trade_id", record.get("trade_id"))
+    return entry
+
+
+def _parse_fees(text: str) -> Fees:
+    """Parse `2.5`, `2.5 USD` or `0.001 BTC + 90 USDT`."""
+    parts = (part.strip().partition(" ") for part in text.split("+"))
+    return sum_fees((parse_currency("fee", currency), parse_amount("fee", amount)) for amount, _, currency in parts)
+
+
+def _parse_any_time(name: str, value: str) -> int:
+    if iso := _ISO_TIME.fullmatch(value):
+        with suppress(ValueError, OverflowError):
+            value = f"{datetime.fromisoformat(iso[1] + iso[3]).astimezone(UTC):%Y%m%d-%H:%M:%S}{iso[2] or ''}"
+    return parse_time(name, value)

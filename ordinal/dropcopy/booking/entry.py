@@ -1,0 +1,163 @@
+"""An entry of the fill journal, and the rules for comparing and ordering entries."""
+
+import re
+from collections.abc import Iterable
+from decimal import ROUND_HALF_EVEN, Context, Decimal
+from operator import attrgetter
+from typing import Literal
+
+from msgspec import Struct
+
+from ordinal.dropcopy.config.calendar import DAY, SECOND
+from ordinal.dropcopy.database.amount import Fees, format_fees
+from ordinal.dropcopy.errors import IngestionError
+
+ZERO, ONE = Decimal(0), Decimal(1)
+EXACT = Context(prec=400, rounding=ROUND_HALF_EVEN)
+"""Wide enough that sums and products of accepted amounts are never rounded."""
+
+UNBOOKABLE_MESSAGE = "UNBOOKABLE_MESSAGE"
+CONFLICTING_DUPLICATE = "CONFLICTING_DUPLICATE"
+CONFLICTING_HALVES = "CONFLICTING_HALVES"
+CONFLICTING_AMENDMENT = "CONFLICTING_AMENDMENT"
+CONFLICTING_CONTRACT = "CONFLICTING_CONTRACT"
+MULTIPLIER_CHANGED = "MULTIPLIER_CHANGED"
+
+Action = Literal["fill", "bust", "correction", "placeholder", "status"]
+Multileg = Literal["leg", "summary"]
+_COMPARED = ("action", "ref_exec_id", "account", "symbol", "side", "liquidity", "quantity", "price", "multileg")
+_get_compared = attrgetter(*_COMPARED)
+_NUMBER = re.compile(rb"[0-9]+")
+
+
+class BookingError(IngestionError):
+    """A report cannot be booked. The caller must roll back its transaction."""
+
+    def __init__(self, detail: str, code: str = UNBOOKABLE_MESSAGE) -> None:
+        super().__init__(detail)
+        self.code = code
+
+
+class Entry(Struct, eq=False, gc=False):
+    """A row of `fill_journal`, in column order up to `waiting_since`. The bookkeeper sets the fields from `id` on.
+
+    A report is an entry that was read from a message or a clearing record, and is not yet in the journal.
+    Busts and corrections are amendments. The amendments and the placeholder of a fill are its dependents.
+    A report with the action `status` gives only the CumQty of an order, and never enters the journal.
+    """
+
+    action: Action
+    exec_id: str
+    side: str
+    """`buy` or `sell`."""
+    liquidity: str
+    """`add`, `remove`, or empty if not reported."""
+    account: str
+    """Empty if not reported, until the entry is booked."""
+    symbol: str
+    quantity: Decimal = ZERO
+    price: Decimal = ZERO
+    transact_time: int = 0
+    reported_fee: Fees | None = None
+    order_id: str | None = None
+    trade_id: str | None = None
+    ref_exec_id: str | None = None
+    ref_time: int | None = None
+    """The TransactTime of the entry that `ref_exec_id` names. Only a clearing record can supply it."""
+    cum_qty: Decimal | None = None
+    multileg: Multileg | None = None
+    is_time_estimated: bool = False
+    """Whether `transact_time` is only near the time of the event, as a SendingTime is."""
+    log_position: int | None = None
+    """None for a clearing record or a placeholder."""
+    id: int = 0
+    generation: int = 0
+    """The start time of the trade generation, or 0 if ExecIDs never repeat."""
+    status: Literal["booked", "summary", "replaced", "busted", "pending", "discarded"] = "pending"
+    """Only `booked` entries count toward net positions. A `pending` amendment waits for its fill, unless discarded.
+
+    A spread summary has the status `summary` in place of `booked`, because its legs make up the position.
+    """
+    fill_id: int | None = None
+    """The `id` of the fill on which this entry depends."""
+    sort_key: bytes = b""
+    """The place in execution order. Dependents share that of their fill."""
+    multiplier: Decimal = ONE
+    fee: Fees = ()
+    pairing: Literal["waiting", "placeholder", "paired"] | None = None
+    """`waiting` or `placeholder` for a lone half; None if no counterpart has arrived and none is required."""
+    waiting_since: int | None = None
+
+    # Only a report has the remaining fields.
+    contract: dict[str, str] | None = None
+    """The values of `profile.contract_tags` by tag; None for a clearing record or a bust."""
+    order_lifetime: int | None = DAY
+    """How long before this report its order may have had fills, in nanoseconds; None if there is no limit."""
+    may_repeat_fill: bool = False
+    """Whether it is a status report with a LastQty."""
+    legs: int = 2
+    """The number of leg fills that accompany a spread summary, at least."""
+
+    @property
+    def is_in_force(self) -> bool:
+        """Whether this is the version of a fill that applies."""
+        return self.status in ("booked", "summary") and self.action != "placeholder"
+
+
+def sum_fees(fees: Iterable[tuple[str, Decimal]]) -> Fees:
+    """Add up amounts by currency."""
+    totals: dict[str, Decimal] = {}
+    for currency, amount in fees:
+        totals[currency] = EXACT.add(totals.get(currency, ZERO), amount)
+    return tuple(sorted(item for item in totals.items() if item[1]))
+
+
+def encode_time(time: int) -> bytes:
+    """Return the prefix of the sort keys at a time."""
+    return time.to_bytes(8)
+
+
+def decode_time(sort_key: bytes) -> int:
+    """Return the time at which a sort key begins."""
+    return int.from_bytes(sort_key[:8])
+
+
+def build_sort_key(entry: Entry) -> bytes:
+    """Order by TransactTime, then by ExecID with runs of digits compared as numbers, then buys first."""
+    exec_id = _NUMBER.sub(lambda number: b"0%c%b" % (len(number[0]), number[0]), entry.exec_id.encode())
+    return b"%b%b\0%d" % (encode_time(entry.transact_time), exec_id, entry.side == "sell")
+
+
+def infer_resolution(time: int) -> int:
+    """Return a timestamp's resolution in nanoseconds. Its length would mislead, because venues pad with zeros."""
+    return next(unit for unit in (SECOND, 1_000_000, 1000, 1) if time % unit == 0)
+
+
+def is_same_time(first: int, second: int) -> bool:
+    """Return whether one time may be the other, truncated or rounded."""
+    return first == second or abs(first - second) < max(infer_resolution(first), infer_resolution(second))
+
+
+def list_differences(known: Entry, report: Entry) -> list[str]:
+    """Describe how a report contradicts the entry with the same identity. An absent value contradicts nothing."""
+    differences = [
+        f"{name} is {reported}, but the journal has {stored}"
+        for name, stored, reported in zip(_COMPARED, _get_compared(known), _get_compared(report), strict=True)
+        if stored != reported and stored not in (None, "") and reported not in (None, "")
+    ]
+    fee, known_fee = report.reported_fee, known.reported_fee
+    if fee is not None and known_fee is not None and not _is_same_fee(fee, known_fee):
+        differences.append(f"reported_fee is {format_fees(fee)}, but the journal has {format_fees(known_fee)}")
+    # A clearing file may have its own OrderIDs, but two orders in FIX have two fills.
+    if known.log_position and report.log_position and report.order_id and known.order_id not in (None, report.order_id):
+        differences.append(f"order_id is {report.order_id}, but the journal has {known.order_id}")
+    is_comparable = not known.is_time_estimated and not report.is_time_estimated
+    if is_comparable and not is_same_time(known.transact_time, report.transact_time):
+        differences.append(f"transact_time is {report.transact_time}, but the journal has {known.transact_time}")
+    return differences
+
+
+def _is_same_fee(first: Fees, second: Fees) -> bool:
+    if len(first) == len(second) == 1 and "" in (first[0][0], second[0][0]):  # one of them omits the currency
+        return first[0][1] == second[0][1]
+    return first == second

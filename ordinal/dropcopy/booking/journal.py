@@ -1,0 +1,167 @@
+"""The part of the fill journal that one transaction reads and changes."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from copy import copy
+from operator import attrgetter
+
+from sqlalchemy import ColumnElement, Connection, TextClause, bindparam, func, select, text, update
+
+from ordinal.dropcopy.booking.contracts import Contracts
+from ordinal.dropcopy.booking.entry import Entry
+from ordinal.dropcopy.booking.orders import Orders
+from ordinal.dropcopy.booking.positions import update_positions
+from ordinal.dropcopy.booking.rules import BookingRules, Identity
+from ordinal.dropcopy.config.calendar import DAY
+from ordinal.dropcopy.database.bulk import insert_rows, is_among
+from ordinal.dropcopy.database.schema import fill_journal
+
+_COLUMNS = fill_journal.c
+_LONGEST_GENERATION = 8 * DAY
+_get_row = attrgetter(*_COLUMNS.keys())
+_get_effect = attrgetter("status", "account", "sort_key", "quantity", "price", "multiplier", "fee")
+
+
+class Journal:
+    """Loads entries in bulk, indexes them in memory, and writes all changes in `flush`.
+
+    The transaction must exclude other writers of the journal. Call `edit` before changing an entry.
+    """
+
+    def __init__(self, connection: Connection, rules: BookingRules) -> None:
+        self._connection, self._rules = connection, rules
+        self._last_stored_id: int = connection.scalar(select(func.max(_COLUMNS.id))) or 0
+        self._added: list[Entry] = []
+        self._before_edit: dict[int, Entry] = {}
+        self._by_id: dict[int, Entry] = {}
+        self._dependents: dict[int, list[Entry]] = {}
+        self.by_identity: dict[Identity, Entry] = {}
+        self.by_exec_id: defaultdict[str, list[Entry]] = defaultdict(list)
+        self.by_trade_id: defaultdict[str, list[Entry]] = defaultdict(list)
+        self.by_ref_exec_id: defaultdict[str, list[Entry]] = defaultdict(list)
+        self.orders, self.contracts = Orders(connection, rules), Contracts(connection)
+
+    def load_related(self, reports: Sequence[Entry]) -> None:
+        """Load every entry that the reports may duplicate, amend, pair with or be amended by, and their orders."""
+        if with_exec_id := [report for report in reports if report.exec_id]:
+            self._load_entries(with_exec_id)
+        self.orders.load(
+            report
+            for report in reports
+            if not (known := self.by_identity.get(self._rules.identify(report))) or known.cum_qty != report.cum_qty
+        )
+
+    def _load_entries(self, reports: Sequence[Entry]) -> None:
+        self.contracts.load({report.symbol for report in reports})
+        oldest = self._rules.find_generation(min(report.transact_time for report in reports))
+        stored = self._load_among(_COLUMNS.exec_id, {report.exec_id for report in reports}, oldest)
+        self._release_keys(stored, reports)
+        exec_ids, trade_ids, references = set(), set(), set()
+        for report in reports:
+            known = self.by_identity.get(self._rules.identify(report))
+            if report.trade_id and not (known and known.trade_id):
+                trade_ids.add(report.trade_id)
+            if not known:
+                exec_ids.add(report.exec_id)
+                if report.ref_exec_id:
+                    references.add(report.ref_exec_id)
+        self._load_among(_COLUMNS.trade_id, trade_ids, oldest)
+        self._load_among(_COLUMNS.exec_id, references, 0)
+        searched: set[str] = set()
+        while exec_ids:
+            searched |= exec_ids
+            exec_ids = {entry.exec_id for entry in self._load_among(_COLUMNS.ref_exec_id, exec_ids, oldest)} - searched
+
+    def load_lone_halves(self, until: int, limit: int) -> list[Entry]:
+        """Return fills that have waited for their counterpart since the time `until` or longer."""
+        return self._load(_COLUMNS.waiting_since <= until, limit=limit)
+
+    def load_fills_without_order(self, symbol: str, side: str, since: int, until: int, limit: int) -> list[Entry]:
+        """Return the clearing records of fills that name no order, between two times and in time order."""
+        lacks_order = text("order_id IS NULL AND log_position IS NULL")  # as in the partial index
+        conditions = _COLUMNS.symbol == symbol, _COLUMNS.side == side, _COLUMNS.action == "fill"
+        entries = self._load(lacks_order, *conditions, _COLUMNS.transact_time.between(since, until), limit=limit)
+        return sorted((entry for entry in entries if entry.order_id is None), key=attrgetter("sort_key"))
+
+    def load_fill(self, entry: Entry) -> Entry:
+        """Return the fill on which an entry depends, or the entry itself if there is none."""
+        if entry.fill_id is None:
+            return entry
+        return self._by_id.get(entry.fill_id) or self._load(_COLUMNS.id == entry.fill_id)[0]
+
+    def load_dependents(self, fill: Entry) -> list[Entry]:
+        """Return a fill's amendments and placeholder. A caller that adds one appends it to this list."""
+        if fill.id not in self._dependents:
+            stored = self._before_edit.get(fill.id, fill)
+            has_any = fill.id <= self._last_stored_id and (stored.status != "booked" or stored.pairing == "placeholder")
+            self._dependents[fill.id] = self._load(_COLUMNS.fill_id == fill.id) if has_any else []
+        return self._dependents[fill.id]
+
+    def add(self, entry: Entry) -> None:
+        """Assign an `id` to a new entry and index it."""
+        self._added.append(entry)
+        entry.id = self._last_stored_id + len(self._added)
+        self._index(entry)
+
+    def edit(self, entry: Entry) -> None:
+        """Declare that an entry may change."""
+        if entry.id <= self._last_stored_id and entry.id not in self._before_edit:
+            self._before_edit[entry.id] = copy(entry)
+
+    def flush(self) -> None:
+        """Write the new and changed entries and what follows from them. Do not use this object afterwards.
+
+        Raises BookingError if a net position cannot be carried over a change of its multiplier.
+        """
+        changes = list(self._added)
+        updates = defaultdict(list)
+        for before in self._before_edit.values():
+            entry = self._by_id[before.id]
+            columns = zip(_COLUMNS.keys(), _get_row(before), _get_row(entry), strict=True)
+            if values := {name: new for name, old, new in columns if old != new}:
+                updates[tuple(values)].append({"entry": entry.id, **values})
+            if _get_effect(before) != _get_effect(entry):
+                changes += (before, entry)
+        for rows in updates.values():
+            self._connection.execute(update(fill_journal).where(_COLUMNS.id == bindparam("entry")), rows)
+        insert_rows(self._connection, fill_journal, list(map(_get_row, self._added)))  # may take a released key
+        update_positions(self._connection, (entry for entry in changes if entry.status == "booked"), self._rules)
+        self.orders.flush()
+        self.contracts.flush()
+
+    def _release_keys(self, stored: list[Entry], reports: Sequence[Entry]) -> None:
+        """Update stored generations that a change of the calendar has outdated, where a report needs their key."""
+        find_generation = self._rules.find_generation
+        if outdated := [entry for entry in stored if entry.generation != find_generation(entry.transact_time)]:
+            needed = {(report.exec_id, find_generation(report.transact_time)) for report in reports}
+            for entry in outdated:
+                if (entry.exec_id, entry.generation) in needed:
+                    self.edit(entry)
+                    entry.generation = find_generation(entry.transact_time)
+
+    def _load_among(self, column: ColumnElement[str], values: set[str], oldest_generation: int) -> list[Entry]:
+        if not values:
+            return []
+        among = is_among(self._connection, column, values)
+        if not oldest_generation:
+            return self._load(among)
+        # A fill that was booked under another calendar, or under none, has another stored generation.
+        recent = self._load(among, _COLUMNS.generation >= oldest_generation - _LONGEST_GENERATION)
+        return recent + self._load(among, _COLUMNS.generation == 0)
+
+    def _load(self, *conditions: ColumnElement[bool] | TextClause, limit: int | None = None) -> list[Entry]:
+        rows = self._connection.execute(select(fill_journal).where(*conditions).limit(limit)).all()
+        return [self._by_id.get(entry.id) or self._index(entry) for entry in (Entry(*row) for row in rows)]
+
+    def _index(self, entry: Entry) -> Entry:
+        self._by_id[entry.id] = entry
+        if entry.action != "placeholder":
+            self.by_identity[self._rules.identify(entry)] = entry
+            if entry.status == "discarded":
+                return entry
+            self.by_exec_id[entry.exec_id].append(entry)
+            if entry.trade_id:
+                self.by_trade_id[entry.trade_id].append(entry)
+            if entry.ref_exec_id:
+                self.by_ref_exec_id[entry.ref_exec_id].append(entry)
+        return entry

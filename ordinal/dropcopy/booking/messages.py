@@ -1,0 +1,290 @@
+"""Reads fills, busts, corrections and the status of orders from FIX 4.2, 4.4 and 5.0 messages."""
+
+from decimal import Decimal
+
+from ordinal.dropcopy.booking.entry import EXACT, ONE, ZERO, Action, BookingError, Entry, Multileg, sum_fees
+from ordinal.dropcopy.booking.fields import Fields, split_message
+from ordinal.dropcopy.booking.values import (
+    SIDES,
+    build_error,
+    parse_amount,
+    parse_choice,
+    parse_currency,
+    parse_optional_text,
+    parse_quantity,
+    parse_text,
+    parse_time,
+)
+from ordinal.dropcopy.config.calendar import DAY
+from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.database.amount import Fees, format_amount
+
+_Actions = dict[str, Action | None]
+
+# Session messages, rejects, acknowledgements, news, reference data and market data.
+_TYPES_WITHOUT_TRADES = {*"012345A9jrBCdfhyWXY", "AQ", "BF", "BX", "BY", "BZ", "CB"}
+_AMENDMENTS: _Actions = {"": None, "0": None, "1": "bust", "2": "correction"}
+_TRADE_EXEC_TYPES: _Actions = {"1": "fill", "2": "fill", "F": "fill", "G": "correction", "H": "bust"}
+_EXEC_TYPES: _Actions = _TRADE_EXEC_TYPES | dict.fromkeys("03456789ABCDELMN")
+_TRADE_REPORT_TYPES: _Actions = {"": None, "0": None, "5": "correction", "6": "bust", "7": "bust"}
+_MULTILEG: dict[str, Multileg | None] = {"": None, "1": None, "2": "leg", "3": "summary"}
+_SPREAD_SIDES = SIDES | {"B": "buy", "C": "sell"}
+_LIQUIDITY = (
+    ("851", {"1": "add", "2": "remove"}),  # LastLiquidityInd
+    ("1444", {"1": "add", "2": "remove"}),  # SideLiquidityInd
+    ("1057", {"N": "add", "Y": "remove"}),  # AggressorIndicator
+    ("58", {"LIQUIDITY_ADDED": "add", "LIQUIDITY_REMOVED": "remove"}),  # Text, in Ordinal's TradeCaptureReport
+)
+_ACCOUNT_ROLES = ("24", "38", "83")  # PartyRole(452): customer, position and clearing account
+_DECIMAL_TAGS = ("202", "231")  # StrikePrice, ContractMultiplier: 4500 equals 4500.0
+_UNCONFIRMED_EXEC_TYPES = ("6", "8", "A", "E")
+"""Pending and rejected requests. A gateway may answer them without knowing the order's CumQty."""
+_LIFETIMES = {"3": 0, "4": 0, "1": None, "6": None}
+"""By TimeInForce(59): IOC, FOK, GTC and GTD. Other orders last a day."""
+_FEE_REMEDY = 'this fee cannot be valued; set booking.fees = "configured"'
+
+
+def unwrap_report(fields: Fields) -> str:
+    """Return the FIX message in XmlData(213), without any XML tags around it; an empty string if there is none."""
+    data = fields.get("213", "")
+    start = data.find("8=FIX") if "8=FIX" in data else data.find("35=")
+    if start < 0:
+        return ""
+    message = data[start:]
+    if message.rstrip().endswith(">"):
+        message = message.rpartition("</")[0]
+    return message if message.endswith("\x01") else f"{message}\x01"
+
+
+class MessageReader:
+    """Interprets messages by a venue's profile."""
+
+    def __init__(self, config: DropCopyConfig) -> None:
+        self._profile, self._booking = config.profile, config.booking
+        self._ignored = _TYPES_WITHOUT_TRADES.union(config.profile.ignored_msg_types) - {"n"}
+        self._symbol_tag, *self._symbol_suffix_tags = map(str, config.profile.symbol_tag)
+        self._symbol_name = f"Symbol({self._symbol_tag})"
+        self._contract_tags = frozenset(map(str, config.profile.contract_tags))
+        self._trade_id_tag = str(config.profile.trade_id_tag) if config.profile.pairing == "trade_id" else None
+
+    def read(self, msg_type: str | None, raw: bytes) -> list[Entry]:
+        """Return a message's reports. Raise BookingError if it may carry a trade but is not understood."""
+        if msg_type in self._ignored:
+            return []
+        fields, sides = split_message(raw.decode("latin-1"))
+        if msg_type == "n":
+            if not (message := unwrap_report(fields)) and "n" in self._profile.ignored_msg_types:
+                return []
+            if not message:
+                raise build_error("XmlData(213)", fields.get("213"), "expected a FIX message")
+            if not self._profile.wrapped_reports:
+                raise build_error("MsgType(35)", "n", "it wraps a FIX message; set profile.wrapped_reports = true")
+            fields, sides = split_message(message)
+            if (msg_type := fields.get("35")) in self._ignored:
+                return []
+        if msg_type == "8":
+            return self._read_execution_report(fields)
+        if msg_type == "AE":
+            return self._read_trade_capture_report(fields, sides)
+        raise build_error("MsgType(35)", msg_type, "ask the venue whether it can carry a trade")
+
+    def _read_execution_report(self, fields: Fields) -> list[Entry]:
+        exec_type, trans_type = fields.get("150"), fields.get("20")
+        if exec_type == "I" or trans_type == "3":
+            return self._read_status_report(fields)
+        action = parse_choice("ExecTransType(20)", trans_type, _AMENDMENTS)
+        if action := action or parse_choice("ExecType(150)", exec_type, _EXEC_TYPES):
+            return [self._build_entry(action, fields.get("17"), fields.get("19"), fields, fields)]
+        if parse_amount("LastQty(32)", fields.get("32") or "0"):
+            raise build_error("LastQty(32)", fields["32"], f"expected 0, because ExecType {exec_type} is not a trade")
+        return [] if exec_type in _UNCONFIRMED_EXEC_TYPES else self._read_order_status(fields)
+
+    def _read_status_report(self, fields: Fields) -> list[Entry]:
+        """Read a report whose LastQty may repeat the last fill, or be a new one. The bookkeeper decides which."""
+        if "584" in fields or "790" in fields:  # it answers a status request
+            return self._read_order_status(fields)
+        quantity = parse_quantity("LastQty(32)", fields.get("32") or "0", "status")
+        if quantity and fields.get("17", "0") != "0":
+            if self._profile.fills_in_status_reports:
+                entry = self._build_entry("fill", fields["17"], None, fields, fields)
+            else:
+                entry = self._build_status(fields, parse_text("ExecID(17)", fields["17"]), quantity)
+            entry.may_repeat_fill = True
+            return [entry]
+        return self._read_order_status(fields, quantity)
+
+    def _read_order_status(self, fields: Fields, last_qty: Decimal = ZERO) -> list[Entry]:
+        """Return what a report without a new fill says about its order's CumQty, if anything."""
+        is_identified = fields.get("37") and fields.get("54") in SIDES and fields.get(self._symbol_tag)
+        # A venue may fill a spread only through its legs, whose quantities are not the spread's.
+        is_spread = fields.get("442", "1") != "1" or "555" in fields or fields.get("167") == "MLEG"
+        if not is_identified or is_spread or not fields.get("14") or fields.get("39") == "8":
+            return []
+        return [self._build_status(fields, "", last_qty)]
+
+    def _build_status(self, fields: Fields, exec_id: str, last_qty: Decimal) -> Entry:
+        side = parse_choice("Side(54)", fields.get("54"), _SPREAD_SIDES)
+        entry = Entry("status", exec_id, side, "", self._find_account(fields), self._read_symbol(fields), last_qty)
+        entry.order_id = parse_optional_text("OrderID(37)", fields.get("37"))
+        if "60" in fields:
+            entry.transact_time = parse_time("TransactTime(60)", fields["60"])
+        # An acknowledgement shows only that the order began, and a venue may stamp it after the first fill.
+        entry.is_time_estimated = "60" not in fields or fields.get("150") == "0"
+        if fields.get("14"):
+            entry.cum_qty = parse_quantity("CumQty(14)", fields["14"], "status")
+        # A replace may assign a new OrderID, which inherits the CumQty of the old one.
+        entry.order_lifetime = None if fields.get("150") == "5" else _LIFETIMES.get(fields.get("59", ""), DAY)
+        return entry
+
+    def _read_trade_capture_report(self, fields: Fields, sides: list[Fields]) -> list[Entry]:
+        actions = (
+            parse_choice("TradeReportTransType(487)", fields.get("487"), _AMENDMENTS),
+            parse_choice("TradeReportType(856)", fields.get("856"), _TRADE_REPORT_TYPES),
+            parse_choice("ExecType(150)", fields.get("150", "F"), _TRADE_EXEC_TYPES),
+        )
+        action: Action = "bust" if "bust" in actions else "correction" if "correction" in actions else "fill"
+        if fields.get("939", "0") != "0" and action != "bust":
+            raise build_error("TrdRptStatus(939)", fields["939"], "only an accepted trade can be booked")
+        if not sides or fields["552"].lstrip("0") != str(len(sides)):
+            raise build_error("NoSides(552)", fields.get("552"), f"the group has {len(sides)} Side(54) fields")
+        entries = []
+        for side in [fields] if len(sides) == 1 else self._select_own_sides(sides):
+            tag = str(self._profile.trade_capture_id_tag)
+            exec_id = side.get("1427") or side.get(tag) or fields.get(tag)
+            if not exec_id:
+                raise build_error(f"tag {tag}", None, "set profile.trade_capture_id_tag to the tag of the fill's ID")
+            # TradeReportRefID(572) names a report, so it finds the fill only where the two have the same ID.
+            reference = fields.get("19") or (fields.get("572", exec_id) if exec_id == fields.get("571") else exec_id)
+            entries.append(self._build_entry(action, exec_id, reference, fields, side))
+        if len({(entry.exec_id, entry.side) for entry in entries}) < len(entries):
+            raise BookingError("two sides have the same Side(54) and ExecID; expected a SideExecID(1427) for each")
+        return entries
+
+    def _select_own_sides(self, sides: list[Fields]) -> list[Fields]:
+        if self._profile.both_halves:
+            return sides
+        if own := [side for side in sides if self._find_account(side) in self._booking.accounts]:
+            return own
+        accounts = ", ".join(self._find_account(side) or "none" for side in sides)
+        raise build_error("the account of the sides", accounts, "add the member's account to booking.accounts")
+
+    def _build_entry(
+        self, action: Action, exec_id: str | None, reference: str | None, fields: Fields, side: Fields
+    ) -> Entry:
+        """Build one side's entry. `side` holds its fields, and is `fields` itself unless the message has several."""
+        multileg = self._read_multileg(fields, side) if "442" in fields or "752" in side else None
+        entry = Entry(
+            action,
+            parse_text("ExecID(17)", exec_id),
+            parse_choice("Side(54)", side.get("54"), _SPREAD_SIDES if multileg == "summary" else SIDES),
+            _read_liquidity(side),
+            self._find_account(side),
+            self._read_symbol(fields),
+            order_id=parse_optional_text("OrderID(37)", side.get("37")),
+            multileg=multileg,
+            order_lifetime=_LIFETIMES.get(side.get("59", ""), DAY),
+        )
+        self._read_time(entry, fields)
+        if action != "bust":
+            self._read_terms(entry, fields, side)
+        # A venue that does not count its fills sends a CumQty of 0.
+        if (text := side.get("14")) and (cum_qty := parse_quantity("CumQty(14)", text, "status")) >= entry.quantity:
+            entry.cum_qty = cum_qty
+        if action != "fill":
+            entry.ref_exec_id = parse_text("ExecRefID(19)", reference)
+            if reference == exec_id:  # the amendment needs a key of its own
+                entry.exec_id += "/" + parse_text("TradeReportID(571)", fields.get("571", action))
+            return entry
+        if not entry.account:
+            self._check_default_account(side)
+        if self._trade_id_tag:
+            entry.trade_id = parse_optional_text("the trade ID", fields.get(self._trade_id_tag))
+        if multileg == "summary" and fields.get("555", "").isdecimal():
+            entry.legs = max(entry.legs, int(fields["555"][:4]))
+        return entry
+
+    def _read_multileg(self, fields: Fields, side: Fields) -> Multileg | None:
+        multileg = parse_choice("MultiLegReportingType(442)", side.get("752") or fields.get("442"), _MULTILEG)
+        if multileg == "summary" and not self._profile.legs_reported:
+            remedy = "if the venue also reports each leg with 442=2, set profile.legs_reported = true"
+            raise build_error("MultiLegReportingType(442)", "3", remedy)
+        return multileg
+
+    def _read_symbol(self, fields: Fields) -> str:
+        symbol = parse_text(self._symbol_name, fields.get(self._symbol_tag))
+        if not self._symbol_suffix_tags:
+            return symbol
+        suffixes = [_read_contract_field(tag, fields[tag]) for tag in self._symbol_suffix_tags if fields.get(tag)]
+        return parse_text("the symbol from profile.symbol_tag", " ".join([symbol, *suffixes]))
+
+    def _read_time(self, entry: Entry, fields: Fields) -> None:
+        if "60" in fields:
+            entry.transact_time = parse_time("TransactTime(60)", fields["60"])
+        elif self._profile.transact_time_optional:
+            # OrigSendingTime(122) gives a resent report the time of its first transmission.
+            entry.transact_time = parse_time("SendingTime(52)", fields.get("122") or fields.get("52"))
+            entry.is_time_estimated = True
+        else:
+            remedy = "to use SendingTime(52) instead, set profile.transact_time_optional = true"
+            raise build_error("TransactTime(60)", None, remedy)
+
+    def _read_terms(self, entry: Entry, fields: Fields, side: Fields) -> None:
+        """Read the contract, quantity, price and fees of a fill or correction."""
+        if entry.symbol == "[N/A]":
+            raise build_error("Symbol(55)", entry.symbol, "set profile.symbol_tag to the tag that names the instrument")
+        entry.quantity = parse_quantity("LastQty(32)", side.get("1009") or fields.get("32"), entry.action)
+        entry.price = parse_amount("LastPx(31)", fields.get("31"))
+        entry.contract = {
+            tag: _read_contract_field(tag, value)
+            for tag in self._contract_tags.intersection(fields)
+            if (value := side.get(tag) or fields[tag])
+        }
+        if ("12" in side or "137" in side or "2640" in side) and self._booking.fees == "reported":
+            entry.reported_fee = _read_fees(side, entry.quantity, side.get("15") or fields.get("15", ""))
+            if entry.multileg == "summary" and entry.reported_fee:
+                raise BookingError(f"spread summary {entry.exec_id} has a fee that belongs to no leg; {_FEE_REMEDY}")
+
+    def _find_account(self, side: Fields) -> str:
+        """Return the reported account, or an empty string."""
+        if role := self._profile.account_party_role:
+            parties = side.read_group("448", "452")
+            if accounts := {party["448"] for party in parties if party.get("452") == str(role)}:
+                return parse_text(f"the PartyID(448) with PartyRole {role}", "\x01".join(accounts))
+        return parse_optional_text("Account(1)", side.get("1")) or ""
+
+    def _check_default_account(self, side: Fields) -> None:
+        """Raise BookingError if a fill without an account may not belong to the default account."""
+        if role := self._profile.account_party_role:
+            raise build_error(f"the party with PartyRole {role}", None, "check profile.account_party_role")
+        for reported in side.get("452", "").split("\x01"):
+            if reported in _ACCOUNT_ROLES:
+                remedy = f"Parties(453) names an account; set profile.account_party_role = {reported}"
+                raise build_error("Account(1)", None, remedy)
+
+
+def _read_contract_field(tag: str, value: str) -> str:
+    return format_amount(parse_amount(f"tag {tag}", value)) if tag in _DECIMAL_TAGS else value
+
+
+def _read_liquidity(side: Fields) -> str:
+    for tag, meanings in _LIQUIDITY:
+        if tag in side:
+            return meanings.get(side[tag], "")
+    return ""
+
+
+def _read_fees(side: Fields, quantity: Decimal, trade_currency: str) -> Fees:
+    """Return Commission(12) and every MiscFeeAmt(137), by currency. A fee without one is in Currency(15)."""
+    if "2640" in side:
+        raise build_error("CommissionAmount(2640)", side["2640"], _FEE_REMEDY)
+    commission, comm_type = parse_amount("Commission(12)", side.get("12", "0")), side.get("13", "3")
+    if commission and comm_type not in ("1", "3"):  # per unit, absolute
+        raise build_error("CommType(13)", comm_type, _FEE_REMEDY)
+    currency = parse_currency("CommCurrency(479)", side.get("479") or trade_currency)
+    fees = [(currency, EXACT.multiply(commission, quantity if comm_type == "1" else ONE))]
+    for fee in side.read_group("137", "138", "891"):
+        if fee.get("891", "0") != "0":
+            raise build_error("MiscFeeBasis(891)", fee["891"], _FEE_REMEDY)
+        currency = parse_currency("MiscFeeCurr(138)", fee.get("138") or trade_currency)
+        fees.append((currency, parse_amount("MiscFeeAmt(137)", fee["137"])))
+    return sum_fees(fees)

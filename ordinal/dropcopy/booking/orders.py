@@ -1,0 +1,278 @@
+"""Compares each order's CumQty(14) with its booked quantity, which reveals a report that was lost without a gap.
+
+The comparison keeps a fixed number of totals per order, so its cost does not depend on the number of fills, and its
+result does not depend on the order of arrival (docs/decisions/0101-cumqty-is-compared-with-the-books.md).
+"""
+
+from collections.abc import Iterable
+from decimal import Decimal, localcontext
+
+import msgspec
+from msgspec.structs import replace
+from sqlalchemy import ColumnElement, Connection, delete, select
+
+from ordinal.dropcopy.booking.entry import EXACT, ZERO, Entry, infer_resolution
+from ordinal.dropcopy.booking.rules import BookingRules
+from ordinal.dropcopy.database.amount import format_amount
+from ordinal.dropcopy.database.bulk import insert_rows, is_among
+from ordinal.dropcopy.database.schema import epochs, orders
+
+_UNBOUNDED = Decimal("Infinity")
+_LOG_START = select(epochs.c.started_at).filter_by(epoch=1)
+_NO_ORDER = (None, "NONE")
+
+
+class Order(msgspec.Struct, array_like=True, gc=False):
+    """The totals of one order in one symbol and side. The methods need the decimal context EXACT."""
+
+    order_id: str
+    symbol: str
+    side: str
+    account: str = ""
+    booked: Decimal = ZERO
+    """The quantity of its fills, after busts and corrections."""
+    removed: Decimal = ZERO
+    """The quantity that busts and corrections have taken away."""
+    first_time: int | None = None
+    """The time of the first report with a CumQty. Nothing is compared until there is one."""
+    first_qty: Decimal = ZERO
+    """The CumQty before that report."""
+    may_predate_log: bool = False
+    """Whether `first_qty` can have been filled before the log began, or under another OrderID."""
+    highest_qty: Decimal = ZERO
+    last_time: int = 0
+    last_qtys: tuple[Decimal, Decimal] | None = None
+    """The lowest and highest CumQty at `last_time`. Reports with one TransactTime have no known order."""
+    checksum: Decimal | None = ZERO
+    """The sum of (CumQty after)² - (CumQty before)² over its trades; None if one of them has no CumQty.
+
+    If each trade begins where another ended, the terms cancel down to the last and the first. This reveals a lost
+    fill even after the loss of an equal bust has made the totals agree.
+    """
+    missing_legs: int = 0
+    """In the record of a spread order, which has no symbol: the leg fills that its summaries still call for."""
+    accepted: tuple[int, Decimal] | None = None
+    """The time and CumQty up to which an operator has accepted the books as they are."""
+
+    @property
+    def earlier_qty(self) -> Decimal:
+        """The part of CumQty that the books are not expected to have."""
+        return self.first_qty if self.may_predate_log else ZERO
+
+    @property
+    def idle_since(self) -> int | None:
+        """The time of the last report if the order has never traded, which lets `prune` delete the record."""
+        has_traded = self.booked or self.removed or self.highest_qty or self.missing_legs or self.accepted
+        return None if has_traded else max(self.last_time, self.first_time or 0)
+
+    def is_accepted(self, time: int, cum_qty: Decimal | None) -> bool:
+        """Return whether an operator's decision covers a report."""
+        return self.accepted is not None and (time, cum_qty or ZERO) <= self.accepted
+
+    def add_cum_qty(self, time: int, before: Decimal, after: Decimal) -> None:
+        """Note the CumQty before and after a report, ahead of `add_change` for the same report."""
+        if self.first_time is None:
+            self.first_time, self.first_qty = time, max(ZERO, before - self.booked)
+        elif time <= self.first_time:
+            self.first_time, self.first_qty = time, min(self.first_qty, before)
+        if after > self.highest_qty:
+            self.highest_qty = after
+
+    def add_last_qtys(self, time: int, qtys: tuple[Decimal, Decimal] | None, is_time_estimated: bool = False) -> None:
+        """Note the range in which a report leaves CumQty, or None if it does not say."""
+        known = self.last_qtys
+        if known and qtys and (time == self.last_time or is_time_estimated):  # either report may be the later one
+            self.last_time = max(self.last_time, time)
+            self.last_qtys = min(known[0], qtys[0]), max(known[1], qtys[1])
+        elif time > self.last_time or (time == self.last_time and qtys):
+            self.last_time, self.last_qtys = time, qtys
+
+    def add_change(self, time: int, change: Decimal, cum_qty: Decimal | None) -> None:
+        """Add a change of the booked quantity. `cum_qty` is the CumQty that it led to, if that is known."""
+        self.booked += change
+        if change < 0:
+            self.removed -= change
+        if cum_qty is None:
+            self.checksum = None
+            if self.first_time is not None and time < self.first_time:
+                self.first_qty = max(ZERO, self.first_qty - change)
+        elif self.checksum is not None:
+            before = cum_qty - change
+            self.checksum += cum_qty * cum_qty - before * before
+
+    def find_shortfall(self) -> Decimal:
+        """Return the quantity that the books lack at least; negative if they have too much."""
+        if self.first_time is None:
+            return ZERO
+        total = self.earlier_qty + self.booked
+        low, high = self.last_qtys or (total, total)
+        shortfall = max(self.highest_qty - self.removed, low) - total
+        return shortfall if shortfall > 0 else min(high - total, ZERO)
+
+    def describe_mismatch(self) -> str | None:
+        """Say how the venue's reports contradict the books, if they do."""
+        if self.missing_legs > 0:
+            return f"order {self.order_id} has a spread summary, but lacks {self.missing_legs} of its leg fills"
+        earlier = self.earlier_qty
+        total = earlier + self.booked
+        if shortfall := self.find_shortfall():
+            cause = f"{format_amount(shortfall)} is missing" if shortfall > 0 else "a bust may be missing"
+            reported, explained = format_amount(total + shortfall), format_amount(total)
+            problem = f"CumQty is {reported}, but the books explain {explained}, so {cause}"
+        elif self.checksum is not None and self.checksum != total * total - earlier * earlier:
+            problem = "the CumQty of its trades does not continue from one to the next, so reports are missing"
+        else:
+            return None
+        return f"order {self.order_id} ({self.side} {self.symbol}): {problem}"
+
+    def accept(self) -> "Order":
+        """Return a record that compares only the reports after this one's last."""
+        cum_qty = self.highest_qty
+        if self.last_qtys and self.last_qtys[1] != _UNBOUNDED:
+            cum_qty = self.last_qtys[1]
+        return replace(self, accepted=(max(self.last_time, self.first_time or 0), cum_qty)).restart()
+
+    def restart(self) -> "Order":
+        """Return a record without any report, which begins where an operator has accepted this one."""
+        order = Order(self.order_id, self.symbol, self.side, self.account, accepted=self.accepted)
+        if self.accepted:
+            order.first_time, order.first_qty, order.may_predate_log = -1, self.accepted[1], True
+        return order
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(Order).decode
+
+
+class Orders:
+    """The orders that one transaction reads and changes. `add_*` need the decimal context EXACT."""
+
+    def __init__(self, connection: Connection, rules: BookingRules) -> None:
+        self._connection, self._rules = connection, rules
+        self._is_checked = rules.profile.cum_qty != "unchecked"
+        # A GTC order looks new in each trade generation, because OrderIDs may restart with the ExecIDs.
+        self._has_generations = rules.profile.exec_ids == "reused"
+        self._log_start: int | None = connection.scalar(_LOG_START)
+        self._stored: dict[str, bytes | None] = {}
+        """The totals by key, with None for an order that is known to have no record."""
+        self._used: dict[str, Order] = {}
+        """The orders that `flush` writes."""
+
+    def load(self, reports: Iterable[Entry]) -> None:
+        """Load the reports' orders in one query. Any other order is loaded when it is needed."""
+        if self._is_checked:
+            self._load_keys({self._build_key(report, report.order_id) for report in reports if report.order_id})
+
+    def read_mismatched(self, limit: int | None = None) -> dict[str, Order]:
+        """Return copies of the stored orders whose reports contradict the books, by key."""
+        return {key: _decode(totals) for key, totals in self._load(orders.c.mismatch.is_not(None), limit).items()}
+
+    def read_accepted(self) -> dict[str, Order]:
+        """Return copies of the stored orders that an operator has accepted, by key. It scans the whole table."""
+        return {key: _decode(totals) for key, totals in self._load(orders.c.is_accepted).items()}
+
+    def put(self, key: str, order: Order) -> None:
+        """Replace an order's record."""
+        self._load_keys({key})
+        self._used[key] = order
+
+    def find(self, report: Entry, order_id: str | None) -> Order | None:
+        """Return the record of a report's order, which may be new; None if the order cannot be compared."""
+        if order_id is None or order_id in _NO_ORDER or not self._is_checked:
+            return None
+        key = self._build_key(report, order_id)
+        if key not in self._used:
+            if key not in self._stored:
+                self._load_keys({key})
+            if totals := self._stored[key]:
+                self._used[key] = _decode(totals)
+            elif report.multileg == "leg":
+                self._used[key] = Order(order_id, "", "")
+            else:
+                self._used[key] = Order(order_id, report.symbol, report.side)
+        return self._used[key]
+
+    def add_status(self, report: Entry, last_qty: Decimal = ZERO) -> None:
+        """Add a report that changes nothing in the books. `last_qty` is that of a fill that it repeats."""
+        cum_qty, time = report.cum_qty, report.transact_time
+        if cum_qty is None or report.multileg == "leg" or not (order := self.find(report, report.order_id)):
+            return
+        if order.is_accepted(time, cum_qty):
+            return
+        self._note_origin(order, report)
+        order.add_cum_qty(time, max(ZERO, cum_qty - last_qty), cum_qty)
+        if not report.is_time_estimated:
+            order.add_last_qtys(time, (cum_qty, cum_qty))
+
+    def add_trade(self, report: Entry, order_id: str | None, change: Decimal, is_exact: bool = True) -> None:
+        """Add a fill, bust or correction that changed the booked quantity of an order by `change`.
+
+        `is_exact` is false if the venue may have changed its CumQty by another amount with this report.
+        """
+        if report.multileg and report.action != "correction":
+            self._count_legs(report, order_id)
+        is_counted = report.multileg != "leg" and (report.action == "fill" or self._rules.profile.cum_qty == "net")
+        if not is_counted or not (order := self.find(report, order_id)):
+            return
+        cum_qty, time = report.cum_qty, report.transact_time
+        if order.is_accepted(time, cum_qty):
+            return
+        self._note_origin(order, report)
+        qtys = None
+        if cum_qty is not None:
+            order.add_cum_qty(time, cum_qty - change, cum_qty)
+            qtys = cum_qty, cum_qty
+        elif report.log_position is None or self._rules.profile.feed_heartbeats:
+            # A clearing record or a trade replay supplies a lost report, which may follow all others of its time.
+            qtys = ZERO, _UNBOUNDED
+            if 0 <= order.last_time - time < infer_resolution(time):
+                time = order.last_time
+        order.add_last_qtys(time, qtys, report.is_time_estimated)
+        order.add_change(report.transact_time, change, cum_qty if is_exact else None)
+        if not is_exact:
+            order.removed += report.quantity
+
+    def flush(self) -> None:
+        """Write the orders. Do not use this object afterwards."""
+        connection = self._connection
+        if outdated := [key for key in self._used if self._stored.get(key)]:
+            connection.execute(delete(orders).where(is_among(connection, orders.c.key, outdated)))
+        with localcontext(EXACT):
+            rows = [
+                (key, _encode(order), order.describe_mismatch(), order.accepted is not None, order.idle_since)
+                for key, order in self._used.items()
+            ]
+        insert_rows(connection, orders, rows)
+
+    def _note_origin(self, order: Order, report: Entry) -> None:
+        order.account = report.account or order.account
+        if not order.may_predate_log:
+            lifetime, log_start = report.order_lifetime, self._log_start
+            if lifetime is None or self._has_generations:
+                order.may_predate_log = True
+            else:
+                order.may_predate_log = report.transact_time - lifetime < (log_start or report.transact_time)
+
+    def _count_legs(self, fill: Entry, order_id: str | None) -> None:
+        """Count a fill or bust in the record that the legs of a spread order share."""
+        spread = self.find(replace(fill, multileg="leg"), order_id)
+        if spread and not spread.is_accepted(fill.transact_time, None):
+            spread.missing_legs += fill.legs if fill.multileg == "summary" else -1
+            spread.last_time = max(spread.last_time, fill.transact_time)
+
+    def _build_key(self, report: Entry, order_id: str) -> str:
+        generation = self._rules.find_generation(report.transact_time)
+        if report.multileg == "leg":
+            return f"{order_id} {generation} legs"
+        return f"{order_id} {generation} {report.side} {report.symbol}"
+
+    def _load_keys(self, keys: set[str]) -> None:
+        if keys := keys.difference(self._stored):
+            self._stored.update(dict.fromkeys(keys))
+            self._load(is_among(self._connection, orders.c.key, keys))
+
+    def _load(self, condition: ColumnElement[bool], limit: int | None = None) -> dict[str, bytes]:
+        query = select(orders.c.key, orders.c.totals).where(condition).limit(limit)
+        loaded = dict(self._connection.execute(query).all())
+        self._stored.update(loaded)
+        return loaded

@@ -1,0 +1,163 @@
+"""Reads the books. Amounts are decimal text and times are nanoseconds since 1970 UTC, ready for JSON."""
+
+from collections.abc import Iterable
+from typing import TypedDict
+
+from sqlalchemy import Connection, select, text
+
+from ordinal.dropcopy.booking.contracts import Contracts
+from ordinal.dropcopy.booking.entry import Action, Entry, sum_fees
+from ordinal.dropcopy.booking.positions import NetPosition
+from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.database.amount import Fees, format_amount
+from ordinal.dropcopy.database.schema import fill_journal, holes, net_positions, orders
+from ordinal.dropcopy.database.venue_loss import DATA_LOST, parse_losses
+from ordinal.dropcopy.errors import InvalidInputError
+
+MAX_MISMATCHES = 100
+
+
+class PositionRow(TypedDict):
+    """An element of `positions --json`."""
+
+    account: str
+    symbol: str
+    quantity: str
+    average_price: str
+    realized_pnl: str
+    fees: str | None
+    """None if they are in several currencies."""
+    fees_by_currency: dict[str, str]
+    """The key is empty for fees whose currency no fill has reported."""
+
+
+class FillRow(TypedDict):
+    """An element of `fills --json`. `Entry` describes the fields."""
+
+    transact_time: int
+    exec_id: str
+    action: Action
+    account: str
+    symbol: str
+    side: str
+    quantity: str
+    price: str
+    fee: str | None
+    fees_by_currency: dict[str, str]
+    order_id: str | None
+    liquidity: str | None
+    trade_id: str | None
+    pairing: str | None
+    generation: int
+    log_position: int | None
+
+
+def read_positions(connection: Connection, config: DropCopyConfig) -> list[PositionRow]:
+    """Return the member's net positions by account and symbol, including flat ones. `realized_pnl` is before fees."""
+    query = select(net_positions).where(net_positions.c.account != config.booking.placeholder_account)
+    positions = [NetPosition(*row) for row in sorted(connection.execute(query)) if row.fills]
+    contracts = Contracts(connection)
+    contracts.load()
+    rows: list[PositionRow] = []
+    for position in positions:
+        total, by_currency = _format_fees(position.fees, contracts.find_currency(position.symbol))
+        rows.append(
+            {
+                "account": position.account,
+                "symbol": position.symbol,
+                "quantity": format_amount(position.quantity),
+                "average_price": format_amount(position.average_price),
+                "realized_pnl": format_amount(position.realized_pnl),
+                "fees": total,
+                "fees_by_currency": by_currency,
+            }
+        )
+    return rows
+
+
+def _format_fees(fees: Fees, trade_currency: str) -> tuple[str | None, dict[str, str]]:
+    """Return the total, unless there are several currencies, and the amount in each."""
+    named = sum_fees((currency or trade_currency, amount) for currency, amount in fees)
+    by_currency = {currency: format_amount(amount) for currency, amount in named}
+    return None if len(named) > 1 else next(iter(by_currency.values()), "0"), by_currency
+
+
+def read_fills(
+    connection: Connection, account: str | None = None, symbol: str | None = None, limit: int = 100
+) -> list[FillRow]:
+    """Return the last `limit` booked entries in execution order: fills, their corrections, and placeholders."""
+    filters = {name: value for name, value in (("account", account), ("symbol", symbol)) if value is not None}
+    positions = connection.execute(select(net_positions).filter_by(**filters)).all()
+    # Execution order is indexed only within an account and symbol, so merge the latest entries of each.
+    entries: list[Entry] = []
+    for position in sorted(positions, key=lambda position: position.sort_key, reverse=True):
+        if entries and len(entries) == limit and position.sort_key < entries[-1].sort_key:
+            break
+        query = select(fill_journal).filter_by(account=position.account, symbol=position.symbol, status="booked")
+        rows = connection.execute(query.order_by(fill_journal.c.sort_key.desc()).limit(limit))
+        entries += (Entry(*row) for row in rows)
+        entries = sorted(entries, key=lambda entry: (entry.sort_key, entry.id), reverse=True)[:limit]
+    return _format_entries(connection, reversed(entries))
+
+
+def read_lost_fills(connection: Connection, hole_id: int) -> list[FillRow]:
+    """Return the booked fills that the venue no longer has, according to a DATA_LOST hole, in execution order.
+
+    It scans the whole journal. Raises InvalidInputError for any other hole.
+    """
+    detail = connection.execute(select(holes.c.detail).where(holes.c.id == hole_id)).scalar() or ""
+    if not (losses := parse_losses(detail)):
+        raise InvalidInputError(f"--hole: {hole_id} is not a {DATA_LOST} hole; see `ordinal dropcopy status`")
+    # A FIX 4.2 TransactTime may be truncated to seconds.
+    since = min(loss.after for loss in losses) - SECOND
+    query = select(fill_journal).filter_by(status="booked").where(fill_journal.c.transact_time >= since)
+    entries = (Entry(*row) for row in connection.execute(query.order_by(fill_journal.c.sort_key)))
+    lost = (entry for entry in entries if any(loss.includes(entry.exec_id) for loss in losses))
+    return _format_entries(connection, lost)
+
+
+def _format_entries(connection: Connection, entries: Iterable[Entry]) -> list[FillRow]:
+    contracts = Contracts(connection)
+    contracts.load()
+    return [_format_entry(entry, contracts.find_currency(entry.symbol)) for entry in entries]
+
+
+def _format_entry(entry: Entry, trade_currency: str) -> FillRow:
+    total, by_currency = _format_fees(entry.fee, trade_currency)
+    return {
+        "transact_time": entry.transact_time,
+        "exec_id": entry.exec_id,
+        "action": entry.action,
+        "account": entry.account,
+        "symbol": entry.symbol,
+        "side": entry.side,
+        "quantity": format_amount(entry.quantity),
+        "price": format_amount(entry.price),
+        "fee": total,
+        "fees_by_currency": by_currency,
+        "order_id": entry.order_id,
+        "liquidity": entry.liquidity or None,
+        "trade_id": entry.trade_id,
+        "pairing": entry.pairing,
+        "generation": entry.generation,
+        "log_position": entry.log_position,
+    }
+
+
+def read_order_mismatches(connection: Connection) -> list[str]:
+    """Describe up to MAX_MISMATCHES orders whose CumQty contradicts the books."""
+    query = select(orders.c.mismatch).where(orders.c.mismatch.is_not(None)).order_by(orders.c.key)
+    return list(connection.scalars(query.limit(MAX_MISMATCHES)))
+
+
+def describe_pending_amendment(connection: Connection) -> str | None:
+    """Describe a bust or correction whose fill is unknown, if there is one. The books are then incomplete."""
+    is_pending = text("status = 'pending'")  # a parameter would not match the partial index
+    query = select(fill_journal).where(is_pending).order_by(fill_journal.c.transact_time).limit(1)
+    if (row := connection.execute(query).first()) is None:
+        return None
+    return (
+        f"{row.action} {row.exec_id} refers to ExecID {row.ref_exec_id} ({row.side} {row.symbol}), which is not"
+        f" booked; book that fill with `ordinal dropcopy reconcile`, or run `accept-loss --amendment {row.id}`"
+    )

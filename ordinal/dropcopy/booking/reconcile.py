@@ -1,0 +1,235 @@
+"""Compares the fill journal with clearing records, and books those that it lacks."""
+
+import hashlib
+import json
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path
+
+from msgspec.structs import replace
+from sqlalchemy import Connection, func, select
+
+from ordinal.dropcopy.booking.bookkeeper import Bookkeeper
+from ordinal.dropcopy.booking.clearing import read_clearing_records
+from ordinal.dropcopy.booking.entry import (
+    BookingError,
+    Entry,
+    encode_time,
+    infer_resolution,
+    is_same_time,
+    list_differences,
+)
+from ordinal.dropcopy.booking.journal import Journal
+from ordinal.dropcopy.booking.positions import read_booked
+from ordinal.dropcopy.booking.rules import BookingRules
+from ordinal.dropcopy.booking.settings import CONFIG_CHANGED, BookingSettings
+from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.database.bulk import insert_rows
+from ordinal.dropcopy.database.log import read_open_holes, resolve_hole
+from ordinal.dropcopy.database.schema import clearing_records, consumer_watermarks, fill_journal, holes, net_positions
+from ordinal.dropcopy.database.store import Database
+from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
+
+PAGE_RECORDS = 2000
+MAX_DIFFERENCES = 1000
+_Columns = dict[str, str]
+_LAST_FILL_TIME = (
+    select(fill_journal.c.transact_time)
+    .filter_by(action="fill", status="booked")
+    .where(fill_journal.c.log_position.is_not(None))
+    .order_by(fill_journal.c.id.desc())
+    .limit(1)
+)
+
+
+@dataclass
+class Reconciliation:
+    """The outcome of `reconcile`."""
+
+    booked: int = 0
+    matched: int = 0
+    conflicts: int = 0
+    """Records that contradict the journal."""
+    unlisted: int = 0
+    """Booked fills within the file's period that the file lacks."""
+    differences: list[str] = field(default_factory=list)
+    """The first MAX_DIFFERENCES conflicts and unlisted fills."""
+    resolved_holes: list[int] = field(default_factory=list)
+
+    @property
+    def confirms_books(self) -> bool:
+        """Whether the file and the books agree. An unlisted fill may be one whose bust was lost."""
+        return self.booked + self.matched > 0 and not self.conflicts and not self.unlisted
+
+
+def reconcile(
+    database: Database,
+    config: DropCopyConfig,
+    path: Path,
+    hole_ids: Sequence[int],
+    who: str,
+    now: int,
+    progress: Callable[[int, int], object] = lambda done, total: None,
+    dry_run: bool = False,
+) -> Reconciliation:
+    """Book the missing records of a CSV file, and resolve the given holes if no difference remains.
+
+    Each page is a transaction, so the service keeps running and an interrupted call can be repeated. Raise
+    InvalidInputError, before any change, for an invalid file or hole, and IngestionError for an unbookable record.
+    """
+    settings = BookingSettings(config)
+    with database.read() as connection:
+        _check_settings(connection, settings)
+        if unknown := set(hole_ids).difference(connection.scalars(select(holes.c.id))):
+            raise InvalidInputError(f"hole {min(unknown)} does not exist; `ordinal dropcopy status` lists open holes")
+        # A file that covers a hole overlaps the books before it.
+        is_open = any(hole.id in hole_ids for hole in read_open_holes(connection))
+        last_fill_time = connection.scalar(_LAST_FILL_TIME) if is_open else None
+    total, start, end = 0, last_fill_time or 2**63, last_fill_time or 0
+    for _, record, _ in read_clearing_records(path, config):
+        total += 1
+        if record.action == "fill":
+            start, end = min(start, record.transact_time), max(end, record.transact_time)
+    rules, done, result = BookingRules(config), 0, Reconciliation()
+    passes = (False,) if dry_run else (False, True)  # the first pass rejects a wrong file before any change
+    for is_booking in passes:
+        comparison, records = _Comparison(rules), read_clearing_records(path, config)
+        while page := list(islice(records, PAGE_RECORDS)):
+            with database.write(exclude="trades") if is_booking else database.read() as connection:
+                _check_settings(connection, settings)
+                journal = Journal(connection, rules)
+                new_records = comparison.add_page(journal, path, page, now)
+                if is_booking and new_records:
+                    journal.flush()
+                    settings.store(connection)
+                    _keep_records(connection, new_records, now)
+            done += len(page)
+            progress(done, total * len(passes))
+        with database.read() as connection:
+            result = comparison.finish(connection, start, end + infer_resolution(end))
+    if hole_ids and result.confirms_books and not dry_run:
+        with path.open("rb") as file:
+            digest = hashlib.file_digest(file, "sha256").hexdigest()
+        why = f"{path.name} (SHA-256 {digest}): {result.booked} booked, {result.matched} matched"
+        with database.write(exclude="trades") as connection:
+            result.resolved_holes = [hole.id for hole in read_open_holes(connection) if hole.id in hole_ids]
+            for hole_id in result.resolved_holes:
+                resolve_hole(connection, hole_id, "reconciled", who, why, now)
+    return result
+
+
+def _check_settings(connection: Connection, settings: BookingSettings) -> None:
+    if conflict := settings.find_conflict(connection):
+        raise IngestionError(f"{CONFIG_CHANGED}: {conflict}")
+
+
+def _keep_records(connection: Connection, records: list[_Columns], now: int) -> None:
+    watermark = connection.scalar(select(consumer_watermarks.c.watermark).filter_by(name="trades")) or 0
+    last_id = connection.scalar(select(func.max(clearing_records.c.id))) or 0
+    rows = [(number, watermark, now, json.dumps(record)) for number, record in enumerate(records, last_id + 1)]
+    insert_rows(connection, clearing_records, rows)
+
+
+class _Comparison:
+    """A file may list a fill with its final values, or as reported and with its amendments, in any order."""
+
+    def __init__(self, rules: BookingRules) -> None:
+        self._rules = rules
+        self._result = Reconciliation()
+        self._listed: set[int] = set()
+        """The IDs of the entries that the file mentions."""
+        self._outdated: list[tuple[set[int], str]] = []
+        """For each amended fill: the amendments of which the file must list one, and the conflict otherwise."""
+        self._new_lines: dict[int, int] = {}
+        """The line of each new fill, by `_hash_values`."""
+
+    def add_page(
+        self, journal: Journal, path: Path, page: list[tuple[int, Entry, _Columns]], now: int
+    ) -> list[_Columns]:
+        """Compare records with the journal. Add those that it lacks, and return them."""
+        journal.load_related([record for _, record, _ in page])
+        new_records = []
+        for line, record, columns in page:
+            if self._rules.identify(record) not in journal.by_identity:
+                new_records.append(columns)
+            try:
+                self._add_record(journal, line, record, now)
+            except BookingError as error:
+                raise IngestionError(f"{path}:{line}: {reason_of(error)}") from None
+        return new_records
+
+    def _add_record(self, journal: Journal, line: int, record: Entry, now: int) -> None:
+        known = journal.by_identity.get(self._rules.identify(record))
+        if known is None:
+            Bookkeeper(journal, self._rules).book(record, now)
+            self._listed.update((record.id, record.fill_id or record.id))
+            if record.action == "fill":
+                self._new_lines[_hash_values(record)] = line
+            self._result.booked += 1
+            return
+        self._listed.add(known.id)
+        fill = journal.load_fill(known)
+        final = [
+            entry
+            for entry in journal.load_dependents(fill)
+            if entry.action == "bust" or (entry.action, entry.status) == ("correction", "booked")
+        ]
+        subject = f"line {line}: ExecID {record.exec_id}"
+        if known.status == "discarded":
+            self._result.conflicts += 1
+            self._describe(f"{subject}: was discarded with `accept-loss`; to book it, give it another exec_id")
+        elif final and _is_final_version(record, fill, final[0]):
+            self._listed.add(final[0].id)
+            self._result.matched += 1
+        elif differences := list_differences(_with_booked_fee(known), record):
+            self._result.conflicts += 1
+            self._describe(f"{subject}: {'; '.join(differences)}")
+        elif final and known is fill:
+            conflict = f"{subject}: the journal has {final[0].action} {final[0].exec_id}, but the file does not"
+            self._outdated.append(({entry.id for entry in final}, conflict))
+        else:
+            self._result.matched += 1
+
+    def finish(self, connection: Connection, start: int, end: int) -> Reconciliation:
+        for amendments, conflict in self._outdated:
+            if amendments & self._listed:
+                self._result.matched += 1
+            else:
+                self._result.conflicts += 1
+                self._describe(conflict)
+        for account, symbol in sorted(connection.execute(select(net_positions.c.account, net_positions.c.symbol))):
+            for entry in read_booked(connection, account, symbol, encode_time(start)):
+                if entry.sort_key >= encode_time(end):
+                    break
+                if entry.action != "placeholder" and self._listed.isdisjoint((entry.id, entry.fill_id)):
+                    if line := self._new_lines.get(_hash_values(entry)):
+                        raise InvalidInputError(
+                            f"line {line}: the record equals ExecID {entry.exec_id}, which is booked but not in the"
+                            " file; correct its exec_id, or list both fills if they are distinct"
+                        )
+                    self._result.unlisted += 1
+                    trade = f"{account} {entry.side} {entry.quantity:f} {symbol} at {entry.price:f}"
+                    self._describe(f"ExecID {entry.exec_id} ({trade}) is booked, but not in the file")
+        return self._result
+
+    def _describe(self, difference: str) -> None:
+        if len(self._result.differences) < MAX_DIFFERENCES:
+            self._result.differences.append(difference)
+
+
+def _hash_values(fill: Entry) -> int:
+    return hash((fill.account, fill.symbol, fill.side, fill.quantity, fill.price, fill.transact_time // SECOND))
+
+
+def _with_booked_fee(entry: Entry) -> Entry:
+    return replace(entry, reported_fee=entry.fee) if entry.status == "booked" else entry
+
+
+def _is_final_version(record: Entry, fill: Entry, amendment: Entry) -> bool:
+    """Return whether a record is a fill with the values of its correction, and the time of either."""
+    if record.action != "fill" or amendment.action != "correction":
+        return False
+    time = fill.transact_time if is_same_time(fill.transact_time, record.transact_time) else amendment.transact_time
+    return not list_differences(replace(_with_booked_fee(amendment), action="fill", transact_time=time), record)

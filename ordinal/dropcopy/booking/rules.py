@@ -1,0 +1,103 @@
+"""Applies the config to an entry: its trade generation, its identity and its instrument's terms."""
+
+from decimal import Decimal
+
+from ordinal.dropcopy.booking.entry import ONE, ZERO, BookingError, Entry
+from ordinal.dropcopy.config.model import DropCopyConfig, Instrument, to_nanoseconds
+
+Identity = tuple[str, int, str, str]
+"""ExecID, trade generation, side and symbol. The last two are empty unless the profile scopes ExecIDs by them."""
+_PER_UNIT, _PERCENT = "2", "1"  # PriceType(423)
+
+
+class BookingRules:
+    """A config, indexed for booking. Times are nanoseconds since 1970 UTC."""
+
+    def __init__(self, config: DropCopyConfig) -> None:
+        self.profile, self.booking = config.profile, config.booking
+        self._calendar = config.profile.reset if config.profile.exec_ids == "reused" else None
+        self._per_side, self._per_symbol = config.profile.exec_ids_per_side, config.profile.exec_ids_per_symbol
+        self._generations: list[range] = []
+        self.contract_tags = [str(tag) for tag in config.profile.contract_tags]
+        self._terms: dict[str, list[tuple[int, Instrument]]] = {}
+        for terms in sorted(config.instrument, key=lambda terms: -terms.effective_at):
+            self._terms.setdefault(terms.symbol, []).append((terms.effective_at, terms))
+        self._patterns = sorted((name for name in self._terms if name.endswith("*")), key=len, reverse=True)
+
+    def find_generation(self, time: int) -> int:
+        """Return the start of the trade generation that contains `time`, or 0 if ExecIDs never repeat."""
+        if self._calendar is None:
+            return 0
+        for generation in self._generations:
+            if time in generation:
+                return generation.start
+        resets = [self._calendar.previous_reset(time), self._calendar.next_reset(time)]
+        resets += map(to_nanoseconds, self.profile.unscheduled_resets)
+        start, end = max(reset for reset in resets if reset <= time), min(reset for reset in resets if reset > time)
+        self._generations = [range(start, end), *self._generations[:31]]  # the calendar is slow
+        return start
+
+    def identify(self, entry: Entry) -> Identity:
+        """Return the value that all reports of one execution share.
+
+        It omits liquidity, which some sources lack. It derives the generation again instead of using the stored one,
+        so that a change of the calendar cannot make a booked fill look new.
+        """
+        return (
+            entry.exec_id,
+            self.find_generation(entry.transact_time),
+            entry.side if self._per_side else "",
+            entry.symbol if self._per_symbol else "",
+        )
+
+    def may_amend(self, amendment: Entry, target: Entry) -> bool:
+        """Return whether an amendment may refer to `target`, whose ExecID equals its ExecRefID."""
+        _, generation, *scope = self.identify(amendment)
+        _, target_generation, *target_scope = self.identify(target)
+        if scope != target_scope or self._calendar is None:
+            return scope == target_scope
+        if amendment.ref_time is not None:
+            return target_generation == self.find_generation(amendment.ref_time)
+        same_order = amendment.order_id == target.order_id or None in (amendment.order_id, target.order_id)
+        return target_generation <= generation and amendment.symbol == target.symbol and same_order
+
+    def is_listed(self, symbol: str) -> bool:
+        """Return whether any [[instrument]] applies to a symbol."""
+        return bool(self._list_terms(symbol))
+
+    def find_terms(self, fill: Entry) -> tuple[Decimal, Decimal]:
+        """Return the multiplier and fee rate at a fill's time. Raise BookingError if they are not known."""
+        if fill.multileg == "summary":
+            return ONE, ZERO
+        if fill.contract:
+            self._check_units(fill, fill.contract)
+        if not self._terms:
+            return ONE, ZERO
+        if not (history := self._list_terms(fill.symbol)):
+            raise BookingError(f"ExecID {fill.exec_id} is in {fill.symbol}, which has no [[instrument]]; add one")
+        for effective_at, terms in history:
+            if effective_at <= fill.transact_time:
+                return terms.multiplier, terms.fee_rate
+        raise BookingError(f"ExecID {fill.exec_id} precedes every [[instrument]] of {fill.symbol}; add an earlier one")
+
+    def find_open_position_rule(self, symbol: str, after: int, until: int) -> str | None:
+        """Return `open_positions` of the symbol's last entry that sets it and takes effect between two times."""
+        for effective_at, terms in self._list_terms(symbol):
+            if after < effective_at <= until and terms.open_positions:
+                return terms.open_positions
+        return None
+
+    def _list_terms(self, symbol: str) -> list[tuple[int, Instrument]]:
+        """Return the entries that apply to a symbol, latest first."""
+        if symbol in self._terms:
+            return self._terms[symbol]
+        return next((self._terms[name] for name in self._patterns if symbol.startswith(name[:-1])), [])
+
+    def _check_units(self, fill: Entry, contract: dict[str, str]) -> None:
+        """Raise BookingError if a report shows that its value is not quantity times price times our multiplier."""
+        price_type, multiplier = contract.get("423", _PER_UNIT), contract.get("231", "1")
+        if price_type not in (_PER_UNIT, _PERCENT):
+            raise BookingError(f"PriceType(423) is {price_type[:64]!a}; supported: 1 (percent) and 2 (per unit)")
+        if not self._terms and (price_type == _PERCENT or multiplier not in ("0", "1")):
+            field = "PriceType(423) 1" if price_type == _PERCENT else f"ContractMultiplier(231) {multiplier}"
+            raise BookingError(f"ExecID {fill.exec_id} has {field}; add an [[instrument]] for {fill.symbol}")

@@ -1,0 +1,325 @@
+"""The tables of a drop-copy config."""
+
+import os
+import ssl
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from pathlib import Path
+from typing import Annotated, Literal, NamedTuple, Self
+
+from pydantic import (
+    AfterValidator,
+    AwareDatetime,
+    BaseModel,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    PositiveInt,
+    ValidationInfo,
+    model_validator,
+)
+
+from ordinal.dropcopy.config.calendar import ResetCalendar
+from ordinal.dropcopy.errors import InvalidInputError, reason_of
+
+_UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+SESSION_TAGS = frozenset({8, 9, 10, 34, 35, 43, 49, 52, 56, 98, 108, 122, 141, 1137})
+"""The tags that the FIX session sets itself."""
+_ROUTING_TAGS = (50, 57, 115, 116, 128, 129, 142, 143, 144, 145)
+_REQUEST_ID_TAGS = {"H": 790, "AF": 584, "AD": 568}
+
+
+class Address(NamedTuple):
+    """A TCP endpoint."""
+
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+def _parse_address(value: object) -> Address:
+    host, _, port = str(value).rpartition(":")
+    if not host or not port.isdecimal() or int(port) > 65535:
+        raise ValueError("expected HOST:PORT")
+    return Address(host.strip("[]"), int(port))
+
+
+def _resolve_file(path: Path, info: ValidationInfo) -> Path:
+    return Path(info.context or "") / path
+
+
+def _wrap_in_list(value: object) -> object:
+    return [value] if isinstance(value, int) else value
+
+
+HostPort = Annotated[Address, BeforeValidator(_parse_address)]
+File = Annotated[Path, AfterValidator(_resolve_file)]
+"""A file or directory, relative to the config's directory."""
+Name = Annotated[str, Field(pattern=r"^[ -~]+$")]
+Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False)]
+FixFields = dict[Annotated[int, Field(gt=0)], Annotated[Name, Field(coerce_numbers_to_str=True)]]
+"""Values by tag, in the order in which they are sent."""
+
+
+def encode_values(fields: Mapping[int, str]) -> dict[bytes, bytes]:
+    """Convert configured fields to the bytes of the FIX engine."""
+    return {b"%d" % tag: value.encode() for tag, value in fields.items()}
+
+
+class Table(BaseModel):
+    """A TOML table. Unknown keys are rejected, because a misspelled key would leave the default in force."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+
+class Tls(Table):
+    """`[source.tls]`. An empty table verifies the venue against the system's certificate authorities."""
+
+    authorities: File | None = None
+    certificate: File | None = None
+    key: File | None = None
+
+    def create_context(self) -> ssl.SSLContext:
+        """Load the PEM files. Raise InvalidInputError if one is unusable."""
+        if self.key and not self.certificate:
+            raise InvalidInputError("source.tls.certificate: missing; it is required with source.tls.key")
+        try:
+            context = ssl.create_default_context(cafile=self.authorities)
+            if self.certificate:
+                context.load_cert_chain(self.certificate, self.key)
+        except OSError as error:
+            raise InvalidInputError(f"source.tls: {reason_of(error)}; allowed: readable PEM files") from error
+        return context
+
+
+class Source(Table):
+    """`[source]`: the FIX session. The CompIDs are those of the recorder's outbound messages."""
+
+    connect: HostPort
+    sender_comp_id: Name
+    target_comp_id: Name
+    fix_version: Literal["FIX.4.2", "FIX.4.4", "FIX.5.0SP2"] = "FIX.4.4"
+    heartbeat_s: int = Field(default=10, ge=1)
+    username: Name | None = None
+    password: str | None = Field(default=None, repr=False)
+    password_env: Name | None = None
+    signing_secret_env: Name | None = None
+    """The environment variable with the secret for `profile.logon_hook`. The secret itself is never sent."""
+    tls: Tls | None = None
+
+    @model_validator(mode="after")
+    def _check_password(self) -> Self:
+        if self.password is not None and self.password_env is not None:
+            raise ValueError("password and password_env are both set; remove one")
+        return self
+
+    @property
+    def identity(self) -> str:
+        """The name under which a database knows this source."""
+        return f"{self.sender_comp_id}->{self.target_comp_id}"
+
+    def read_password(self) -> str | None:
+        """Return Password(554), if any. Raise InvalidInputError if its environment variable is not set."""
+        if self.password_env is None:
+            return self.password
+        if self.password_env not in os.environ:
+            raise InvalidInputError(f"source.password_env: {self.password_env} is not set; export the password in it")
+        return os.environ[self.password_env]
+
+    def read_signing_secret(self) -> str:
+        """Return the secret, or an empty string. Raise InvalidInputError if its environment variable is not set."""
+        if (name := self.signing_secret_env) and name not in os.environ:
+            raise InvalidInputError(f"source.signing_secret_env: {name} is not set; export the secret in it")
+        return os.environ[name] if name else ""
+
+
+class Probe(Table):
+    """`[profile.probe]`: a request that changes nothing at the venue, and whose answer proves a quiet feed current."""
+
+    msg_type: Literal["H", "AF", "AD"]
+    fields: FixFields = {}
+    id_tag: int | None = Field(default=None, gt=0)
+
+    @property
+    def request_id_tag(self) -> int:
+        """The tag that holds the recorder's request ID, and that the answer must repeat."""
+        return self.id_tag or _REQUEST_ID_TAGS[self.msg_type]
+
+
+class VenueProfile(Table):
+    """`[profile]`: how a venue identifies, pairs and recovers fills. `name` selects the defaults in `profiles/`."""
+
+    name: str
+    exec_ids: Literal["unique", "reused"]
+    """Whether ExecIDs may repeat after a reset, which then starts a trade generation."""
+    exec_ids_per_symbol: bool
+    """Whether two symbols may use the same ExecID."""
+    exec_ids_per_side: bool
+    """Whether a buy and a sell may use the same ExecID."""
+    unscheduled_resets: tuple[AwareDatetime, ...] = ()
+    """The times besides `reset` at which the venue restarted its sequence numbers and any reused ExecIDs."""
+    symbol_tag: Annotated[tuple[PositiveInt, ...], BeforeValidator(_wrap_in_list), Field(min_length=1)]
+    """The tags whose values, joined with spaces, name a contract. Only the first is required in a report."""
+    contract_tags: tuple[PositiveInt, ...]
+    """The tags in which the fills of one symbol must agree."""
+    account_party_role: PositiveInt | None = None
+    """The PartyRole(452) of the party whose PartyID(448) is the account."""
+    cum_qty: Literal["net", "gross", "unchecked"]
+    """Whether the venue's CumQty(14) is net of busts and corrections."""
+    fills_in_status_reports: bool
+    """Whether the venue reports new fills with ExecType(150) I."""
+    legs_reported: bool
+    """Whether the venue reports each leg of a spread beside its summary."""
+    transact_time_optional: bool
+    """Whether SendingTime(52) stands in for a missing TransactTime(60)."""
+    trade_capture_id_tag: int = Field(gt=0)
+    """The tag of a TradeCaptureReport that holds the fill's ExecID."""
+    ignored_msg_types: tuple[Name, ...] = ()
+    """Further MsgTypes that never carry a trade at this venue."""
+    wrapped_reports: bool = False
+    """Whether reports arrive in the XmlData(213) of an XMLnonFIX(n) message."""
+    pairing: Literal["none", "trade_id", "exec_id"]
+    """What the two halves of a trade share."""
+    trade_id_tag: int = Field(gt=0)
+    both_halves: bool
+    """Whether the venue reports both halves of every trade. Otherwise one half alone is complete."""
+    lone_half_timeout_s: Seconds
+    gap_fills_only_admin: bool
+    """Whether the venue guarantees that a gap fill never covers an application message."""
+    feed_heartbeats: bool
+    """Whether to verify the feed with Ordinal's feed heartbeats, and recover holes with its trade replay."""
+    reset: ResetCalendar | None = None
+    resend_window_s: Seconds | None = None
+    """How long the venue keeps each message for resends, if that is limited."""
+    no_trading_until: ResetCalendar | None = None
+    """The venue cannot trade from its Logout at a `reset` until the next of these times."""
+    header_fields: FixFields = {}
+    logon_fields: FixFields = {}
+    logon_hook: File | None = None
+    resend_request_messages: int | None = Field(default=None, ge=1)
+    """The most messages that one ResendRequest may ask for."""
+    subscription: FixFields | None = None
+    """The fields of a TradeCaptureReportRequest that follows each Logon."""
+    probe: Probe | None = None
+
+    @property
+    def resets_at_logon(self) -> bool:
+        """Whether each Logon has ResetSeqNumFlag(141)=Y."""
+        return self.logon_fields.get(141) == "Y"
+
+    @model_validator(mode="after")
+    def _check_session(self) -> Self:
+        if self.no_trading_until and self.reset in (None, self.no_trading_until):
+            raise ValueError("no_trading_until needs an earlier reset; set reset to the time of the venue's Logout")
+        if others := self.header_fields.keys() - _ROUTING_TAGS:
+            raise ValueError(f"header_fields has tag {min(others)}; allowed: {', '.join(map(str, _ROUTING_TAGS))}")
+        if self.logon_fields.get(141, "Y") not in ("Y", "N"):
+            raise ValueError(f'logon_fields has 141 = "{self.logon_fields[141]}"; allowed: "Y" or "N"')
+        if self.feed_heartbeats and (self.probe or self.subscription is not None):
+            raise ValueError("feed_heartbeats already proves the feed current; remove probe and subscription")
+        if self.subscription and self.subscription.get(263, "1") != "1":
+            raise ValueError('subscription needs 263 = "1", because other requests miss the trades of an outage')
+        taken = SESSION_TAGS.union(self.header_fields)
+        conflicts = {
+            "logon_fields": self.logon_fields.keys() & (taken - {141} | {553, 554}),
+            "subscription": (self.subscription or {}).keys() & (taken | {568}),
+            "probe.fields": self.probe and self.probe.fields.keys() & (taken | {self.probe.request_id_tag}),
+        }
+        for key, tags in conflicts.items():
+            if tags:
+                raise ValueError(f"{key} has tag {min(tags)}, which the recorder or another key sets; remove it")
+        return self
+
+    @model_validator(mode="after")
+    def _check_identity(self) -> Self:
+        if self.exec_ids == "reused" and self.reset is None:
+            raise ValueError('exec_ids is "reused" but reset is missing; set the time at which ExecIDs restart')
+        if {"8", "AE"} <= set(self.ignored_msg_types):
+            raise ValueError('ignored_msg_types has both "8" and "AE", so no fill would be booked; remove one')
+        if self.both_halves and self.pairing == "none":
+            raise ValueError('both_halves is set but pairing is "none"; allowed: "trade_id" or "exec_id"')
+        return self
+
+
+def to_nanoseconds(moment: datetime) -> int:
+    """Convert a time with a UTC offset to nanoseconds since 1970 UTC."""
+    return (moment - _UNIX_EPOCH) // timedelta(microseconds=1) * 1000
+
+
+class Instrument(Table):
+    """`[[instrument]]`: the terms of a symbol from the time `effective` until its next entry."""
+
+    symbol: str
+    """A final `*` stands for any ending. The longest match applies."""
+    effective: AwareDatetime = _UNIX_EPOCH
+    multiplier: Decimal = Field(default=Decimal(1), gt=0)
+    fee_rate: Decimal = Decimal(0)
+    """A fraction of the fill's absolute value; negative for a rebate."""
+    open_positions: Literal["keep_price", "keep_cost"] | None = None
+    """What a position keeps if it is open when this entry changes the multiplier. Without it, booking stops."""
+
+    @property
+    def effective_at(self) -> int:
+        """`effective` in nanoseconds since 1970 UTC."""
+        return to_nanoseconds(self.effective)
+
+
+class Booking(Table):
+    """`[booking]`: the accounts and fees of fills."""
+
+    default_account: Name
+    """The account of a fill without Account(1)."""
+    placeholder_account: Name = "UNMATCHED"
+    accounts: tuple[Name, ...] = ()
+    """The member's accounts. They select its sides of a two-sided TradeCaptureReport."""
+    fees: Literal["reported", "configured"] = "reported"
+    """Whether a fee that the venue reports takes precedence over the instrument's `fee_rate`."""
+
+
+class Reporting(Table):
+    """`[reporting]`: enables the Parquet copy."""
+
+    directory: File
+
+
+class Monitoring(Table):
+    """`[monitoring]`: the health endpoints, and the age at which the books are stale."""
+
+    http: HostPort = Address("127.0.0.1", 9180)
+    staleness_limit_s: Seconds = 30
+
+
+class DropCopyConfig(Table):
+    """A whole config file."""
+
+    database: str = Field(repr=False)
+    """`sqlite:///PATH` or `postgresql://USER@HOST/NAME`."""
+    source: Source
+    profile: VenueProfile
+    booking: Booking
+    instrument: tuple[Instrument, ...] = ()
+    reporting: Reporting | None = None
+    monitoring: Monitoring = Monitoring()
+
+    @property
+    def consumers(self) -> tuple[str, ...]:
+        """The names of the enabled consumers."""
+        return ("trades", "reporting") if self.reporting else ("trades",)
+
+    @model_validator(mode="after")
+    def _check_signing(self) -> Self:
+        if self.source.signing_secret_env and not self.profile.logon_hook:
+            raise ValueError("source.signing_secret_env: nothing uses it; set profile.logon_hook, or remove it")
+        return self
+
+    @model_validator(mode="after")
+    def _check_instruments(self) -> Self:
+        seen = set()
+        for entry in self.instrument:
+            if (entry.symbol, entry.effective) in seen:
+                raise ValueError(f"instrument: {entry.symbol} has two entries effective {entry.effective}; remove one")
+            seen.add((entry.symbol, entry.effective))
+        return self

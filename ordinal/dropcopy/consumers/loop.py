@@ -1,0 +1,175 @@
+"""Feeds the log to a consumer in pages, and commits its watermark with its work."""
+
+from collections.abc import Sequence
+from typing import NamedTuple, Protocol
+
+from sqlalchemy import Connection, func, insert, or_, select, update
+
+from ordinal.dropcopy.booking.settings import CONFIG_CHANGED
+from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.database.log import LogRow, read_log, read_open_holes
+from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, resolutions, source
+from ordinal.dropcopy.database.store import RoleLock
+
+PAGE_ROWS = 2000
+HOLE = "HOLE"
+MISSING_LOG_ROW = "MISSING_LOG_ROW"
+UNREADABLE_MESSAGE = "UNREADABLE_MESSAGE"
+WATERMARK_AHEAD = "WATERMARK_AHEAD"
+_SOURCE_STATE = select(source.c.last_position, source.c.current_at, source.c.recovering)
+
+
+class ConsumerStopError(Exception):
+    """A consumer cannot process the row at `position`. `detail` gives the cause and how to repair it."""
+
+    def __init__(self, position: int, code: str, detail: str) -> None:
+        super().__init__(f"{code} at log position {position}: {detail}")
+        self.position, self.code, self.detail = position, code, detail
+
+
+class Consumer(Protocol):
+    """The work of a consumer. Any transaction may be rolled back, so its state belongs in the database."""
+
+    def find_conflict(self, connection: Connection) -> str | None:
+        """Describe why the consumer's config forbids any further work on this database, if it does."""
+
+    def process(self, connection: Connection, rows: Sequence[LogRow], now: int) -> None:
+        """Process one or more consecutive, readable rows of any MsgType.
+
+        After ConsumerStopError, the loop rolls back and calls again with the rows before the stop.
+        """
+
+    def sweep(self, connection: Connection, now: int) -> None:
+        """Do work that depends on time. Called at most once a second, and only at the end of the log."""
+
+
+class _Stop(NamedTuple):
+    code: str
+    last_position: int
+    detail: str
+
+
+class _Page(NamedTuple):
+    watermark: int
+    """The watermark once the rows are processed."""
+    rows: Sequence[LogRow] = ()
+    stop: _Stop | None = None
+
+
+class _Milestone(NamedTuple):
+    """A consumer that has processed `position` is current as of `current_at`, even if the log has grown since."""
+
+    position: int
+    current_at: int
+
+
+class ConsumerLoop:
+    """Runs a consumer under the name of the lock's role.
+
+    A stop is stored for health checks, and derived again from its cause on each attempt. A restart therefore never
+    clears it, while a resolution or a repair does.
+    """
+
+    def __init__(self, lock: RoleLock, consumer: Consumer, page_rows: int = PAGE_ROWS) -> None:
+        self._lock, self._consumer, self._page_rows = lock, consumer, page_rows
+        self._own_row = consumer_watermarks.c.name == lock.role
+        self.at_end = False
+        """Whether the last step reached the end of the log."""
+        self._swept_at = 0
+        self._milestone: _Milestone | None = None
+        with lock.write() as connection:
+            if connection.scalar(select(consumer_watermarks.c.name).where(self._own_row)) is None:
+                connection.execute(insert(consumer_watermarks).values(name=lock.role, watermark=0, updated_at=0))
+
+    def step(self, now: int) -> int:
+        """Process at most one page, and return the number of positions by which the watermark advanced."""
+        with self._lock.database.read() as connection:
+            state = connection.execute(select(consumer_watermarks).where(self._own_row)).one()
+            end, current_at, recovering = connection.execute(_SOURCE_STATE).one()
+            page = self._read_page(connection, state.watermark, end, 1 if state.stop_code else self._page_rows)
+            conflict = self._consumer.find_conflict(connection)
+        # This stop is permanent: a growing log would hide its cause, and the new rows would be skipped.
+        if state.watermark > end or state.stop_code == WATERMARK_AHEAD:
+            detail = "the watermark was beyond the end of the log; restore the whole database from one backup"
+            page = _Page(state.watermark, stop=_Stop(WATERMARK_AHEAD, state.watermark + 1, detail))
+        elif conflict:
+            page = _Page(state.watermark, stop=_Stop(CONFIG_CHANGED, state.watermark + 1, conflict))
+        if current_at is not None and not recovering and (self._milestone is None or page.watermark == end):
+            self._milestone = _Milestone(end, current_at)
+        before: int = state.watermark
+        stored_stop = _Stop(state.stop_code, state.stop_last_position, state.stop_detail) if state.stop_code else None
+        # Commit any change, and at least once a second to show liveness. Only a stop repeats this, with fewer rows.
+        while (page.watermark, page.stop) != (before, stored_stop) or abs(now - state.updated_at) >= SECOND:
+            try:
+                if not self._commit(page, before, conflict, end, now):
+                    return 0
+                break
+            except ConsumerStopError as error:
+                if not before < error.position <= page.watermark:
+                    raise
+                stop = _Stop(error.code, error.position, error.detail.replace("\0", "\\x00"))  # PostgreSQL rejects NUL
+                page = _Page(error.position - 1, page.rows[: error.position - before - 1], stop)
+        self.at_end = page.watermark == end
+        return page.watermark - before
+
+    def _read_page(self, connection: Connection, watermark: int, end: int, limit: int) -> _Page:
+        first, last = watermark + 1, min(end, watermark + limit)
+        for hole in read_open_holes(connection, watermark, limit=1):
+            if hole.position == first:
+                return _Page(watermark, stop=_Stop(HOLE, first, hole.detail))
+            last = min(last, hole.position - 1)
+        if last < first:
+            return _Page(watermark)
+        applies = or_(resolutions.c.consumer.is_(None), resolutions.c.consumer == self._lock.role)
+        for skip in connection.execute(select(resolutions).where(resolutions.c.last_position >= first, applies)).all():
+            if skip.first_position <= first:
+                return _Page(min(last, skip.last_position))
+            last = min(last, skip.first_position - 1)
+        rows = read_log(connection, first, last)
+        if not rows or rows[0].position != first:
+            position = dropcopy_log.c.position
+            last = (connection.scalar(select(func.min(position)).where(position > first)) or end + 1) - 1
+            detail = f"positions {first} to {last} are not in dropcopy_log; restore them from a backup"
+            return _Page(watermark, stop=_Stop(MISSING_LOG_ROW, last, detail))
+        if rows[0].unreadable is not None:
+            return _Page(watermark, stop=_Stop(UNREADABLE_MESSAGE, first, rows[0].unreadable))
+        for index, row in enumerate(rows):
+            if row.position != first + index or row.unreadable is not None:
+                return _Page(watermark + index, rows[:index])
+        return _Page(rows[-1].position, rows)
+
+    def _commit(self, page: _Page, before: int, conflict: str | None, end: int, now: int) -> bool:
+        """Return False, without a change, if another process has replaced the work since `step` read its state."""
+        code, last_position, detail = page.stop or (None, None, None)
+        current_at = None
+        if self._milestone and page.watermark >= self._milestone.position and not page.stop:
+            current_at = self._milestone.current_at
+        with self._lock.write() as connection:
+            watermark = connection.scalar(select(consumer_watermarks.c.watermark).where(self._own_row))
+            if (watermark, self._consumer.find_conflict(connection)) != (before, conflict):
+                return False
+            if page.rows:
+                self._consumer.process(connection, page.rows, now)
+            if (
+                page.watermark == end
+                and not page.stop
+                and abs(now - self._swept_at) >= SECOND
+                and not read_open_holes(connection, end, limit=1)
+            ):
+                self._consumer.sweep(connection, now)
+                self._swept_at = now
+            connection.execute(
+                update(consumer_watermarks)
+                .where(self._own_row)
+                .values(
+                    watermark=page.watermark,
+                    updated_at=now,
+                    current_at=current_at or consumer_watermarks.c.current_at,
+                    stop_code=code,
+                    stop_last_position=last_position,
+                    stop_detail=detail,
+                )
+            )
+        if current_at:
+            self._milestone = None
+        return True

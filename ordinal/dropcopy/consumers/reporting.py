@@ -1,0 +1,159 @@
+"""Copies the drop-copy log to Parquet files.
+
+Each file holds a fixed range of log positions and is replaced atomically as it grows, so repeating a page after a crash
+duplicates nothing. The files are never read: the watermark and the log alone determine what is written.
+"""
+
+import os
+from collections.abc import Callable, Sequence
+from importlib.util import find_spec
+from itertools import groupby
+from pathlib import Path
+from typing import Any
+
+from sqlalchemy import Connection, func, select
+
+from ordinal.dropcopy.booking.entry import BookingError
+from ordinal.dropcopy.booking.fields import split_message
+from ordinal.dropcopy.booking.messages import unwrap_report
+from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.consumers.loop import ConsumerStopError
+from ordinal.dropcopy.database.log import LogRow, read_log
+from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log
+from ordinal.dropcopy.database.store import Database
+from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
+
+FILE_ROWS = 10_000
+REPORTING_WRITE_FAILED = "REPORTING_WRITE_FAILED"
+_TAG_COLUMNS = {
+    "exec_id": "17",
+    "exec_type": "150",
+    "order_id": "37",
+    "account": "1",
+    "symbol": "55",
+    "side": "54",
+    "last_qty": "32",
+    "last_px": "31",
+    "transact_time": "60",
+}
+
+
+def find_file_start(position: int) -> int:
+    """Return the first log position of the file that holds `position`."""
+    return position - (position - 1) % FILE_ROWS
+
+
+class ReportingConsumer:
+    """Writes one Parquet row per readable log row. It keeps the newest file, at most FILE_ROWS rows, in memory."""
+
+    def __init__(self, config: DropCopyConfig) -> None:
+        self._directory = _require_directory(config)
+        self._table: Any = None
+        self._next_position = 0
+
+    def find_conflict(self, connection: Connection) -> None:
+        """Return None: no setting changes the files."""
+
+    def process(self, connection: Connection, rows: Sequence[LogRow], now: int) -> None:
+        """Sync the rows to their files, before the loop commits the watermark."""
+        import pyarrow
+
+        for start, group in groupby(rows, lambda row: find_file_start(row.position)):
+            added = list(group)
+            first, table = added[0].position, self._table
+            if first == start or first != self._next_position:
+                table = _build_table(read_log(connection, start, first - 1))
+            table = pyarrow.concat_tables([table, _build_table(added)]).combine_chunks()
+            try:
+                _replace_file(_name_file(self._directory, start), table)
+            except IngestionError as error:
+                raise ConsumerStopError(first, REPORTING_WRITE_FAILED, str(error)) from error
+            self._table, self._next_position = table, added[-1].position + 1
+
+    def sweep(self, connection: Connection, now: int) -> None:
+        """Do nothing: no work depends on time."""
+
+
+def rebuild_reporting(database: Database, config: DropCopyConfig, progress: Callable[[int, int], None]) -> int:
+    """Rewrite the files up to the reporting watermark, and return their number. The consumer may be running.
+
+    An existing file is kept if the log no longer has all its rows. `progress` receives the files done and their total.
+    """
+    directory = _require_directory(config)
+    watermark = select(consumer_watermarks.c.watermark).filter_by(name="reporting")
+    with database.read() as connection:
+        oldest = connection.scalar(select(func.min(dropcopy_log.c.position))) or 1
+        starts = range(find_file_start(oldest), (connection.scalar(watermark) or 0) + 1, FILE_ROWS)
+    written = 0
+    for done, start in enumerate(starts, 1):
+        # Only the newest file is shared with the consumer. On SQLite, excluding it also blocks the recorder.
+        with database.write(exclude="reporting") if start == starts[-1] else database.read() as connection:
+            last = min(start + FILE_ROWS - 1, connection.execute(watermark).scalar_one())
+            rows, file = read_log(connection, start, last), _name_file(directory, start)
+            if len(rows) == last - start + 1 or not file.exists():
+                _replace_file(file, _build_table(rows))
+                written += 1
+        progress(done, len(starts))
+    return written
+
+
+def _require_directory(config: DropCopyConfig) -> Path:
+    if config.reporting is None:
+        raise InvalidInputError("reporting.directory: missing; set it to enable the reporting copy")
+    if find_spec("pyarrow") is None:
+        raise InvalidInputError("reporting: the Parquet copy needs pyarrow; run: pip install pyarrow")
+    return config.reporting.directory
+
+
+def _name_file(directory: Path, start: int) -> Path:
+    return directory / f"{start:012}.parquet"
+
+
+def _build_table(rows: Sequence[LogRow]) -> Any:
+    import pyarrow
+
+    rows = [row for row in rows if row.unreadable is None]
+    types = {
+        "position": pyarrow.int64(),
+        "epoch": pyarrow.int64(),
+        "msg_seq_num": pyarrow.int64(),
+        "msg_type": pyarrow.string(),
+        "received_at": pyarrow.timestamp("ns", "UTC"),
+        "raw": pyarrow.binary(),
+    }
+    columns = {name: pyarrow.array([getattr(row, name) for row in rows], kind) for name, kind in types.items()}
+    values = [_extract_tags(row.raw) for row in rows]
+    for index, name in enumerate(_TAG_COLUMNS):
+        columns[name] = pyarrow.array([row[index] for row in values], pyarrow.string())
+    return pyarrow.table(columns)
+
+
+def _extract_tags(frame: bytes) -> list[str | None]:
+    try:
+        fields, _ = split_message(frame.decode("latin-1"))
+        if fields.get("35") == "n":
+            fields, _ = split_message(unwrap_report(fields))
+    except BookingError:
+        return [None] * len(_TAG_COLUMNS)
+    return [fields[tag].partition("\x01")[0] if tag in fields else None for tag in _TAG_COLUMNS.values()]
+
+
+def _replace_file(file: Path, table: Any) -> None:
+    from pyarrow import parquet
+
+    # Parquet readers ignore a leading dot. The next attempt overwrites what a crash leaves behind.
+    temporary = file.with_name(f".{file.stem}.tmp")
+    try:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        with temporary.open("wb") as stream:
+            parquet.write_table(table, stream, compression="zstd", use_dictionary=False)
+            stream.flush()
+            os.fsync(stream.fileno())
+        temporary.replace(file)
+        descriptor = os.open(file.parent, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+    except OSError as error:
+        raise IngestionError(f"cannot write {file}: {reason_of(error)}; repair reporting.directory") from error

@@ -1,0 +1,86 @@
+"""The consumer that books fills."""
+
+import logging
+from collections.abc import Sequence
+
+from sqlalchemy import Connection, select
+
+from ordinal.dropcopy.booking.bookkeeper import Bookkeeper
+from ordinal.dropcopy.booking.entry import BookingError
+from ordinal.dropcopy.booking.journal import Journal
+from ordinal.dropcopy.booking.messages import MessageReader
+from ordinal.dropcopy.booking.rules import BookingRules
+from ordinal.dropcopy.booking.settings import BookingSettings
+from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.consumers.loop import PAGE_ROWS, ConsumerStopError
+from ordinal.dropcopy.database.log import LogRow
+from ordinal.dropcopy.database.schema import source
+from ordinal.dropcopy.errors import reason_of
+
+SWEPT_ORDERS = 100
+_log = logging.getLogger(__name__)
+
+
+class TradeConsumer:
+    """Books the log into the fill journal and net positions. It keeps no state between transactions."""
+
+    def __init__(self, config: DropCopyConfig) -> None:
+        self._reader, self._rules = MessageReader(config), BookingRules(config)
+        self._settings = BookingSettings(config)
+
+    def find_conflict(self, connection: Connection) -> str | None:
+        """Describe a setting that contradicts the books, if there is one."""
+        return self._settings.find_conflict(connection)
+
+    def process(self, connection: Connection, rows: Sequence[LogRow], now: int) -> None:
+        """Book a page. Raise ConsumerStopError at a row that cannot be booked."""
+        self._settings.store(connection)
+        row = rows[0]
+        try:
+            reports = []
+            for row in rows:
+                for report in self._reader.read(row.msg_type, row.raw):
+                    report.log_position = row.position
+                    if report.action == "status" and not report.transact_time:
+                        report.transact_time = row.received_at
+                    reports.append((row, report))
+            if not reports:
+                return
+            journal = Journal(connection, self._rules)
+            journal.load_related([report for _, report in reports])
+            bookkeeper = Bookkeeper(journal, self._rules)
+            duplicates = 0
+            for row, report in reports:
+                duplicates += not bookkeeper.book(report, row.received_at)
+        except BookingError as error:
+            raise ConsumerStopError(row.position, error.code, reason_of(error)) from None
+        try:
+            journal.flush()
+        except BookingError as error:
+            # Any row may be the cause. The loop tries again with the rows before the stop, and so finds it by halving.
+            raise ConsumerStopError(rows[len(rows) // 2].position, error.code, reason_of(error)) from None
+        if duplicates:
+            _log.info("%d duplicates in log positions %d to %d", duplicates, rows[0].position, rows[-1].position)
+
+    def sweep(self, connection: Connection, now: int) -> None:
+        """Do what needs every report that has arrived: explain missing fills, and time out lone halves."""
+        journal = Journal(connection, self._rules)
+        bookkeeper = Bookkeeper(journal, self._rules)
+        for order in journal.orders.read_mismatched(SWEPT_ORDERS).values():
+            bookkeeper.match_clearing_records(order)
+        if self._rules.profile.both_halves:
+            self._book_placeholders(connection, journal, bookkeeper, now)
+        journal.flush()
+
+    def _book_placeholders(self, connection: Connection, journal: Journal, bookkeeper: Bookkeeper, now: int) -> None:
+        """Book placeholders for up to a page of lone halves that have timed out."""
+        recovering, in_sync_at = connection.execute(select(source.c.recovering, source.c.in_sync_at)).one()
+        if recovering:
+            return
+        # A counterpart cannot arrive during an outage, so only the session's progress shows that it is overdue.
+        until = min(now, in_sync_at or now) - round(self._rules.profile.lone_half_timeout_s * SECOND)
+        self._settings.store(connection)
+        for fill in journal.load_lone_halves(until, PAGE_ROWS):
+            _log.warning("ExecID %s has no counterpart; booking a placeholder", fill.exec_id)
+            bookkeeper.book_placeholder(fill)

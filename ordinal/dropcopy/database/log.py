@@ -1,0 +1,52 @@
+"""Reads of the drop-copy log and its holes, and the resolutions that let consumers continue."""
+
+from collections.abc import Sequence
+from typing import Any, Literal, NamedTuple
+
+from sqlalchemy import Connection, Row, insert, select
+
+from ordinal.dropcopy.database.schema import dropcopy_log, holes, resolutions
+
+ResolutionKind = Literal["proved_empty", "recovered", "reconciled", "accepted"]
+
+
+class LogRow(NamedTuple):
+    """A row of `dropcopy_log`."""
+
+    position: int
+    epoch: int
+    msg_seq_num: int | None
+    msg_type: str | None
+    received_at: int
+    raw: bytes
+    unreadable: str | None = None
+
+
+def read_log(connection: Connection, first: int, last: int) -> list[LogRow]:
+    """Return the rows that exist from position `first` to `last` inclusive, in order."""
+    position = dropcopy_log.c.position
+    query = select(dropcopy_log).where(position.between(first, last)).order_by(position)
+    return list(map(LogRow._make, connection.execute(query).all()))
+
+
+def read_open_holes(
+    connection: Connection, after: int = 0, limit: int | None = None
+) -> Sequence[Row[*tuple[Any, ...]]]:
+    """Return the unresolved rows of `holes` beyond position `after`, in log order.
+
+    No consumer passes an open hole, so a watermark as `after` finds them all without reading history.
+    """
+    resolution = select(resolutions.c.id).where(resolutions.c.hole_id == holes.c.id).limit(1).scalar_subquery()
+    query = select(holes).where(holes.c.position > after, resolution.is_(None))
+    return connection.execute(query.order_by(holes.c.position, holes.c.id).limit(limit)).all()
+
+
+def resolve_hole(connection: Connection, hole_id: int, kind: ResolutionKind, who: str, why: str, now: int) -> None:
+    """Record that consumers may pass a hole."""
+    connection.execute(insert(resolutions).values(hole_id=hole_id, kind=kind, who=who, why=why, resolved_at=now))
+
+
+def record_decision(connection: Connection, kind: str, who: str, why: str, now: int) -> None:
+    """Add a decision about the books to the audit trail. It resolves no hole and skips no message."""
+    values = {"consumer": "trades", "first_position": 0, "last_position": 0, "kind": kind, "who": who, "why": why}
+    connection.execute(insert(resolutions).values(**values, resolved_at=now))

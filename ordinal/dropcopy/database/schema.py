@@ -1,0 +1,299 @@
+"""The tables. Times are nanoseconds since 1970 UTC.
+
+Triggers reject the statements in a table's `info["forbid"]`.
+"""
+
+from sqlalchemy import (
+    BigInteger,
+    Boolean,
+    CheckConstraint,
+    Column,
+    Connection,
+    Index,
+    Integer,
+    LargeBinary,
+    MetaData,
+    Table,
+    Text,
+    insert,
+    text,
+)
+
+from ordinal.dropcopy.database.amount import Amount, FeesText
+
+VERSION = "0002"
+"""Increase this with every change of the tables, so that a database with other tables is refused."""
+metadata = MetaData()
+
+# Only an INTEGER primary key is SQLite's row ID. It has 64 bits there.
+_ROW_ID = BigInteger().with_variant(Integer(), "sqlite")
+_APPEND_ONLY = {"forbid": ("UPDATE", "DELETE")}
+
+schema_version = Table("dropcopy_version", metadata, Column("version_num", Text, primary_key=True))
+
+# One row per role that has ever run. Taking a role's lock increments its token, which fences the previous holder.
+roles = Table(
+    "roles",
+    metadata,
+    Column("name", Text, primary_key=True),
+    Column("token", BigInteger, nullable=False),
+)
+
+# A single row: the source's identity, session state and liveness. Only the recorder updates it.
+source = Table(
+    "source",
+    metadata,
+    Column("identity", Text, primary_key=True),
+    Column("last_position", BigInteger, nullable=False, server_default="0"),
+    Column("epoch", BigInteger, nullable=False, server_default="0"),
+    Column("next_in", BigInteger, nullable=False, server_default="1"),
+    Column("next_out", BigInteger, nullable=False, server_default="1"),
+    Column("updated_at", BigInteger),  # refreshed every second while a recorder runs
+    Column("connected", Boolean, nullable=False, server_default=text("false")),
+    Column("recovering", Boolean, nullable=False, server_default=text("false")),  # a resend or replay is due
+    Column("in_sync_at", BigInteger),  # the last message received with no resend due; the resend window starts here
+    Column("current_at", BigInteger),  # the last evidence that the feed delivers; never a FIX Heartbeat
+    Column("reason", Text),  # why the source is not connected or not current
+    Column("feed_state", Text),  # JSON: the totals that Ordinal's feed heartbeats are checked against
+    Column("logged_out_for", BigInteger),  # the scheduled reset at which the venue logged out in order, until a Logon
+)
+
+# An operator's statements that a quiet feed was current. The recorder adopts the latest one as `source.current_at`.
+confirmations = Table(
+    "confirmations",
+    metadata,
+    Column("id", _ROW_ID, primary_key=True),
+    Column("who", Text, nullable=False),
+    Column("why", Text, nullable=False),
+    Column("confirmed_at", BigInteger, nullable=False),
+    info=_APPEND_ONLY,
+)
+
+# Every inbound message. Positions are dense and start at 1.
+dropcopy_log = Table(
+    "dropcopy_log",
+    metadata,
+    Column("position", _ROW_ID, primary_key=True, autoincrement=False),
+    Column("epoch", BigInteger, nullable=False),
+    Column("msg_seq_num", BigInteger),
+    Column("msg_type", Text),
+    Column("received_at", BigInteger, nullable=False),
+    Column("raw", LargeBinary, nullable=False),
+    Column("unreadable", Text),  # the reason, or NULL if the message is readable
+    info={"forbid": ("UPDATE",)},
+)
+
+# One row for the first connection, and one for each reset of the venue's sequence numbers.
+epochs = Table(
+    "epochs",
+    metadata,
+    Column("epoch", _ROW_ID, primary_key=True, autoincrement=False),
+    Column("first_position", BigInteger, nullable=False),
+    Column("started_at", BigInteger, nullable=False),
+    Column("reason", Text, nullable=False),
+    info=_APPEND_ONLY,
+)
+
+# Sequence numbers that are accounted for although no message consumed them. A gap fill over these is not a hole.
+witness_ledger = Table(
+    "witness_ledger",
+    metadata,
+    Column("epoch", BigInteger, primary_key=True),
+    Column("first_seq_num", BigInteger, primary_key=True),
+    Column("last_seq_num", BigInteger, nullable=False),
+    Column("kind", Text, nullable=False),  # "administrative" if received, "declared" under gap_fills_only_admin
+    Column("witnessed_at", BigInteger, nullable=False),
+    info=_APPEND_ONLY,
+)
+
+# Messages may be missing before the log row at `position`. Consumers read that row only once the hole is resolved.
+holes = Table(
+    "holes",
+    metadata,
+    Column("id", _ROW_ID, primary_key=True),
+    Column("position", BigInteger, nullable=False, index=True),
+    Column("kind", Text, nullable=False),
+    Column("epoch", BigInteger, nullable=False),
+    Column("first_seq_num", BigInteger),
+    Column("last_seq_num", BigInteger),
+    Column("detected_at", BigInteger, nullable=False),
+    Column("detail", Text, nullable=False),
+    info=_APPEND_ONLY,
+)
+
+# Either resolves a hole, or lets a consumer (all of them if NULL) skip a range of log positions.
+# Any other decision has the range 0 to 0.
+resolutions = Table(
+    "resolutions",
+    metadata,
+    Column("id", _ROW_ID, primary_key=True),
+    Column("hole_id", BigInteger, index=True),
+    Column("consumer", Text),
+    Column("first_position", BigInteger),
+    Column("last_position", BigInteger, index=True),
+    Column("kind", Text, nullable=False),
+    Column("who", Text, nullable=False),
+    Column("why", Text, nullable=False),
+    Column("resolved_at", BigInteger, nullable=False),
+    CheckConstraint("(hole_id IS NULL) <> (last_position IS NULL)", name="hole_or_range"),
+    info=_APPEND_ONLY,
+)
+
+consumer_watermarks = Table(
+    "consumer_watermarks",
+    metadata,
+    Column("name", Text, primary_key=True),
+    Column("watermark", BigInteger, nullable=False),  # the last position processed
+    Column("updated_at", BigInteger, nullable=False),  # refreshed every second while the consumer runs
+    Column("current_at", BigInteger),  # the latest `source.current_at` up to which everything is processed
+    Column("stop_code", Text),  # a stop covers the positions from watermark + 1 to stop_last_position
+    Column("stop_last_position", BigInteger),
+    Column("stop_detail", Text),
+)
+
+
+def _partial_index(name: str, condition: str, *columns: str) -> Index:
+    return Index(name, *columns, sqlite_where=text(condition), postgresql_where=text(condition))
+
+
+# Every fill, bust, correction and placeholder; see booking.entry.Entry. Never pruned, because it makes replay safe.
+fill_journal = Table(
+    "fill_journal",
+    metadata,
+    Column("action", Text, nullable=False),
+    Column("exec_id", Text, nullable=False),
+    Column("side", Text, nullable=False),
+    Column("liquidity", Text, nullable=False),
+    Column("account", Text, nullable=False),
+    Column("symbol", Text, nullable=False),
+    Column("quantity", Amount, nullable=False),
+    Column("price", Amount, nullable=False),
+    Column("transact_time", BigInteger, nullable=False),
+    Column("reported_fee", FeesText),
+    Column("order_id", Text),
+    Column("trade_id", Text),
+    Column("ref_exec_id", Text),
+    Column("ref_time", BigInteger),
+    Column("cum_qty", Amount),
+    Column("multileg", Text),
+    Column("is_time_estimated", Boolean, nullable=False, server_default=text("false")),
+    Column("log_position", BigInteger),
+    Column("id", _ROW_ID, primary_key=True, autoincrement=False),
+    Column("generation", BigInteger, nullable=False),
+    Column("status", Text, nullable=False),
+    Column("fill_id", BigInteger),
+    Column("sort_key", LargeBinary, nullable=False),
+    Column("multiplier", Amount, nullable=False),
+    Column("fee", FeesText, nullable=False),
+    Column("pairing", Text),
+    Column("waiting_since", BigInteger),
+    Index("fill_key", "exec_id", "generation", "side", "liquidity", "symbol", "action", unique=True),
+    Index("execution_order", "account", "symbol", "sort_key"),
+    _partial_index("trade_halves", "trade_id IS NOT NULL", "trade_id", "generation"),
+    _partial_index("lone_halves", "waiting_since IS NOT NULL", "waiting_since"),
+    _partial_index("fill_dependents", "fill_id IS NOT NULL", "fill_id"),
+    _partial_index("pending_amendments", "status = 'pending'", "transact_time"),
+    _partial_index("amendment_references", "ref_exec_id IS NOT NULL", "ref_exec_id", "generation"),
+    _partial_index("fills_without_order", "order_id IS NULL AND log_position IS NULL", "symbol", "transact_time"),
+    info={"forbid": ("DELETE",)},
+)
+
+# Every order that was reported; see booking.orders.Order, which `totals` holds as MessagePack.
+orders = Table(
+    "orders",
+    metadata,
+    Column("key", Text, primary_key=True),
+    Column("totals", LargeBinary, nullable=False),
+    Column("mismatch", Text),  # how its CumQty contradicts the books
+    Column("is_accepted", Boolean, nullable=False),
+    Column("idle_since", BigInteger),  # NULL if it has traded
+    _partial_index("idle_orders", "idle_since IS NOT NULL", "idle_since"),
+    _partial_index("mismatched_orders", "mismatch IS NOT NULL", "key"),
+    sqlite_with_rowid=False,
+)
+
+# What the fills of each symbol have reported about its contract, as a JSON object by tag.
+contracts = Table(
+    "contracts", metadata, Column("symbol", Text, primary_key=True), Column("fields", Text, nullable=False)
+)
+
+
+def _position_table(name: str, keeps_history: bool) -> Table:
+    return Table(
+        name,
+        metadata,
+        Column("account", Text, primary_key=True),
+        Column("symbol", Text, primary_key=True),
+        Column("sort_key", LargeBinary, primary_key=keeps_history, nullable=False),
+        Column("fills", BigInteger, nullable=False),
+        Column("quantity", Amount, nullable=False),
+        Column("cost", Amount, nullable=False),
+        Column("realized_pnl", Amount, nullable=False),
+        Column("fees", FeesText, nullable=False),
+        Column("multiplier", Amount, nullable=False),
+    )
+
+
+# See booking.positions.NetPosition. A late fill is booked by recomputing from the checkpoint before it.
+net_positions = _position_table("net_positions", keeps_history=False)
+position_checkpoints = _position_table("position_checkpoints", keeps_history=True)
+
+# The records that `reconcile` has booked, so that a rebuild can book them again.
+clearing_records = Table(
+    "clearing_records",
+    metadata,
+    Column("id", _ROW_ID, primary_key=True, autoincrement=False),
+    Column("watermark", BigInteger, nullable=False),  # of the trade consumer at that time
+    Column("booked_at", BigInteger, nullable=False),
+    Column("record", Text, nullable=False),  # JSON: the columns of the CSV file
+)
+
+# At most one row; see booking.settings.BookingSettings.
+booking_settings = Table(
+    "booking_settings",
+    metadata,
+    Column("settings", Text, nullable=False),  # JSON
+    Column("digest", Text, nullable=False),  # of the whole [profile], [booking] and [[instrument]] tables
+    Column("revision", BigInteger, nullable=False),  # how often an operator has replaced the settings
+)
+
+BOOK_TABLES = (clearing_records, fill_journal, orders, contracts, net_positions, position_checkpoints)
+"""The tables that booking writes."""
+
+
+def create_tables(connection: Connection) -> None:
+    """Create the tables, indexes and triggers in an empty database."""
+    metadata.create_all(connection)
+    connection.execute(insert(schema_version).values(version_num=VERSION))
+    is_sqlite = connection.dialect.name == "sqlite"
+    if not is_sqlite:
+        connection.exec_driver_sql(
+            "CREATE FUNCTION forbid() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE integrity_constraint_violation"
+            " USING MESSAGE = TG_OP || ' is forbidden on ' || TG_TABLE_NAME; END $$"
+        )
+    for name, table in metadata.tables.items():
+        for verb in table.info.get("forbid", ()):
+            _create_trigger(connection, name, verb)
+
+
+def empty_table(connection: Connection, table: Table) -> None:
+    """Delete all rows, even where a trigger forbids it. Readers see them until the transaction commits."""
+    name, trigger = table.name, f"{table.name}_no_delete"
+    if "DELETE" not in table.info.get("forbid", ()):
+        connection.execute(table.delete())
+    elif connection.dialect.name == "sqlite":
+        connection.exec_driver_sql(f"DROP TRIGGER {trigger}")
+        connection.execute(table.delete())
+        _create_trigger(connection, name, "DELETE")
+    else:  # dropping the trigger would block readers
+        connection.exec_driver_sql(f"ALTER TABLE {name} DISABLE TRIGGER {trigger}")
+        connection.execute(table.delete())
+        connection.exec_driver_sql(f"ALTER TABLE {name} ENABLE TRIGGER {trigger}")
+
+
+def _create_trigger(connection: Connection, name: str, verb: str) -> None:
+    if connection.dialect.name == "sqlite":
+        action = f"ON {name} BEGIN SELECT RAISE(ABORT, '{verb} is forbidden on {name}'); END"
+    else:
+        action = f"OR TRUNCATE ON {name} EXECUTE FUNCTION forbid()"
+    connection.exec_driver_sql(f"CREATE TRIGGER {name}_no_{verb.lower()} BEFORE {verb} {action}")

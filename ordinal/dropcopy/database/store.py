@@ -1,0 +1,186 @@
+"""Transactions, role locks and the creation of tables for the database of one source."""
+
+import fcntl
+import sqlite3
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from sqlalchemy import Connection, exc, func, insert, inspect, select, text
+
+from ordinal.dropcopy.database.engine import LOCK_TIMEOUT_S, build_engine
+from ordinal.dropcopy.database.schema import VERSION, create_tables, roles, schema_version, source
+from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError, reason_of
+
+_INCREMENT_TOKEN = text(
+    "INSERT INTO roles (name, token) VALUES (:name, :step)"
+    " ON CONFLICT (name) DO UPDATE SET token = roles.token + :step RETURNING token"
+)
+
+
+class Database:
+    """A connection pool that threads may share. Its methods block, and raise DatabaseUnavailableError in an outage."""
+
+    def __init__(self, url: str) -> None:
+        self.engine = build_engine(url)
+        self.file = Path(str(self.engine.url.database)) if self.engine.name == "sqlite" else None
+        self.name = str(self.file or self.engine.url.set(drivername="postgresql", query={}))
+        """The file or URL, without its password."""
+        self._sqlite_writer = threading.Lock()
+
+    def close(self) -> None:
+        """Close the pooled connections."""
+        self.engine.dispose()
+
+    def create(self, identity: str) -> None:
+        """Create the tables unless they exist, then `verify` them. Several processes may do this at once."""
+        with self._translate_errors(), ExitStack() as stack:
+            if self.file:
+                fcntl.flock(self._open_lock_file(stack, "creation"), fcntl.LOCK_EX)
+                with self.engine.connect() as connection:
+                    connection.exec_driver_sql("PRAGMA journal_mode = WAL")
+            with self.write() as connection:
+                if not self.file:
+                    connection.execute(select(func.pg_advisory_xact_lock(*_advisory_key("creation"))))
+                if not _read_version(connection):
+                    create_tables(connection)
+                    connection.execute(insert(source).values(identity=identity))
+        self.verify(identity)
+
+    def verify(self, identity: str) -> None:
+        """Raise InvalidInputError unless the database has the current schema and belongs to this source."""
+        absent = f"database: {self.name} has no drop-copy tables; create them with `ordinal dropcopy run`"
+        if self.file and not self.file.exists():
+            raise InvalidInputError(absent)
+        with self.read() as connection:
+            if not (version := _read_version(connection)):
+                raise InvalidInputError(absent)
+            if version != VERSION:
+                raise InvalidInputError(
+                    f"database: {self.name} has schema {version}, not {VERSION};"
+                    " use a new database, or the version of Ordinal that created this one"
+                )
+            if (owner := connection.scalar(select(source.c.identity))) != identity:
+                raise InvalidInputError(
+                    f"database: {self.name} holds source {owner}, not {identity}; use one database per source"
+                )
+
+    @contextmanager
+    def read(self) -> Iterator[Connection]:
+        """Read from one consistent snapshot, without blocking writers."""
+        with self._translate_errors(), self.engine.connect() as connection:
+            connection.exec_driver_sql(
+                "BEGIN" if self.file else "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ READ ONLY"
+            )
+            yield connection
+
+    @contextmanager
+    def write(self, exclude: str | None = None) -> Iterator[Connection]:
+        """Run a transaction that needs no role lock. It does not overlap any transaction of the role `exclude`."""
+        with self._translate_errors(), self.engine.connect() as connection, self._begin(connection):
+            if exclude:  # a step of 0 takes the row lock that RoleLock.write needs, without fencing its holder
+                connection.execute(_INCREMENT_TOKEN, {"name": exclude, "step": 0}).one()
+            yield connection
+
+    @contextmanager
+    def lock(self, role: str) -> Iterator["RoleLock"]:
+        """Hold a role's lock, or raise RoleLockError. The lock is also released when the process dies."""
+        with ExitStack() as stack:
+            with self._translate_errors():
+                connection = stack.enter_context(self.engine.connect())
+                stack.callback(connection.invalidate)  # a pooled connection would keep its advisory lock
+                if not self._try_lock(stack, connection, role):
+                    raise RoleLockError(f"{role}: another process holds this role in {self.name}; stop it first")
+                with self._begin(connection):
+                    token = connection.execute(_INCREMENT_TOKEN, {"name": role, "step": 1}).scalar_one()
+            yield RoleLock(self, role, token, connection)
+            if not self.file:
+                # Closing also unlocks, but asynchronously, so an immediate successor could be rejected.
+                with suppress(exc.DBAPIError):
+                    connection.execute(select(func.pg_advisory_unlock_all()))
+
+    def _try_lock(self, stack: ExitStack, connection: Connection, role: str) -> bool:
+        if not self.file:
+            with connection.begin():
+                return bool(connection.scalar(select(func.pg_try_advisory_lock(*_advisory_key(role)))))
+        try:
+            fcntl.flock(self._open_lock_file(stack, role), fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return False
+        return True
+
+    def _open_lock_file(self, stack: ExitStack, role: str) -> int:
+        path = Path(f"{self.file}.{role}.lock")
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            return stack.enter_context(path.open("a")).fileno()
+        except OSError as error:
+            raise self._unavailable(reason_of(error)) from error
+
+    @contextmanager
+    def _begin(self, connection: Connection) -> Iterator[None]:
+        with self._translate_errors(), ExitStack() as stack:
+            if self.file:
+                # SQLite polls for its write lock, which wastes time and lets a busy thread starve the others.
+                if not self._sqlite_writer.acquire(timeout=LOCK_TIMEOUT_S):
+                    raise self._unavailable("database is locked")
+                stack.callback(self._sqlite_writer.release)
+            with connection.begin():
+                if self.file:
+                    connection.exec_driver_sql("BEGIN IMMEDIATE")
+                yield
+
+    @contextmanager
+    def _translate_errors(self) -> Iterator[None]:
+        driver = self.engine.dialect.loaded_dbapi
+        try:
+            yield
+        except (exc.DBAPIError, driver.Error) as error:  # COPY raises the driver's own errors
+            cause = getattr(error, "orig", error)
+            if (
+                isinstance(cause, driver.OperationalError | driver.InterfaceError | driver.InternalError)
+                or type(cause) is sqlite3.DatabaseError  # a damaged file
+                or getattr(cause, "sqlstate", None) in ("42501", "3F000")  # no privilege, or no such schema
+            ):
+                raise self._unavailable(reason_of(cause)) from error
+            raise
+
+    def _unavailable(self, reason: str) -> DatabaseUnavailableError:
+        return DatabaseUnavailableError(f"database: {self.name} is unavailable: {reason}")
+
+
+@dataclass(frozen=True)
+class RoleLock:
+    """The exclusive right to write as one role. Use it from one thread at a time.
+
+    After DatabaseUnavailableError or RoleLockError, take the lock again and reload all state from the database.
+    """
+
+    database: Database
+    role: str
+    _token: int
+    _connection: Connection
+
+    @contextmanager
+    def write(self) -> Iterator[Connection]:
+        """Run a transaction. Raise RoleLockError if another process has taken the role."""
+        if self._connection.invalidated:  # SQLAlchemy would reconnect, without the lock
+            raise self.database._unavailable("the connection was lost")
+        with self.database._begin(self._connection):
+            # The row lock makes a successor wait for this transaction.
+            token = self._connection.scalar(select(roles.c.token).where(roles.c.name == self.role).with_for_update())
+            if token != self._token:
+                raise RoleLockError(f"{self.role}: another process has taken this role in {self.database.name}")
+            yield self._connection
+
+
+def _advisory_key(role: str) -> tuple[object, object]:
+    return func.hashtext(func.current_schema()), func.hashtext(f"dropcopy {role}")
+
+
+def _read_version(connection: Connection) -> str | None:
+    if not inspect(connection).has_table(schema_version.name):
+        return None
+    return connection.scalar(select(schema_version))

@@ -1,0 +1,197 @@
+"""Health as a pure function of durable facts and the time (docs/reference/drop-copy-health.md)."""
+
+from dataclasses import dataclass
+from typing import Literal
+
+from ordinal.dropcopy.booking.settings import CONFIG_CHANGED
+from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config.model import DropCopyConfig, VenueProfile
+from ordinal.dropcopy.consumers.loop import HOLE, WATERMARK_AHEAD
+from ordinal.dropcopy.consumers.reporting import REPORTING_WRITE_FAILED
+from ordinal.dropcopy.database.venue_loss import DATA_LOST
+from ordinal.dropcopy.errors import USE_NEW_DATABASE
+from ordinal.dropcopy.monitoring.facts import ConsumerFacts, Facts, OpenHole
+
+PROCESS_TIMEOUT_S = 10
+"""The recorder and the consumers report every second. After this long without a report, they count as down."""
+
+
+@dataclass(frozen=True)
+class Check:
+    """The health of one component. `code` and `reason` describe its most serious problem, if any."""
+
+    name: str
+    connected: bool
+    caught_up: bool
+    current: bool
+    age_s: float | None
+    code: str | None = None
+    reason: str | None = None
+
+
+@dataclass(frozen=True)
+class ResendWindow:
+    """When the venue discards the oldest message that the recorder may still need."""
+
+    closes_at: int
+    remaining_s: int
+
+
+@dataclass(frozen=True)
+class Health:
+    """The document of `/health/ready` and `status --json`."""
+
+    status: Literal["ok", "degraded", "failed"]
+    checks: tuple[Check, ...]
+    last_position: int | None = None
+    consumers: tuple[ConsumerFacts, ...] = ()
+    holes: tuple[OpenHole, ...] = ()
+    resend_window: ResendWindow | None = None
+    order_mismatches: tuple[str, ...] = ()
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether net positions can be trusted, which opens the order gate."""
+        return self.status != "failed"
+
+    @property
+    def problems(self) -> list[str]:
+        """One line per failing check."""
+        return [f"{check.name}: {check.code}: {check.reason}" for check in self.checks if check.code]
+
+
+def assess_health(facts: Facts, config: DropCopyConfig, now: int) -> Health:
+    """Check the source and every enabled consumer. `now` is in nanoseconds since 1970 UTC."""
+    consumers = {consumer.name: consumer for consumer in facts.consumers}
+    checks = (
+        _check_source(facts, config, now),
+        *(_check_consumer(consumers.get(name, ConsumerFacts(name)), facts, config, now) for name in config.consumers),
+    )
+    failing = {check.name for check in checks if check.code}
+    return Health(
+        "failed" if failing - {"reporting"} else "degraded" if failing else "ok",
+        checks,
+        facts.source.last_position,
+        facts.consumers,
+        facts.holes,
+        _find_resend_window(config.profile, facts.source.in_sync_at or now, now),
+        facts.order_mismatches,
+    )
+
+
+def report_outage(reason: str) -> Health:
+    """Return the health of a pipeline whose database cannot be read."""
+    return Health("failed", (Check("database", False, False, False, None, "DATABASE_UNAVAILABLE", reason),))
+
+
+def _check_source(facts: Facts, config: DropCopyConfig, now: int) -> Check:
+    limit_s = config.monitoring.staleness_limit_s
+    source = facts.source
+    running = _is_recent(source.updated_at, PROCESS_TIMEOUT_S, now)
+    connected = running and source.connected
+    caught_up = connected and not source.recovering and not facts.holes
+    current = connected and _is_recent(source.current_at, limit_s, now)
+    code = reason = None
+    if not running:
+        code, reason = "NOT_RUNNING", _describe_silence("recorder", source.updated_at, now)
+    elif not connected:
+        code, reason = "DISCONNECTED", source.reason or "the FIX session is not logged on"
+    elif facts.holes:
+        code, reason = HOLE, _describe_hole(facts, config.profile, now)
+        if source.recovering and source.reason:
+            reason += f" ({source.reason})"
+    elif source.recovering:
+        code, reason = "RECOVERING", source.reason or "a resend or replay is in progress"
+    elif not current:
+        code, reason = "STALE", _describe_stale_source(facts, config, now)
+    return Check("source", connected, caught_up, current, _age_s(source.current_at, now), code, reason)
+
+
+def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfig, now: int) -> Check:
+    limit_s = config.monitoring.staleness_limit_s
+    running = _is_recent(consumer.updated_at, PROCESS_TIMEOUT_S, now)
+    lag, position = facts.source.last_position - consumer.watermark, consumer.watermark + 1
+    caught_up = not consumer.stop_code and (lag == 0 or _is_recent(consumer.pending_since, limit_s, now))
+    current = not consumer.stop_code and _is_recent(consumer.current_at, limit_s, now)
+    code, reason = consumer.stop_code, None
+    if code == HOLE and facts.holes:
+        reason = _describe_hole(facts, config.profile, now)
+    elif code and code != HOLE:
+        reason = f"stopped at log position {position}: {consumer.stop_detail}"
+        if code not in (WATERMARK_AHEAD, CONFIG_CHANGED, REPORTING_WRITE_FAILED):
+            reason += f"; `accept-loss --position {position}` skips the message and any fill in it"
+    elif consumer.name == "trades" and facts.pending_amendment:
+        caught_up, code, reason = False, "UNMATCHED_AMENDMENT", facts.pending_amendment
+    elif consumer.name == "trades" and facts.order_mismatches and config.profile.cum_qty != "unchecked":
+        caught_up, code, reason = False, "CUM_QTY_MISMATCH", _describe_mismatches(facts.order_mismatches)
+    elif not running:
+        code, reason = "NOT_RUNNING", _describe_silence("consumer", consumer.updated_at, now)
+    elif not caught_up:
+        code, reason = "LAGGING", f"at log position {consumer.watermark} of {facts.source.last_position}"
+    elif not current:
+        code, reason = "STALE", _describe_staleness(consumer.current_at, limit_s, now)
+    return Check(consumer.name, running, caught_up, current, _age_s(consumer.current_at, now), code, reason)
+
+
+def _find_resend_window(profile: VenueProfile, in_sync_at: int, now: int) -> ResendWindow | None:
+    limits = []
+    if profile.reset:
+        limits.append(profile.reset.next_reset(in_sync_at))
+    if profile.resend_window_s:
+        limits.append(in_sync_at + round(profile.resend_window_s * SECOND))
+    return ResendWindow(min(limits), max(0, (min(limits) - now) // SECOND)) if limits else None
+
+
+def _is_recent(time: int | None, limit_s: float, now: int) -> bool:
+    # After the clock steps back, a dead process's last report lies in the future.
+    return time is not None and -min(limit_s, PROCESS_TIMEOUT_S) * SECOND <= now - time <= limit_s * SECOND
+
+
+def _age_s(time: int | None, now: int) -> float | None:
+    return round((now - time) / SECOND, 3) if time else None
+
+
+def _describe_hole(facts: Facts, profile: VenueProfile, now: int) -> str:
+    source, holes = facts.source, facts.holes
+    # An unrecoverable hole explains why no replay closes the ones before it.
+    hole = next((hole for hole in holes if hole.kind == "unrecoverable"), holes[0])
+    description = f"hole {hole.id} at log position {hole.position}: {hole.detail}"
+    if hole.detail.endswith(USE_NEW_DATABASE):
+        return description
+    if hole.detail.startswith(DATA_LOST):
+        return (
+            f"{description}; `fills --hole {hole.id}` lists the booked fills that the venue no longer has;"
+            f" bust those that do not stand, then run `accept-loss --hole {hole.id}`"
+        )
+    is_trying = _is_recent(source.updated_at, PROCESS_TIMEOUT_S, now) and (source.recovering or not source.connected)
+    if is_trying and profile.feed_heartbeats and hole.kind != "unrecoverable":
+        return f"{description}; wait while the recorder tries to recover it"
+    return f"{description}; run `reconcile` or `accept-loss` with --hole {hole.id}"
+
+
+def _describe_mismatches(mismatches: tuple[str, ...]) -> str:
+    others = " (`status` lists more orders)" if len(mismatches) > 1 else ""
+    return f"{mismatches[0]}{others}; book what is missing with `reconcile`, or run `accept-loss --order ID`"
+
+
+def _describe_silence(role: str, updated_at: int | None, now: int) -> str:
+    since = f"last reported {_age_s(updated_at, now):.0f} s ago" if updated_at else "has never reported"
+    return f"the {role} {since}; start it or check its log"
+
+
+def _describe_stale_source(facts: Facts, config: DropCopyConfig, now: int) -> str:
+    source, profile = facts.source, config.profile
+    age = _describe_staleness(source.current_at, config.monitoring.staleness_limit_s, now)
+    if profile.feed_heartbeats:
+        return source.reason or age
+    cause = "the venue has not answered profile.probe" if profile.probe else None
+    remedy = "if you have checked that no fill is missing, run `confirm`"
+    if not profile.probe:
+        remedy += "; profile.probe lets the recorder prove a quiet feed current"
+    return "; ".join(filter(None, (age, source.reason or cause, remedy)))
+
+
+def _describe_staleness(current_at: int | None, limit_s: float, now: int) -> str:
+    if current_at is None:
+        return "not yet known to be current"
+    return f"last known to be current {_age_s(current_at, now):.0f} s ago; staleness_limit_s is {limit_s:g}"

@@ -1,0 +1,335 @@
+"""Checks an Ordinal feed against its feed heartbeats, and recovers missing fills (docs/members/drop-copy.md). Sans-I/O.
+
+A feed heartbeat whose totals match proves the holes before it empty. Otherwise the verifier adopts the venue's totals
+and requests the trades since the last match.
+
+The positions of a stream are the venue's ApplSeqNums, or HopRefIDs in FIX 4.4.
+Only rows, holes and resolutions have log positions.
+"""
+
+import re
+from dataclasses import dataclass
+from typing import NamedTuple
+from zlib import crc32
+
+import msgspec
+
+from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.database.log import LogRow, ResolutionKind
+from ordinal.dropcopy.database.venue_loss import DATA_LOST, parse_losses
+from ordinal.dropcopy.errors import USE_NEW_DATABASE
+from ordinal.dropcopy.recorder.batch import Hole, HoleKind, Resolution, decode_text
+from ordinal.gateway.fix.codec.fields import Fields, parse_seq_num, parse_timestamp, parse_unsigned, timestamp_text
+from ordinal.gateway.fix.dictionary.tags import Tag
+
+_REPLAY_MARGIN = 5 * SECOND
+"""How far a replay starts before the last verified clock tick, which travels in another stream than the reports."""
+_RETRY_AFTER = 5 * SECOND
+_TIME_LENGTH = len("20260105-12:00:00.123")
+_TOTALS = re.compile(
+    r"(\S+) position (\d{1,19}) day (\w+) from (\d{1,19}) reports \d+ fills (\d{1,19}) digest ([0-9a-f]{8})"
+    r" tick_age_ms (?:(\d{1,12})|none)"
+)
+_EXEC_ID = re.compile(rb"(.+)-(\d{1,18})-(\d{1,9})")
+_LOST_RANGE = re.compile(r"(\S+/\S+) \d+ to (\d{1,19})")
+_RETAINED_FROM = re.compile(r"(\S+) is retained from (\d{1,19}) on")
+
+
+class _Totals(NamedTuple):
+    """One stream in a feed heartbeat. `tick_age` is in nanoseconds."""
+
+    position: int
+    day: str
+    day_first_position: int
+    fills: int
+    digest: int
+    tick_age: int | None
+
+
+class _Stream(msgspec.Struct):
+    """What was received from one ApplID."""
+
+    last_number: int = 0
+    """The highest number from `_identify`. An event at or below it is a duplicate."""
+    last_time: str = ""
+    """No event up to `last_number` has a later TransactTime. Its precision is milliseconds, as in FIX 4.2."""
+    day: str = "none"
+    fills: int = 0
+    digest: int = 0
+    heartbeat_position: int = 0
+    heartbeat_day: str = "none"
+    events_since_heartbeat: int = 0
+    verified_position: int = 0
+    verified_time: int = 0
+    """Every fill up to `verified_position`, and every fill before this TransactTime, is in the log."""
+    needs_replay: bool = False
+
+    def is_covered_by(self, totals: _Totals) -> bool:
+        """Whether no event since the last feed heartbeat can be missing from a day that the totals omit."""
+        return (
+            totals.day == self.heartbeat_day
+            or totals.day_first_position == self.heartbeat_position + 1
+            or totals.position == self.heartbeat_position + self.events_since_heartbeat
+        )
+
+
+class _FeedState(msgspec.Struct):
+    """The value of `source.feed_state`."""
+
+    streams: dict[str, _Stream] = {}
+    has_baseline: bool = False
+    last_not_delivered: tuple[str, int] = ("", 0)
+    last_loss: str = ""
+    first_hole: int = 0
+    """The log position from which holes await a proof or a replay; 0 if none do."""
+    hole_kinds: set[HoleKind] = set()
+
+
+@dataclass
+class _Replay:
+    """A trade replay in progress. `expected` is -1 until the venue acknowledges the request."""
+
+    request_id: bytes
+    since: int
+    progress_at: int = 0
+    expected: int = -1
+    received: int = 0
+    removed: str = ""
+    """The acknowledgement's Text(58), if the venue has removed unverified trades."""
+
+
+class FeedVerifier:
+    """Verifies one session, resuming from the result of `encode_state`.
+
+    FIX 4.2 has neither ApplSeqNums nor trade capture. There, ExecIDs identify and order the events of each symbol
+    partition, and missing fills need an operator.
+    """
+
+    def __init__(self, state: str | None, is_fix_4_2: bool) -> None:
+        self._state = msgspec.json.decode(state or "{}", type=_FeedState)
+        self._is_fix_4_2 = is_fix_4_2
+        self.on_logon()
+
+    def on_logon(self) -> None:
+        """Wait for a feed heartbeat. A replay does not survive a disconnect or a reset."""
+        self._replay: _Replay | None = None
+        self.current_at: int | None = None
+        """The time up to which the feed is known to be complete."""
+        self.reason: str | None = "waiting for a feed heartbeat; the session needs feed_heartbeat_s at the venue"
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether holes await a proof or a replay."""
+        return self._state.first_hole > 0
+
+    def encode_state(self) -> str:
+        """Return the durable state as JSON."""
+        return msgspec.json.encode(self._state).decode()
+
+    def on_hole(self, hole: Hole) -> None:
+        """Track a new hole, including one that `on_message` returned."""
+        self.current_at = None
+        if hole.kind != HoleKind.UNRECOVERABLE:
+            self._state.first_hole = self._state.first_hole or hole.position
+            self._state.hole_kinds.add(hole.kind)
+            if hole.kind != HoleKind.TOTALS_MISMATCH:
+                self._replay = None  # it may not cover this hole
+
+    def take_request(self, now: int) -> bytes | None:
+        """Return the body of a TradeCaptureReportRequest(AD) if a replay is needed and is making no progress."""
+        replay = self._replay
+        if replay is None or abs(now - replay.progress_at) < _RETRY_AFTER:
+            return None
+        replay.progress_at = now
+        dates = b"580=1\x0160=%b\x01" % timestamp_text(replay.since) if replay.since else b""
+        return b"568=%b\x01569=1\x01%b" % (replay.request_id, dates)
+
+    def on_message(self, fields: Fields, row: LogRow) -> Hole | Resolution | None:
+        """Process an application message with a new MsgSeqNum, and return what it reveals."""
+        if row.msg_type in ("8", "9", "r"):  # ExecutionReport, OrderCancelReject, OrderMassCancelReport
+            return self._on_report(fields, row)
+        if row.msg_type in ("AE", "AQ"):  # TradeCaptureReport, TradeCaptureReportRequestAck
+            return self._on_replayed(fields, row)
+        headline, text = fields.get(Tag.HEADLINE), decode_text(fields.get(Tag.TEXT, b"none"))
+        if headline == b"BEACON" or fields.get(Tag.APPL_REPORT_TYPE) == b"2":
+            return self._on_feed_heartbeat(text, parse_timestamp(fields.get(Tag.SENDING_TIME, b"")), row)
+        if headline == b"HISTORY_REMOVED":
+            # The totals omit reports that were never sent, so they prove nothing about the listed ranges.
+            is_lost = any(not self._is_verified(name, int(last)) for name, last in _LOST_RANGE.findall(text))
+            return _build_hole(
+                row, HoleKind.UNRECOVERABLE if is_lost else HoleKind.HISTORY_REMOVED, f"HISTORY_REMOVED: {text}"
+            )
+        if headline == DATA_LOST.encode():
+            return self._on_loss_announced(text, row)
+        if headline == b"NOT_DELIVERED":
+            name, number = self._identify(fields)
+            detail = f"NOT_DELIVERED: the venue quarantined an event in {name or 'the feed'}; ask its operator"
+            if not name or (name, number) != self._state.last_not_delivered:
+                self._state.last_not_delivered = name, number
+                return _build_hole(row, HoleKind.UNRECOVERABLE, detail)
+        return None
+
+    def _identify(self, fields: Fields) -> tuple[str, int]:
+        """Return an event's stream, and a number that increases within it. The stream is empty if unknown."""
+        if name := fields.get(Tag.HOP_COMP_ID) or fields.get(Tag.APPL_ID):
+            number = fields.get(Tag.HOP_REF_ID) or fields.get(Tag.APPL_SEQ_NUM, b"")
+            return decode_text(name), parse_unsigned(number, 19)
+        if self._is_fix_4_2 and (parts := _EXEC_ID.fullmatch(fields.get(Tag.EXEC_ID, b""))):
+            return decode_text(parts[1]), int(parts[2]) << 32 | int(parts[3])
+        return "", 0
+
+    def _stream_name(self, appl_id: str) -> str:
+        return appl_id.partition("/")[0] if self._is_fix_4_2 else appl_id
+
+    def _is_verified(self, appl_id: str, position: int) -> bool:
+        return position <= self._state.streams.get(self._stream_name(appl_id), _Stream()).verified_position
+
+    def _on_report(self, fields: Fields, row: LogRow) -> Hole | None:
+        name, number = self._identify(fields)
+        if not name:
+            return None
+        stream = self._state.streams.get(name) or self._state.streams.setdefault(name, _Stream())
+        # A mass cancel report combines several partitions, and is not in the totals.
+        time = "" if row.msg_type == "r" else fields.get(Tag.TRANSACT_TIME, b"")[:_TIME_LENGTH].decode("latin-1")
+        if number <= stream.last_number:
+            if time > stream.last_time:
+                return self._on_data_lost(f"{name} numbers new events like old ones", row)
+            return None
+        stream.last_number = number
+        stream.events_since_heartbeat += 1
+        if time > stream.last_time:
+            stream.last_time = time
+        if time and (stream.day == "none" or time[:8] > stream.day):
+            stream.day, stream.fills, stream.digest = time[:8], 0, 0
+        if row.msg_type == "8":
+            # In FIX 4.2, only ExecTransType(20) tells a bust or correction from a fill.
+            stream.fills += fields.get(Tag.EXEC_TYPE) in (b"F", b"1", b"2") and fields.get(b"20") not in (b"1", b"2")
+            stream.digest = (stream.digest + crc32(fields.get(Tag.EXEC_ID, b""))) % 2**32
+        return None
+
+    def _on_feed_heartbeat(self, text: str, sent_at: int, row: LogRow) -> Hole | Resolution | None:
+        state = self._state
+        self.current_at = None
+        reported = {
+            self._stream_name(name): _Totals(
+                int(position), day, int(first), int(fills), int(digest, 16), int(age) * 1_000_000 if age else None
+            )
+            for name, position, day, first, fills, digest, age in _TOTALS.findall(text)
+        }
+        if text != "none" and len(reported) != text.count("; ") + 1:
+            self.reason = "a feed heartbeat is malformed, or covers several participants, which needs FIX 4.4 or later"
+            return None
+        for name, stream in state.streams.items():
+            if name in reported and reported[name].position < stream.heartbeat_position:
+                return self._on_data_lost(f"{name} went back to position {reported[name].position}", row)
+            if name not in reported and HoleKind.UNANNOUNCED_RESET in state.hole_kinds:
+                return self._on_data_lost(f"{name} no longer exists", row)
+        if differing := self._compare_and_adopt(reported, sent_at):
+            self._replay = None
+        if incomplete := [stream for stream in state.streams.values() if stream.needs_replay]:
+            detail = f"the feed heartbeat does not confirm the reports received from {', '.join(differing)}"
+            if self._is_fix_4_2:
+                return self._give_up(f"{detail}, and FIX 4.2 has no trade replay", row)
+            if self._replay is None:
+                request_id = b"%d-%d" % (row.position, row.received_at // SECOND)
+                self._replay = _Replay(request_id, min(stream.verified_time for stream in incomplete))
+                self.reason = "replaying trades that may be missing"
+            return None if self.is_recovering else _build_hole(row, HoleKind.TOTALS_MISMATCH, detail)
+        state.streams = {name: state.streams[name] for name in reported}
+        ages = [totals.tick_age for totals in reported.values() if totals.tick_age is not None]
+        if len(ages) == len(reported):
+            self.current_at, self.reason = min(sent_at, row.received_at) - max(ages, default=0), None
+        else:
+            self.reason = "a symbol partition of the venue has sent no clock tick"
+        return self._resolve("proved_empty", "the feed heartbeat's totals match", row) if self.is_recovering else None
+
+    def _compare_and_adopt(self, reported: dict[str, _Totals], sent_at: int) -> list[str]:
+        """Mark and return the streams that a feed heartbeat does not confirm. Continue from the venue's totals."""
+        state = self._state
+        # FIX 4.2 cannot replay an earlier day, so it relies on Ordinal never gap-filling an available report.
+        unproved_kinds = state.hole_kinds - {HoleKind.GAP_FILL} if self._is_fix_4_2 else state.hole_kinds
+        needs_proof = bool(unproved_kinds) or not state.has_baseline
+        state.has_baseline = True
+        differing = [
+            name
+            for name, it in state.streams.items()
+            if unproved_kinds and name not in reported and not it.needs_replay
+        ]
+        for name, totals in reported.items():
+            stream = state.streams.setdefault(name, _Stream())
+            received = (stream.fills, stream.digest) if totals.day == stream.day else (0, 0)
+            if received != (totals.fills, totals.digest) or (needs_proof and not stream.is_covered_by(totals)):
+                differing.append(name)
+                if not self._is_fix_4_2 and totals.position > stream.last_number:
+                    stream.last_number = totals.position
+                    stream.last_time = timestamp_text(sent_at + _REPLAY_MARGIN)[:_TIME_LENGTH].decode()
+            elif not stream.needs_replay:
+                stream.verified_position = totals.position
+                if totals.tick_age is not None and totals.tick_age < _REPLAY_MARGIN:
+                    stream.verified_time = sent_at - totals.tick_age - _REPLAY_MARGIN
+            stream.day, stream.fills, stream.digest = totals.day, totals.fills, totals.digest
+            stream.heartbeat_position, stream.heartbeat_day = totals.position, totals.day
+            stream.events_since_heartbeat = 0
+        for name in differing:
+            state.streams[name].needs_replay = True
+        return differing
+
+    def _on_replayed(self, fields: Fields, row: LogRow) -> Hole | Resolution | None:
+        replay, text = self._replay, decode_text(fields.get(Tag.TEXT, b""))
+        if replay is None or fields.get(Tag.TRADE_REQUEST_ID) != replay.request_id:
+            return None
+        replay.progress_at = row.received_at
+        if row.msg_type == "AE":
+            replay.received += 1
+        elif fields.get(Tag.TRADE_REQUEST_STATUS) == b"2":
+            self.reason = f"the venue rejected the trade replay: {text}"
+        else:
+            replay.expected, replay.received = parse_seq_num(fields, Tag.TOT_NUM_TRADE_REPORTS), 0
+            if any(not self._is_verified(name, int(first) - 1) for name, first in _RETAINED_FROM.findall(text)):
+                replay.removed = text
+        if replay.received != replay.expected:
+            return None
+        if replay.removed:
+            return self._give_up(f"the trade replay is incomplete: {replay.removed}", row)
+        return self._resolve("recovered", f"the venue replayed {replay.received} trade reports", row)
+
+    def _resolve(self, kind: ResolutionKind, why: str, row: LogRow) -> Resolution:
+        first = self._state.first_hole
+        self._end_recovery()
+        return Resolution(first, row.position, kind, f"{why} at log position {row.position}", row.received_at)
+
+    def _on_loss_announced(self, text: str, row: LogRow) -> Hole | None:
+        """Forget the streams' positions, which the venue will reuse. It will not reuse ExecIDs."""
+        state = self._state
+        is_repeated, state.last_loss = text == state.last_loss, text
+        if is_repeated or not (state.streams or state.has_baseline):  # a new database has nothing that was lost
+            return None
+        intact_until = max(0, min((loss.after for loss in parse_losses(text)), default=0) - _REPLAY_MARGIN)
+        state.streams = {
+            name: _Stream(verified_time=min(stream.verified_time, intact_until))
+            for name, stream in state.streams.items()
+        }
+        state.has_baseline, state.last_not_delivered, self._replay = False, ("", 0), None
+        if HoleKind.UNANNOUNCED_RESET in state.hole_kinds:  # it is explained, and no sign of a new venue
+            state.hole_kinds = state.hole_kinds - {HoleKind.UNANNOUNCED_RESET} | {HoleKind.SESSION_RESET}
+        return _build_hole(row, HoleKind.UNRECOVERABLE, f"{DATA_LOST}: {text}")
+
+    def _on_data_lost(self, evidence: str, row: LogRow) -> Hole:
+        self._state = _FeedState()
+        return self._give_up(f"the venue lost its data ({evidence}) and will reuse ExecIDs; {USE_NEW_DATABASE}", row)
+
+    def _give_up(self, detail: str, row: LogRow) -> Hole:
+        """Leave the open holes to the operator, and return one more that explains why."""
+        self._end_recovery()
+        return _build_hole(row, HoleKind.UNRECOVERABLE, detail)
+
+    def _end_recovery(self) -> None:
+        self._state.first_hole, self._state.hole_kinds = 0, set()
+        if self._replay:
+            self._replay = self.reason = None
+        for stream in self._state.streams.values():
+            stream.needs_replay = False
+
+
+def _build_hole(row: LogRow, kind: HoleKind, detail: str) -> Hole:
+    return Hole(row.position, kind, row.epoch, row.received_at, detail)

@@ -1,0 +1,145 @@
+"""Runs the recorder: connects, commits what arrives, and reconnects with backoff."""
+
+import asyncio
+import logging
+import time
+from collections.abc import Sequence
+from concurrent.futures import Executor, ThreadPoolExecutor
+
+from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config.model import DropCopyConfig, encode_values
+from ordinal.dropcopy.database.store import RoleLock
+from ordinal.dropcopy.errors import reason_of
+from ordinal.dropcopy.recorder.logon import LogonBuilder, LogonHookError
+from ordinal.dropcopy.recorder.recording import Recording
+from ordinal.dropcopy.recorder.requests import PROBES_PER_LIMIT
+from ordinal.dropcopy.recorder.store import commit_batch, load_state, read_confirmation
+from ordinal.dropcopy.shutdown import wait_for_stop
+from ordinal.gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
+from ordinal.gateway.fix.limits import Limits
+from ordinal.gateway.fix.session.events import Event
+from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.state import SequenceState
+from ordinal.gateway.initiator import Initiator
+
+_log = logging.getLogger(__name__)
+
+_MIN_BACKOFF_S = 0.1
+_MAX_BACKOFF_S = 5
+_MAX_REJECTED_BACKOFF_S = 60
+"""The longest delay after a rejected Logon. Venues lock out a session that fails too often."""
+
+
+async def run_recorder(config: DropCopyConfig, lock: RoleLock, stop: asyncio.Event) -> None:
+    """Record until `stop` is set, then log out.
+
+    DatabaseUnavailableError and RoleLockError close the connection and propagate. Nothing uncommitted was
+    acknowledged, so the next call requests it again.
+    """
+    logon = LogonBuilder(config)
+    # Leaving this block waits for a commit in progress, even after a cancellation.
+    with ThreadPoolExecutor(1, "recorder") as thread:
+        stored = await asyncio.wrap_future(thread.submit(load_state, lock))
+        await _Recorder(config, logon, Recording(config, logon, *stored), lock, thread, stop).run()
+
+
+def build_settings(config: DropCopyConfig, logon: LogonBuilder) -> SessionSettings:
+    """Return session settings that accept any message type, tag and group."""
+    source, version = config.source, config.source.fix_version
+    return SessionSettings(
+        source.sender_comp_id.encode(),
+        source.target_comp_id.encode(),
+        DataDictionary(FIXT, b"9") if version == "FIX.5.0SP2" else DataDictionary(version.encode()),
+        limits=Limits(message_bytes=1_048_576, heart_bt_int_max_s=max(300, source.heartbeat_s)),
+        report_messages=True,
+        report_gaps=True,
+        header_fields=encode_values(config.profile.header_fields),
+        resend_request_messages=config.profile.resend_request_messages or 0,
+        complete_logon=logon.complete,
+    )
+
+
+class _Recorder:
+    def __init__(
+        self,
+        config: DropCopyConfig,
+        logon: LogonBuilder,
+        recording: Recording,
+        lock: RoleLock,
+        thread: Executor,
+        stop: asyncio.Event,
+    ) -> None:
+        self._config, self._recording = config, recording
+        self._lock, self._thread, self._stop = lock, thread, stop
+        self._settings = build_settings(config, logon)
+        self._tls = config.source.tls.create_context() if config.source.tls else None
+        self._initiator = Initiator(self._settings, self._on_events)
+        self._committing = asyncio.Lock()
+
+    async def run(self) -> None:
+        await self._commit()
+        tasks = asyncio.create_task(self._reconnect()), asyncio.create_task(self._refresh())
+        try:
+            await asyncio.gather(*tasks)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _refresh(self) -> None:
+        """At least every second, show that the recorder is running and renew the evidence. Log out when it stops."""
+        period_s = min(1, self._config.monitoring.staleness_limit_s / PROBES_PER_LIMIT / 2)
+        while not await wait_for_stop(self._stop, period_s):
+            if confirmed_at := await asyncio.wrap_future(self._thread.submit(read_confirmation, self._lock)):
+                self._recording.on_confirmation(confirmed_at, time.time_ns())
+            await self._commit()
+            self._recording.send_requests(self._initiator.send, time.time_ns())
+        self._log_out()
+
+    def _log_out(self) -> None:
+        self._recording.on_logout_requested()
+        self._initiator.logout()
+
+    async def _reconnect(self) -> None:
+        delay_s, logged = 0.0, None
+        while not await wait_for_stop(self._stop, max(delay_s, self._recording.time_to_reset(time.time_ns()) / SECOND)):
+            began = time.monotonic()
+            reason = self._recording.on_disconnected(await self._run_connection())
+            await self._commit()
+            if self._recording.is_logon_rejected:
+                delay_s = min(max(1, 2 * delay_s), _MAX_REJECTED_BACKOFF_S)
+            elif time.monotonic() - began > 2 * _MAX_BACKOFF_S:
+                delay_s, logged = _MIN_BACKOFF_S, None
+            else:
+                delay_s = min(max(_MIN_BACKOFF_S, 2 * delay_s), _MAX_BACKOFF_S)
+            if reason != logged and not self._stop.is_set():
+                _log.warning("%s; reconnecting", reason)
+                logged = reason
+
+    async def _run_connection(self) -> str:
+        """Serve one connection, and return why it ended; an empty string if the venue closed it."""
+        source = self._config.source
+        self._initiator = Initiator(self._settings, self._on_events, self._recording.prepare_logon(time.time_ns()))
+        try:
+            await self._initiator.connect(*source.connect, self._tls)
+        except OSError as error:
+            return f"cannot connect to {source.connect}: {reason_of(error)}"
+        try:
+            return await self._initiator.run(source.heartbeat_s, reset=self._config.profile.resets_at_logon)
+        except LogonHookError as error:
+            return str(error)
+
+    async def _on_events(self, events: Sequence[Event], numbers: SequenceState) -> None:
+        self._recording.on_events(events, numbers, time.time_ns())
+        await self._commit()
+        if self._stop.is_set() or self._recording.must_reconnect:
+            self._log_out()
+        else:
+            self._recording.send_requests(self._initiator.send, time.time_ns())
+
+    async def _commit(self) -> None:
+        # Not `async with`: after a failure, another commit would store sequence numbers beyond the lost rows.
+        await self._committing.acquire()
+        state, batch = self._recording.take_batch(time.time_ns())
+        await asyncio.wrap_future(self._thread.submit(commit_batch, self._lock, state, batch))
+        self._committing.release()

@@ -1,0 +1,450 @@
+"""Turns session events into log rows, epochs, witnesses, holes and liveness. Sans-I/O; times are nanoseconds UTC."""
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import pairwise
+
+from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config.model import DropCopyConfig, to_nanoseconds
+from ordinal.dropcopy.database.log import LogRow
+from ordinal.dropcopy.database.venue_loss import DATA_LOST
+from ordinal.dropcopy.recorder.batch import Batch, Epoch, Hole, HoleKind, Resolution, SourceState, Witness, decode_text
+from ordinal.dropcopy.recorder.feed_verifier import FeedVerifier
+from ordinal.dropcopy.recorder.logon import LogonBuilder
+from ordinal.dropcopy.recorder.requests import Requests, Send, is_rejection
+from ordinal.gateway.fix.codec.fields import Fields, parse_timestamp
+from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.dictionary.tags import (
+    ADMIN_MSG_TYPES,
+    BUSINESS_MESSAGE_REJECT,
+    EXECUTION_REPORT,
+    LOGON,
+    LOGOUT,
+    REJECT,
+    SEQUENCE_RESET,
+    TRADE_CAPTURE_REPORT,
+    TRADE_CAPTURE_REPORT_REQUEST,
+    TRADE_CAPTURE_REPORT_REQUEST_ACK,
+    Tag,
+)
+from ordinal.gateway.fix.session.events import (
+    Event,
+    GarbledBeforeReset,
+    GarbledResend,
+    LoggedOn,
+    LoggedOut,
+    MessageQueued,
+    MessageReceived,
+    MessageRejected,
+    ResendRequested,
+    SeqNumsSkipped,
+    SeqNumTooLow,
+)
+from ordinal.gateway.fix.session.state import SequenceState
+
+_HARMLESS_TYPES = ADMIN_MSG_TYPES - {SEQUENCE_RESET}
+"""Messages that cannot affect the books. A SequenceReset may stand in for one that does."""
+_LOSS_HEADLINES = (b"HISTORY_REMOVED", b"NOT_DELIVERED", DATA_LOST.encode())
+_MAX_WITNESSED = 100_000
+"""The most sequence numbers witnessed ahead of the expected one. A gap fill over further ones is a hole."""
+_RESET_TOLERANCE = 300 * SECOND
+"""How long after its scheduled time a venue may log the session out for a reset."""
+_EARLY_LOGOUT = 10 * SECOND
+"""How long before a reset a Logout counts as the scheduled one. It allows only for a difference between the clocks."""
+_MAX_REJECTION_BYTES = 500
+_EXPECTED_SEQ_NUM = re.compile(rb"too low\W+expect\w+\W+(\d{1,18})", re.IGNORECASE)
+_XML_DATA = b"213"
+_WRAPPED_FIELD = re.compile(rb"(?:^|\x01)(\d+)=([^\x01]*)")
+
+
+class Recording:
+    """The decisions of one recorder. For each connection, call `prepare_logon`, `on_events` and `on_disconnected`.
+
+    Call `send_requests` after each read and every second. Commit the result of `take_batch` before sending anything.
+    The last three arguments come from `load_state`.
+    """
+
+    def __init__(
+        self,
+        config: DropCopyConfig,
+        logon: LogonBuilder,
+        state: SourceState,
+        epoch_started_at: int,
+        witnessed: set[int],
+    ) -> None:
+        source = config.source
+        self._config, self._profile, self._logon = config, config.profile, logon
+        self._comp_ids = source.target_comp_id.encode(), source.sender_comp_id.encode()
+        self._state = replace(state, connected=False, reason=f"connecting to {source.connect}")
+        self._epoch_started_at, self._witnessed = epoch_started_at, witnessed
+        self._batch = Batch()
+        self._verifier: FeedVerifier | None = None
+        if config.profile.feed_heartbeats:
+            self._verifier = FeedVerifier(state.feed_state, is_fix_4_2=source.fix_version == "FIX.4.2")
+        self.is_logon_rejected = False
+        """Whether the venue's last answer to a Logon was a rejection that needs an operator."""
+        self._last_hole_at = 0
+        self._refusals: set[int] = set()
+        """The MsgSeqNums with which the venue has refused Logons since its scheduled Logout."""
+        self._clear_connection()
+
+    def _clear_connection(self) -> None:
+        self.must_reconnect = False
+        """Whether the connection's sequence numbers are obsolete."""
+        self._sequence_index = self._highest_queued = 0
+        self._has_logged_on = False
+        self._is_reset_due = False
+        """Whether the session was down at a scheduled reset, so that the next read starts an epoch."""
+        self._is_epoch_unused = False
+        """Whether this connection started an epoch that has no message yet. A reset then needs no further epoch."""
+        self._is_resuming = False
+        """Whether the Logon continued stored sequence numbers, and no new application message has arrived since."""
+        self._is_logout_requested = False
+        self._requests = Requests(self._config)
+        self._rejection = ""
+        """The venue's last rejection of one of our messages, for the operator."""
+        self._end_reason = ""
+        self._skipped_msg_types: dict[int, bytes] = {}
+        """The queued messages that the last SequenceReset skipped. They are out of sequence, but not duplicates."""
+
+    def prepare_logon(self, now: int) -> SequenceState:
+        """Return the sequence numbers for the next connection: 1 and 1 after a reset that the profile lists."""
+        state, calendar = self._state, self._profile.reset
+        if state.last_position:
+            last_contact = max(self._epoch_started_at, (state.in_sync_at or 0) - _RESET_TOLERANCE)
+            if any(last_contact < to_nanoseconds(reset) <= now for reset in self._profile.unscheduled_resets):
+                self._is_reset_due, state.logged_out_for = True, None
+            elif calendar:
+                self._is_reset_due = last_contact < calendar.previous_reset(now)
+        if self._profile.resets_at_logon:  # the epoch starts only if the venue accepts the Logon
+            self._is_reset_due = False
+            return SequenceState()
+        self._is_resuming = state.next_in > 1
+        return SequenceState() if self._is_reset_due else SequenceState(0, state.next_in, state.next_out)
+
+    def time_to_reset(self, now: int) -> int:
+        """Return how long the next Logon must wait, because the scheduled Logout came just before its time."""
+        return min(max(0, (self._state.logged_out_for or 0) - now), _EARLY_LOGOUT)
+
+    def on_events(self, events: Sequence[Event], numbers: SequenceState, now: int) -> None:
+        """Process the events of one read."""
+        state = self._state
+        if self._is_reset_due:
+            self._on_reset_while_down("the session was down at the venue's reset", now)
+        elif events and not state.epoch:
+            self._start_epoch("first connection", None, now)
+        state.next_out = max(state.next_out, numbers.next_out) if self.must_reconnect else numbers.next_out
+        rejects = {id(event.fields): event.text for event in events if type(event) is MessageRejected}
+        for event in events:
+            if type(event) is MessageReceived:
+                self._on_message(event, rejects.get(id(event.fields)), now)
+            elif not isinstance(event, ApplicationMessage) and not self.must_reconnect:
+                self._on_session_event(event, now)
+        if events and state.connected:
+            self._update_liveness(now)
+
+    def send_requests(self, send: Send, now: int) -> None:
+        """Send the application messages that are due: a trade replay request, the subscription or a probe."""
+        state = self._state
+        if not state.connected:
+            return
+        if self._verifier and (request := self._verifier.take_request(now)):
+            send(TRADE_CAPTURE_REPORT_REQUEST, request)
+        if self._highest_queued < state.next_in:  # an answer would wait behind the gap
+            self._requests.send_due(send, state.current_at, now)
+
+    def on_confirmation(self, confirmed_at: int, now: int) -> None:
+        """Adopt an operator's confirmation, unless a hole was detected after it, even one not yet committed."""
+        if not confirmed_at <= self._last_hole_at <= now:
+            self._add_evidence(confirmed_at, now)
+
+    def _add_evidence(self, current_at: int, now: int) -> None:
+        """Note that the feed was current at a time, unless later evidence exists. Feed heartbeats admit no other."""
+        known = self._state.current_at or 0
+        # Evidence lies in the future after the clock steps back.
+        if 0 < current_at <= now and not current_at <= known <= now and not self._verifier:
+            self._state.current_at = current_at
+
+    def on_logout_requested(self) -> None:
+        """Note that this side ends the session, so that the venue's reply is not taken for its scheduled Logout."""
+        self._is_logout_requested = True
+
+    def on_disconnected(self, reason: str) -> str:
+        """End a connection or an attempt, given the initiator's reason, if any. Return the reason for the operator."""
+        state = self._state
+        if self._end_reason or reason:
+            state.reason = self._end_reason or reason
+        elif self._has_logged_on:
+            state.reason = "the venue closed the connection"
+        else:
+            state.reason = (
+                "the venue did not answer the Logon; check the password, CompIDs and fix_version in [source],"
+                " and that no other client uses the session"
+            )
+        state.reason += f"; {self._rejection}" if self._rejection else ""
+        state.connected = False
+        self._clear_connection()
+        return state.reason
+
+    def take_batch(self, now: int) -> tuple[SourceState, Batch]:
+        """Return a copy of the state, and the rows since the last call."""
+        batch, self._batch = self._batch, Batch()
+        feed_state = self._verifier.encode_state() if self._verifier else None
+        return replace(self._state, updated_at=now, feed_state=feed_state), batch
+
+    def _update_liveness(self, now: int) -> None:
+        state, verifier = self._state, self._verifier
+        if self._highest_queued >= state.next_in:
+            state.recovering, state.reason = True, f"waiting for the venue to resend from MsgSeqNum {state.next_in}"
+        else:
+            state.in_sync_at = now
+            self._witnessed = {number for number in self._witnessed if number >= state.next_in}
+            if verifier:
+                state.recovering, state.reason = verifier.is_recovering, verifier.reason
+                state.current_at = verifier.current_at
+            else:
+                state.reason = self._requests.subscription_problem
+                state.recovering = state.reason is not None
+        state.reason = "; ".join(filter(None, (state.reason, self._rejection))) or None
+
+    # Messages.
+
+    def _on_message(self, message: MessageReceived, problem: str | None, now: int) -> None:
+        sequence_index, number, in_sequence, frame, fields = message
+        state = self._state
+        # Our own reset takes effect only with the venue's Logon.
+        if sequence_index != self._sequence_index and (in_sequence or not self._profile.resets_at_logon):
+            self._on_reset(sequence_index, now)
+        msg_type = fields.get(Tag.MSG_TYPE) or frame.partition(b"\x0135=")[2].partition(b"\x01")[0]
+        if problem:
+            problem = f"the session rejected the message: {problem}"
+        elif not in_sequence and (
+            number < 0 or (fields.get(Tag.SENDER_COMP_ID), fields.get(Tag.TARGET_COMP_ID)) != self._comp_ids
+        ):
+            problem = "the message has no MsgSeqNum, or the BeginString or CompIDs of another session"
+        is_harmless, is_rejected = msg_type in _HARMLESS_TYPES, is_rejection(msg_type, fields)
+        if is_harmless or is_rejected:
+            self._append(number, msg_type, self._logon.mask_frame(frame), None, now)
+        else:
+            self._append(number, msg_type, frame, problem, now)
+        if self.must_reconnect:
+            return
+        if in_sequence:
+            state.next_in, self._is_epoch_unused = number + 1, False
+        if not self._has_logged_on and msg_type != LOGON:
+            # A venue may reuse the MsgSeqNum of a message that refuses a Logon, so that message is no witness.
+            if is_rejected or msg_type == LOGOUT:
+                self._on_logon_refused(number, fields.get(Tag.TEXT, b""), now)
+            return
+        if not is_harmless and not in_sequence:
+            state.logged_out_for = None  # the Logout before this message was not the end of the feed
+        if problem:
+            return
+        if is_rejected and not (self._verifier and msg_type == TRADE_CAPTURE_REPORT_REQUEST_ACK):  # it reports those
+            self._requests.on_rejection(fields)
+            self._describe_rejection(msg_type, fields.get(Tag.TEXT, b""))
+        if msg_type == LOGOUT and in_sequence:
+            self._note_scheduled_logout(now)
+        if is_harmless:
+            self._witness(number, now)
+        elif in_sequence or self._skipped_msg_types.pop(number, b"") == msg_type:
+            self._on_new_message(fields, self._batch.rows[-1])
+
+    def _on_new_message(self, fields: Fields, row: LogRow) -> None:
+        self._is_resuming = False
+        if self._verifier:
+            finding = self._verifier.on_message(fields, row)
+            if isinstance(finding, Resolution):
+                self._batch.resolutions.append(finding)
+            elif finding:
+                self._add_hole(finding)
+        elif fields.get(b"148") in _LOSS_HEADLINES:  # Ordinal without feed heartbeats
+            detail = decode_text(b"%b: %b" % (fields[b"148"], fields.get(Tag.TEXT, b"")))
+            self._add_hole(Hole(row.position, HoleKind.UNRECOVERABLE, row.epoch, row.received_at, detail))
+        else:
+            self._find_evidence(fields, row.received_at)
+
+    def _find_evidence(self, fields: Fields, now: int) -> None:
+        sent_at = fields.get(Tag.ORIG_SENDING_TIME) or fields.get(Tag.SENDING_TIME, b"")  # a resend proves nothing new
+        if fields.get(Tag.MSG_TYPE) == b"n" and self._profile.wrapped_reports:
+            fields = dict(reversed(_WRAPPED_FIELD.findall(fields.get(_XML_DATA, b""))))
+        msg_type = fields.get(Tag.MSG_TYPE, b"")
+        if is_rejection(msg_type, fields):
+            return
+        if requested_at := self._requests.on_message(msg_type, fields):
+            self._rejection = ""
+            self._add_evidence(requested_at, now)
+        if msg_type in (EXECUTION_REPORT, TRADE_CAPTURE_REPORT) and not self._requests.is_probe_answer(fields):
+            self._add_evidence(min(now, parse_timestamp(sent_at)), now)
+
+    def _describe_rejection(self, msg_type: bytes, text: bytes) -> None:
+        self._rejection = f"the venue sent a reject (35={msg_type.decode()}): {self._show(text)}"
+
+    def _append(self, number: int, msg_type: bytes, frame: bytes, problem: str | None, now: int) -> None:
+        state = self._state
+        state.last_position += 1
+        msg_seq_num, type_text = number if number >= 0 else None, decode_text(msg_type) or None
+        self._batch.rows.append(LogRow(state.last_position, state.epoch, msg_seq_num, type_text, now, frame, problem))
+
+    def _show(self, text: bytes) -> str:
+        return decode_text(self._logon.mask(text)[:_MAX_REJECTION_BYTES]) or "no reason given"
+
+    def _on_session_event(self, event: Event, now: int) -> None:
+        state = self._state
+        match event:
+            case LoggedOn():
+                state.connected = self._has_logged_on = True
+                self.is_logon_rejected = False
+                self._end_no_trading_period(now)
+                if self._verifier:
+                    state.current_at = None
+                    self._verifier.on_logon()
+            case LoggedOut(text) if self._has_logged_on:
+                state.connected, self._end_reason = False, f"the session was logged out: {self._show(text)}"
+            case MessageQueued(sequence_index, number, msg_type, text):
+                if self._has_logged_on:
+                    state.logged_out_for = None
+                if msg_type in (REJECT, BUSINESS_MESSAGE_REJECT):
+                    self._describe_rejection(msg_type, text)
+                if sequence_index != self._sequence_index:
+                    self._on_reset(sequence_index, now)
+                self._highest_queued, self._is_epoch_unused = max(self._highest_queued, number), False
+                if msg_type in _HARMLESS_TYPES:
+                    self._witness(number, now)
+            case SeqNumsSkipped():
+                self._on_skipped(event, now)
+            case GarbledBeforeReset(expected):
+                self._highest_queued = max(self._highest_queued, expected)
+            case GarbledResend(number, frame):
+                problem = "the resend has a wrong BodyLength or CheckSum"
+                self._append(number, b"", self._logon.mask_frame(frame), problem, now)
+                state.next_in = number + 1
+            case SeqNumTooLow(expected, received):
+                row = self._batch.rows.pop()  # it belongs to the new epoch, after the hole
+                state.last_position -= 1
+                self._on_unannounced_reset(f"it sent MsgSeqNum {received} instead of {expected}", now)
+                msg_type = (row.msg_type or "").encode()
+                self._append(received, msg_type, row.raw, row.unreadable, now)
+                if msg_type in _HARMLESS_TYPES:
+                    self._witness(received, now)
+            case ResendRequested(begin=1) if self._is_resuming:
+                # This is the only sign of a reset after which the venue's numbers have overtaken ours.
+                self._on_unannounced_reset("it requested our messages from MsgSeqNum 1", now)
+
+    def _on_logon_refused(self, number: int, text: bytes, now: int) -> None:
+        state, shown = self._state, self._show(text)
+        if self._is_trading_paused(now) and len(self._refusals) < _MAX_WITNESSED:
+            self._refusals.add(number)
+        expected = None if self._profile.resets_at_logon else _EXPECTED_SEQ_NUM.search(text)
+        if expected and int(expected[1]) >= state.next_out:
+            # ResetSeqNumFlag would also work, but would discard the messages that we need resent.
+            self._end_reason = f"the venue expects MsgSeqNum {int(expected[1])}, which is ahead of this database"
+            state.next_out, self.must_reconnect = int(expected[1]), True
+            if state.next_in > 1:
+                detail = f"{self._end_reason}: it was restored, or another client has used the session"
+                self._add_hole(Hole(state.last_position, HoleKind.DATABASE_BEHIND, state.epoch, now, detail))
+        else:
+            self._end_reason = f"the venue rejected the Logon: {shown}; check the password and other keys in [source]"
+            self.is_logon_rejected = True
+
+    # Gaps.
+
+    def _witness(self, number: int, now: int) -> None:
+        """Note an administrative message whose MsgSeqNum is not consumed yet, because the venue will gap-fill it."""
+        if number >= self._state.next_in and number not in self._witnessed and len(self._witnessed) < _MAX_WITNESSED:
+            self._witnessed.add(number)
+            self._batch.witnesses.append(Witness(self._state.epoch, number, number, "administrative", now))
+
+    def _on_skipped(self, skipped: SeqNumsSkipped, now: int) -> None:
+        state, window_s = self._state, self._profile.resend_window_s
+        first, last, is_gap_fill, queued = skipped
+        state.next_in, self._skipped_msg_types = last + 1, dict(queued)
+        witnessed = {number for number in self._witnessed if first <= number <= last}
+        self._witnessed -= witnessed
+        known = witnessed.union(it for it, msg_type in queued.items() if it >= first and msg_type != SEQUENCE_RESET)
+        bounds = [first - 1, *sorted(known), last + 1]
+        unknown = [(low + 1, high - 1) for low, high in pairwise(bounds) if high - low > 1]
+        has_expired = window_s and state.in_sync_at and now - state.in_sync_at > window_s * SECOND
+        if is_gap_fill and self._profile.gap_fills_only_admin and not has_expired:
+            self._batch.witnesses += (Witness(state.epoch, *numbers, "declared", now) for numbers in unknown)
+        elif unknown:
+            first, last = unknown[0][0], unknown[-1][1]
+            kind, name = (HoleKind.GAP_FILL, "gap fill") if is_gap_fill else (HoleKind.SEQUENCE_RESET, "SequenceReset")
+            detail = f"the venue's {name} skipped MsgSeqNum {first} to {last}"
+            self._add_hole(Hole(state.last_position, kind, state.epoch, now, detail, first, last))
+
+    def _add_hole(self, hole: Hole) -> None:
+        self._batch.holes.append(hole)
+        self._last_hole_at = hole.detected_at
+        self._state.current_at = self._state.logged_out_for = None
+        if self._verifier:
+            self._verifier.on_hole(hole)
+
+    # Resets.
+
+    def _on_reset(self, sequence_index: int, now: int) -> None:
+        """Handle a reset by either side's Logon with ResetSeqNumFlag(141)=Y."""
+        self._sequence_index, state = sequence_index, self._state
+        is_ours = self._profile.resets_at_logon and not self._has_logged_on
+        if self._is_epoch_unused or (is_ours and state.next_in == 1 and not self._witnessed and not state.in_sync_at):
+            return  # there was no session to lose messages from
+        if state.connected and self._highest_queued < state.next_in:
+            self._start_epoch("the venue reset the sequence numbers in session", None, now)
+        else:
+            cause = (
+                "our Logon reset the sequence numbers, so the venue"
+                if is_ours
+                else "the venue reset the sequence numbers, and"
+            )
+            self._on_reset_while_down(f"{cause} cannot resend from MsgSeqNum {state.next_in}", now)
+
+    def _on_reset_while_down(self, reason: str, now: int) -> None:
+        if self._is_trading_paused(now) and not self._has_logged_on:
+            self._start_epoch("the venue's scheduled reset, during its no-trading period", None, now)
+        else:
+            self._start_epoch(reason, HoleKind.SESSION_RESET, now)
+
+    def _on_unannounced_reset(self, evidence: str, now: int) -> None:
+        self._end_reason = f"the venue reset or lost its sequence numbers: {evidence}"
+        self._start_epoch(self._end_reason, HoleKind.UNANNOUNCED_RESET, now)
+        self._state.connected, self.must_reconnect = False, True
+
+    def _start_epoch(self, reason: str, hole_kind: HoleKind | None, now: int) -> None:
+        state = self._state
+        if hole_kind:
+            self._add_hole(Hole(state.last_position + 1, hole_kind, state.epoch, now, reason, state.next_in))
+        state.epoch += 1
+        state.next_in, self._highest_queued, self._epoch_started_at = 1, 0, now
+        self._is_epoch_unused, self._is_reset_due, self._is_resuming = True, False, False
+        self._witnessed.clear()
+        self._batch.epochs.append(Epoch(state.epoch, state.last_position + 1, now, reason))
+
+    # The no-trading period.
+
+    def _note_scheduled_logout(self, now: int) -> None:
+        """Start the no-trading period if an in-sequence Logout is the venue's scheduled one and nothing is missing."""
+        state, calendar = self._state, self._profile.reset
+        if not calendar or not self._profile.no_trading_until or self._is_logout_requested:
+            return
+        reset = calendar.previous_reset(now + _EARLY_LOGOUT)
+        is_complete = self._highest_queued < state.next_in and not self._requests.subscription_problem
+        if is_complete and self._epoch_started_at < reset and now - reset <= _RESET_TOLERANCE:
+            state.logged_out_for = reset
+
+    def _is_trading_paused(self, now: int) -> bool:
+        reset, until = self._state.logged_out_for, self._profile.no_trading_until
+        return reset is not None and until is not None and now < until.next_reset(reset)
+
+    def _end_no_trading_period(self, now: int) -> None:
+        """Handle a Logon. An earlier attempt may have started the epoch without a hole, expecting to be in time."""
+        state = self._state
+        if self._is_trading_paused(now):
+            for number in sorted(self._refusals):
+                if number < self._highest_queued:  # the venue has not reused it
+                    self._witness(number, now)
+        elif state.logged_out_for and self._epoch_started_at >= state.logged_out_for - _EARLY_LOGOUT:
+            detail = "the first Logon after the venue's reset came after no_trading_until"
+            self._add_hole(Hole(state.last_position + 1, HoleKind.SESSION_RESET, state.epoch, now, detail))
+        state.logged_out_for = None
+        self._refusals.clear()

@@ -1,0 +1,124 @@
+"""The recorder's application-level requests on one connection: the subscription and the probes. Sans-I/O.
+
+An answer shows that the feed was current when its request was sent, however late it arrives.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config.model import DropCopyConfig, encode_values
+from ordinal.gateway.fix.codec.fields import Fields, encode_fields, parse_seq_num
+from ordinal.gateway.fix.dictionary.tags import (
+    BUSINESS_MESSAGE_REJECT,
+    REJECT,
+    TRADE_CAPTURE_REPORT,
+    TRADE_CAPTURE_REPORT_REQUEST,
+    TRADE_CAPTURE_REPORT_REQUEST_ACK,
+    Tag,
+)
+
+PROBES_PER_LIMIT = 3
+"""Probes per staleness limit on a quiet feed, so that one slow answer does not close the order gate."""
+_ID_PREFIX = b"DC-"
+_RESUBSCRIBE_AFTER = 30 * SECOND
+_TRADE_REQUEST_RESULT = b"749"
+
+Send = Callable[[bytes, bytes], int | None]
+"""Queues a MsgType and body, and returns the MsgSeqNum; None if the session is not logged on."""
+
+
+@dataclass
+class _Request:
+    id_tag: bytes
+    id: bytes
+    msg_seq_num: int | None
+    sent_at: int
+    reports_due: int | None = None
+    """How many announced trade reports have yet to arrive; None before the first answer."""
+    is_rejected: bool = False
+
+
+def is_rejection(msg_type: bytes, fields: Fields) -> bool:
+    """Return whether a message is a Reject(3), a BusinessMessageReject(j) or a negative acknowledgement (AQ)."""
+    if msg_type == TRADE_CAPTURE_REPORT_REQUEST_ACK:
+        return fields.get(Tag.TRADE_REQUEST_STATUS) == b"2" or fields.get(_TRADE_REQUEST_RESULT, b"0") != b"0"
+    return msg_type in (REJECT, BUSINESS_MESSAGE_REJECT)
+
+
+class Requests:
+    """Sends the requests of the profile, and matches their answers. Times are nanoseconds since 1970 UTC."""
+
+    def __init__(self, config: DropCopyConfig) -> None:
+        self._profile = config.profile
+        self._interval = round(config.monitoring.staleness_limit_s * SECOND / PROBES_PER_LIMIT)
+        self._subscription: _Request | None = None
+        self._probes: deque[_Request] = deque(maxlen=PROBES_PER_LIMIT + 1)  # an answer to an older one is stale
+
+    @property
+    def subscription_problem(self) -> str | None:
+        """Why the subscription does not deliver every trade yet; None if it does, or if the profile has none."""
+        request = self._subscription
+        if self._profile.subscription is None:
+            return None
+        if request and request.is_rejected:
+            return "the subscription was rejected; check profile.subscription"
+        if request is None or request.reports_due is None:
+            return "waiting for the venue to acknowledge the subscription"
+        return f"waiting for {request.reports_due} trade reports of the subscription" if request.reports_due else None
+
+    def send_due(self, send: Send, current_at: int | None, now: int) -> None:
+        """Subscribe and probe after the Logon, and probe again whenever the evidence at `current_at` gets old."""
+        fields, probe, last = self._profile.subscription, self._profile.probe, self._subscription
+        if fields is not None and (
+            last is None or (last.is_rejected and abs(now - last.sent_at) >= _RESUBSCRIBE_AFTER)
+        ):
+            all_trades = {569: "0", 263: "1"}  # TradeRequestType, SubscriptionRequestType
+            self._subscription = _send(send, TRADE_CAPTURE_REPORT_REQUEST, 568, all_trades | fields, b"S", now)
+        if probe and (not self._probes or abs(now - max(self._probes[-1].sent_at, current_at or 0)) >= self._interval):
+            self._probes.append(_send(send, probe.msg_type.encode(), probe.request_id_tag, probe.fields, b"P", now))
+
+    def is_probe_answer(self, fields: Fields) -> bool:
+        """Return whether a message answers any probe, even one of an earlier connection."""
+        probe = self._profile.probe
+        return probe is not None and fields.get(b"%d" % probe.request_id_tag, b"").startswith(_ID_PREFIX + b"P")
+
+    def on_rejection(self, fields: Fields) -> None:
+        """Note a rejection, which is never evidence: a venue's gateway can send one while its feed is down."""
+        number = parse_seq_num(fields, Tag.REF_SEQ_NUM)
+        for request in self._list_requests():
+            request_id = fields.get(request.id_tag) or fields.get(Tag.BUSINESS_REJECT_REF_ID)
+            # A rejection that names no message may have ended the subscription.
+            is_implied = request is self._subscription and number < 0 and request_id is None
+            if request_id == request.id or number == request.msg_seq_num or is_implied:
+                request.is_rejected = True
+
+    def on_message(self, msg_type: bytes, fields: Fields) -> int | None:
+        """Process a new application message. If it completes an answer, return when the request was sent."""
+        if not self._subscription and not self._probes:
+            return None
+        answered_at = None
+        for request in self._list_requests():
+            request_id = fields.get(request.id_tag)
+            # Some venues repeat the ID of a subscription only in its acknowledgement, or send none.
+            is_implied = request is self._subscription and request_id is None and msg_type == TRADE_CAPTURE_REPORT
+            is_implied = is_implied and fields.get(Tag.POSS_DUP_FLAG) != b"Y"
+            if request.is_rejected or request.reports_due == 0 or not (request_id == request.id or is_implied):
+                continue
+            if request.reports_due is None:
+                request.reports_due = max(0, parse_seq_num(fields, Tag.TOT_NUM_TRADE_REPORTS))
+            if msg_type == TRADE_CAPTURE_REPORT:
+                request.reports_due = max(0, request.reports_due - 1)
+            if not request.reports_due:
+                answered_at = request.sent_at
+        return answered_at
+
+    def _list_requests(self) -> list[_Request]:
+        return [self._subscription, *self._probes] if self._subscription else list(self._probes)
+
+
+def _send(send: Send, msg_type: bytes, id_tag: int, fields: dict[int, str], kind: bytes, now: int) -> _Request:
+    tag, request_id = b"%d" % id_tag, b"%b%b%d" % (_ID_PREFIX, kind, now // 1000)  # 20 bytes, a common limit for IDs
+    body = encode_fields((tag, request_id), *encode_values(fields).items())
+    return _Request(tag, request_id, send(msg_type, body), now)

@@ -1,0 +1,68 @@
+"""Prepares the bots' process for `ordinal run --bots` and `ordinal process CONFIG bots`."""
+
+from decimal import Decimal
+from pathlib import Path
+
+import msgspec
+
+from ordinal.config.process_plan import OPERATOR, peer_config, run_dir
+from ordinal.config.tables import BotInstrumentTable, InstrumentTable
+from ordinal.config.venue import BOTS, Process, Venue
+from ordinal.errors import UsageError
+from ordinal.fix_tools.bots.plan import BotInstrument, BotPlan
+
+ENTRY_MODULE = "ordinal.fix_tools.bots.run_bots"
+_DEFAULT_SIZE_LOTS = 100
+_LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+
+
+def plan_bots(venue: Venue, data_dir: Path, node: str | None = None) -> BotPlan:
+    """Derive the plan of bots that run on `node`. Raise UsageError if the config has no bots."""
+    bots = venue.bots
+    if bots is None:
+        raise UsageError(f"{venue.file}: has no bots; add a [bots] table, as in config/demo.toml, or omit --bots")
+    instruments = {instrument.symbol: instrument for instrument in venue.instruments}
+    sessions = (*bots.makers, *bots.takers)
+    gateways = [process for process in venue.processes.values() if "order_entry" in process.ports]
+    return BotPlan(
+        addresses=tuple((_find_host(venue, gateway, node), gateway.ports["order_entry"]) for gateway in gateways),
+        target=venue.comp_id,
+        password=bots.password,
+        seed=bots.seed,
+        makers=tuple(bots.makers),
+        takers=tuple(bots.takers),
+        participants=tuple(session.participant for session in venue.sessions if session.comp_id in sessions),
+        instruments=tuple(_build_instrument(table, instruments[table.symbol]) for table in venue.bot_instruments),
+        ledgers=tuple(ledger.name for ledger in venue.processes_in_family("ledger")),
+        operator=peer_config(venue, data_dir, OPERATOR),
+        status_socket=str(run_dir(data_dir) / f"{BOTS}.sock"),
+        state_file=str(data_dir / f"{BOTS}.json"),
+    )
+
+
+def _find_host(venue: Venue, gateway: Process, node: str | None) -> str:
+    host = venue.listen_host(gateway) if gateway.node == node else venue.nodes[str(gateway.node)].host
+    return _LOOPBACK.get(host, host)
+
+
+def _build_instrument(table: BotInstrumentTable, instrument: InstrumentTable) -> BotInstrument:
+    tick, record = Decimal(instrument.tick), instrument.to_record()
+    return BotInstrument(
+        symbol=table.symbol,
+        units=instrument.units,
+        largest_order=record.max_order_qty,
+        price=int(Decimal(table.price) / tick),
+        volatility=float(Decimal(table.volatility) / tick) / 60**0.5,
+        size=_DEFAULT_SIZE_LOTS if table.size is None else instrument.count_lots(table.size),
+        base=record.base_asset,
+        quote=record.quote_asset,
+    )
+
+
+def write_plan(plan: BotPlan) -> Path:
+    """Write the plan next to the status socket, with mode 0600 because it has a password. Return its path."""
+    path = plan.status_path.with_suffix(".plan")  # a reload reads every *.json there as a process config
+    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+    path.touch(0o600)
+    path.write_bytes(msgspec.json.encode(plan))
+    return path

@@ -1,0 +1,67 @@
+"""The fair value of one instrument, which all bots share. Sans-I/O."""
+
+import math
+from random import Random
+
+from msgspec import structs
+
+from ordinal.exchange.records.trading.reference_data import Units
+from ordinal.fix_tools.bots.plan import BotInstrument
+
+_MIN_DEPTH = 14
+_REVERSION_S = 1800
+"""The time constant with which the fair value returns to the configured price."""
+_IMPACT_SIZES = 20
+"""A fill of this many typical sizes moves the fair value all the way to the fill's price."""
+_PAUSE_S = 2.0
+
+
+class MarketModel:
+    """A fair value, in ticks, that follows a mean-reverting random walk and responds to fills and rejects."""
+
+    def __init__(self, instrument: BotInstrument, seed: int, fair_value: float) -> None:
+        self.instrument = instrument
+        self.fair_value = fair_value
+        self._random = Random(f"{seed}/{instrument.symbol}")
+        self._pause_s = 0.0
+
+    @property
+    def depth(self) -> int:
+        """The number of prices, on each side of the fair value, at which makers quote."""
+        return round(_MIN_DEPTH * max(1.0, self.instrument.volatility))
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether the bots are waiting after a reject. The fair value stands still meanwhile."""
+        return self._pause_s > 0
+
+    def advance(self, elapsed_s: float) -> None:
+        """Move the fair value by one random step, or count down the pause."""
+        if self.is_paused:
+            self._pause_s -= elapsed_s
+            return
+        reversion = (self.instrument.price - self.fair_value) * elapsed_s / _REVERSION_S
+        noise = self._random.gauss(0, self.instrument.volatility * math.sqrt(elapsed_s))
+        self.fair_value = max(2.0, self.fair_value + reversion + noise)
+
+    def on_fill(self, price: int, lots: int) -> None:
+        """Move toward the price of a fill, so that the bots yield to a large order instead of trading through it."""
+        self.fair_value += (price - self.fair_value) * min(1.0, lots / (_IMPACT_SIZES * self.instrument.size))
+
+    def on_band(self, lowest: int, highest: int) -> None:
+        """Move far enough into the price band that quotes on both sides are accepted."""
+        margin = min(2 * self.depth, (highest - lowest) / 2)
+        self.fair_value = min(max(self.fair_value, lowest + margin), highest - margin)
+
+    def on_units(self, units: Units) -> None:
+        """Adopt the venue's new tick size or lot size."""
+        old, self.instrument = self.instrument, self.instrument.convert(units)
+        self.fair_value *= float(old.format_price(1)) / float(self.instrument.format_price(1))
+
+    def on_largest_order(self, lots: int) -> None:
+        """Adopt the venue's new limit."""
+        self.instrument = structs.replace(self.instrument, largest_order=lots)
+
+    def pause(self) -> None:
+        """Stop trading briefly. The first orders after the pause show whether continuous trading has resumed."""
+        self._pause_s = _PAUSE_S

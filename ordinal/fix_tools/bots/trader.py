@@ -1,0 +1,134 @@
+"""One bot's orders and net positions. Sans-I/O."""
+
+import re
+from collections import Counter
+from dataclasses import dataclass
+
+from ordinal.fix_tools.bots.market_model import MarketModel
+from ordinal.fix_tools.bots.plan import BotInstrument
+from ordinal.fix_tools.requests import (
+    TERMINAL_STATUSES,
+    Cancel,
+    CancelAll,
+    NewOrder,
+    Request,
+    Side,
+    TimeInForce,
+    read_reject_code,
+    read_text,
+)
+from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTION_REPORT
+
+_RANGE = re.compile(r"allowed: ([0-9.]+) to ([0-9.]+)")
+_UNIT = re.compile(r"(tick|lot) size ([0-9]+)\.?([0-9]*)")
+
+
+@dataclass(slots=True)
+class Order:
+    """An order that has been sent and is not known to be terminal. `price` is in ticks and `leaves` in lots."""
+
+    cl_ord_id: str
+    market: MarketModel
+    side: Side
+    price: int
+    leaves: int
+    is_canceling: bool = False
+
+
+class Trader:
+    """Queues a bot's requests, and applies the venue's reports. `prefix` makes its ClOrdIDs unique across runs."""
+
+    def __init__(self, prefix: str) -> None:
+        self.positions: Counter[str] = Counter()
+        """Net positions in lots since the process started, by symbol."""
+        self._instruments: dict[str, BotInstrument] = {}
+        """By symbol: the instrument in whose units the orders and the net position are."""
+        self._prefix = prefix
+        self._last_id = 0
+        self._orders: dict[str, Order] = {}
+        self._requests: list[Request] = []
+
+    def list_orders(self, market: MarketModel, side: Side) -> list[Order]:
+        """Return the orders on one side, including those with a pending cancel."""
+        self._convert_orders(market)
+        return [order for order in self._orders.values() if order.market is market and order.side is side]
+
+    def enter(self, market: MarketModel, side: Side, price: int, lots: int, time_in_force: TimeInForce) -> None:
+        """Enter a limit order, reduced so that the position limit holds even if all orders are filled."""
+        instrument = market.instrument
+        open_lots = sum(order.leaves for order in self.list_orders(market, side))
+        exposure = side.sign * self.positions[instrument.symbol] + open_lots
+        lots = min(lots, instrument.largest_order, instrument.position_limit - exposure)
+        if lots < 1 or price < 1:
+            return
+        cl_ord_id = self._next_id()
+        self._orders[cl_ord_id] = Order(cl_ord_id, market, side, price, lots)
+        texts = instrument.format_quantity(lots), instrument.format_price(price)
+        self._requests.append(NewOrder(cl_ord_id, instrument.symbol, side, *texts, time_in_force))
+
+    def cancel(self, order: Order) -> None:
+        """Cancel an order."""
+        order.is_canceling = True
+        self._requests.append(Cancel(self._next_id(), order.cl_ord_id, order.market.instrument.symbol, order.side))
+
+    def cancel_all(self) -> None:
+        """Cancel all of the session's orders, including those of earlier connections, and forget them."""
+        self._orders.clear()
+        self._requests = [CancelAll(self._next_id())]
+
+    def take_requests(self) -> list[Request]:
+        """Return the queued requests, and empty the queue."""
+        requests, self._requests = self._requests, []
+        return requests
+
+    def on_message(self, fields: Fields) -> str:
+        """Apply a message from the venue. Return the reject code if it rejects an order, and otherwise ""."""
+        order = self._orders.get(read_text(fields, b"41") or read_text(fields, b"379") or read_text(fields, b"11"))
+        if order is None:
+            return ""
+        market, instrument = order.market, order.market.instrument
+        self._convert_orders(market)
+        if fields.get(b"150") == b"F":
+            lots = instrument.parse_quantity(read_text(fields, b"32"))
+            order.leaves -= lots
+            self.positions[instrument.symbol] += order.side.sign * lots
+            market.on_fill(instrument.parse_price(read_text(fields, b"31")), lots)
+        # A business reject refers to a new order, and a cancel is rejected only if its order has ended.
+        if fields[b"35"] != EXECUTION_REPORT or fields[b"39"] in TERMINAL_STATUSES:
+            del self._orders[order.cl_ord_id]
+        if fields[b"35"] != BUSINESS_MESSAGE_REJECT and fields.get(b"150") != b"8":
+            return ""
+        code = read_reject_code(fields)
+        _learn_from_reject(market, code, read_text(fields, b"58"))
+        market.pause()
+        return code
+
+    def _convert_orders(self, market: MarketModel) -> None:
+        """Convert the orders and the net position if a reject, to any bot, has changed the market's units."""
+        new = market.instrument
+        old, self._instruments[new.symbol] = self._instruments.get(new.symbol, new), new
+        if old.units != new.units:
+            position = self.positions[new.symbol]
+            lots = new.parse_quantity(old.format_quantity(abs(position)))
+            self.positions[new.symbol] = lots if position > 0 else -lots
+            for order in self._orders.values():
+                if order.market is market:
+                    order.price = new.parse_price(old.format_price(order.price))
+                    order.leaves = new.parse_quantity(old.format_quantity(order.leaves))
+
+    def _next_id(self) -> str:
+        self._last_id += 1
+        return f"{self._prefix}-{self._last_id}"
+
+
+def _learn_from_reject(market: MarketModel, code: str, text: str) -> None:
+    """Apply the price band, largest order, tick size or lot size that the text of a reject names."""
+    instrument = market.instrument
+    if code == "PRICE_OUTSIDE_BAND" and (allowed := _RANGE.search(text)):
+        market.on_band(*map(instrument.parse_price, allowed.groups()))
+    elif code == "QUANTITY_TOO_LARGE" and (allowed := _RANGE.search(text)):
+        market.on_largest_order(instrument.parse_quantity(allowed[2]))
+    elif code in ("PRICE_OFF_TICK", "QUANTITY_OFF_LOT") and (unit := _UNIT.search(text)):
+        size, units = (int(unit[2] + unit[3]), len(unit[3])), instrument.units
+        market.on_units((*size, *units[2:]) if unit[1] == "tick" else (*units[:2], *size))

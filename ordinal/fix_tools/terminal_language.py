@@ -1,0 +1,370 @@
+"""The FIX terminal's command language: commands to FIX bodies, and reports to lines and tables. Sans-I/O."""
+
+import re
+from dataclasses import dataclass
+
+import simplefix as fix
+from rich.table import Table
+from rich.text import Text
+
+from ordinal.exchange.record_text import printable
+from ordinal.fix_tools.terminal_options import (
+    OPTION_WORDS,
+    VALUE_WORDS,
+    InvalidCommandError,
+    format_options,
+    parse_options,
+)
+from ordinal.gateway.fix.codec.fields import Fields, timestamp_text
+from ordinal.gateway.fix.dictionary.tags import (
+    NEW_ORDER_SINGLE,
+    ORDER_CANCEL_REPLACE_REQUEST,
+    ORDER_CANCEL_REQUEST,
+    ORDER_STATUS_REQUEST,
+)
+
+HELP = """\
+buy|sell SYMBOL QUANTITY [@ PRICE] [OPTION ...]        without a price: a market order; @ best: market-to-limit
+  day|gtc|ioc|fok|open|close                           time in force; open and close are for those auctions
+  gtd 2030-01-31|2030-01-31T15:30                      good till that trading day, or that time in UTC
+  stop PRICE                                           wait until a trade reaches PRICE
+  show QUANTITY                                        iceberg: display at most QUANTITY
+  min QUANTITY                                         with ioc: trade only if the minimum is available
+  post                                                 post-only: rejected if it would trade on entry
+  stp newest|oldest|both|decrement, stp-id ID          self-trade prevention: what to cancel, and among which orders
+short|short-exempt SYMBOL QUANTITY ...                 like sell, marked as a short sale
+replace NUMBER [QUANTITY] [@ PRICE] [OPTION ...]       QUANTITY is the new total, including the filled quantity
+cancel NUMBER                                          NUMBER is shown after the #
+status NUMBER                                          request the order's current status
+orders                                                 list this terminal's live orders
+book SYMBOL [DEPTH]                                    show the best 10 or DEPTH price levels; 0 shows all
+watch|unwatch SYMBOL                                   follow best prices, trades and phases (market data session)
+help, quit
+For an order from an earlier run: cancel|status ORDERID SYMBOL buy|sell; status gives it a number
+On a drop-copy session reports arrive automatically, and the only commands are:
+status ORDERID SYMBOL buy|sell, book, help, quit"""
+
+_SIDES = {"buy": "1", "sell": "2", "short": "5", "short-exempt": "6"}
+_SIDE = f"(?P<side>{'|'.join(_SIDES)})"
+_COMMANDS = (*_SIDES, "replace", "cancel", "status", "orders", "book", "watch", "unwatch", "help", "quit")
+_OPTION = rf"(?:{'|'.join(OPTION_WORDS)})(?!\S)"
+_PRICE_AND_OPTIONS = rf"(?:\s+@\s*(?P<price>\S+))?(?P<options>(?:\s+{_OPTION}.*)?)"
+_ORDER = re.compile(rf"{_SIDE}\s+(?P<symbol>\S+)\s+(?P<quantity>\S+){_PRICE_AND_OPTIONS}", re.IGNORECASE)
+_REPLACE = re.compile(
+    rf"replace\s+#?(?P<number>\d+)(?:\s+(?!{_OPTION})(?P<quantity>[^\s@]+))?{_PRICE_AND_OPTIONS}", re.IGNORECASE
+)
+_CANCEL_OR_STATUS = re.compile(
+    rf"(?P<verb>cancel|status)\s+(?:#?(?P<number>\d+)|(?P<order_id>\S+)\s+(?P<symbol>\S+)\s+{_SIDE})",
+    re.IGNORECASE,
+)
+_SIDE_NAMES = {side: name for name, side in _SIDES.items()}
+_UNPRICED_TYPES = ("1", "3")
+"""OrdType(40) of market and stop orders."""
+_STATES = {
+    "0": "live", "1": "partially filled", "2": "filled", "4": "canceled", "8": "rejected", "C": "expired",
+}  # fmt: skip
+"""Display names by OrdStatus(39)."""
+_LIVE = ("0", "1")
+_NO_ID = "NONE"
+_TAG_ORDSTATUSREQID = b"790"  # simplefix has no constant for it
+
+Command = tuple[bytes, bytes]
+"""(MsgType, body) to send."""
+
+
+@dataclass(slots=True)
+class TerminalOrder:
+    """An order known to this terminal, as entered or as of its latest report."""
+
+    number: int
+    cl_ord_id: str
+    symbol: str
+    side: str
+    order_id: str = ""
+    quantity: str = ""
+    price: str = ""
+    order_type: str = "2"
+    options: str = ""
+    """The time in force and other options, as they are typed."""
+    state: str = ""
+    leaves: str = ""
+    average: str = ""
+
+    def apply_report(self, text: dict[bytes, str]) -> None:
+        """Update the order from an ExecutionReport(8)."""
+        self.order_id, self.state, self.leaves, self.average = text[b"37"], text[b"39"], text[b"151"], text[b"6"]
+        self.quantity, self.price = text.get(b"38", self.quantity), text.get(b"44", self.price)
+        if b"40" in text:
+            self.order_type, self.options = text[b"40"], format_options(text)
+        self.side = text.get(b"54", self.side)  # a later replace must not change the short-sale marking
+        if text[b"150"] in ("5", "I"):
+            self.cl_ord_id = text[b"11"]
+
+
+class Terminal:
+    """Tracks this terminal's orders by number. `prefix` makes its ClOrdIDs unique across terminals."""
+
+    def __init__(self, prefix: str) -> None:
+        self._prefix = prefix
+        self._orders: dict[int, TerminalOrder] = {}
+        self._requests = 0
+        self._pending: dict[str, TerminalOrder] = {}
+        """The order of each unanswered request, by request ID."""
+
+    @property
+    def has_pending(self) -> bool:
+        """Whether any request is unanswered."""
+        return bool(self._pending)
+
+    def command(self, line: str, wall: int) -> Command | str | Table:
+        """Parse a line. Return a message to send or output to display. Raises InvalidCommandError."""
+        line = " ".join(line.split())
+        if not line.isprintable():
+            raise InvalidCommandError(f"not sent: the line contains unprintable characters: {printable(line)}")
+        if line.lower() == "help":
+            return HELP
+        if line.lower() == "orders":
+            return self.live_orders() or "no live orders entered in this terminal"
+        if match := _ORDER.fullmatch(line):
+            return NEW_ORDER_SINGLE, self._new_order(match, wall)
+        if match := _REPLACE.fullmatch(line):
+            return ORDER_CANCEL_REPLACE_REQUEST, self._replace(match, wall)
+        if match := _CANCEL_OR_STATUS.fullmatch(line):
+            order = self._get_by_number(match["number"]) if match["number"] else self._get_or_add(match)
+            if match["verb"].lower() == "cancel":
+                return ORDER_CANCEL_REQUEST, self._cancel(order, wall)
+            return ORDER_STATUS_REQUEST, self._status_request(order)
+        raise InvalidCommandError(f"invalid command: {line}\n{HELP}")
+
+    def live_orders(self) -> Table | None:
+        """Return a table of this terminal's open and unacknowledged orders, or None if there are none."""
+        live = [order for order in self._orders.values() if order.state in _LIVE or order.cl_ord_id in self._pending]
+        return _table(live) if live else None
+
+    def _get_by_number(self, number: str) -> TerminalOrder:
+        order = self._orders.get(int(number))
+        if order is None:
+            raise InvalidCommandError(f"there is no order #{number}")
+        return order
+
+    def _get_or_add(self, match: re.Match[str]) -> TerminalOrder:
+        """Return the order with the given OrderID, assigning it a number if it is new to this terminal."""
+        order = self._find_by_order_id(match["order_id"]) or self._add(match["symbol"], match["side"], _NO_ID)
+        order.order_id, order.symbol, order.side = match["order_id"], match["symbol"], _SIDES[match["side"].lower()]
+        return order
+
+    def _find_by_order_id(self, order_id: str) -> TerminalOrder | None:
+        return next((order for order in self._orders.values() if order.order_id == order_id), None)
+
+    def _add(self, symbol: str, side: str, cl_ord_id: str = "") -> TerminalOrder:
+        number = len(self._orders) + 1
+        order = TerminalOrder(number, cl_ord_id or f"{self._prefix}-{number}", symbol, _SIDES[side.lower()])
+        self._orders[number] = order
+        return order
+
+    def _new_order(self, match: re.Match[str], wall: int) -> bytes:
+        options, price = {b"59": "0"} | parse_options(match["options"]), match["price"] or ""
+        if price.lower() == "best":
+            order_type, price = "K", ""
+        elif b"99" in options:
+            order_type = "4" if price else "3"
+        else:
+            order_type = "2" if price else "1"
+        order = self._add(match["symbol"], match["side"])
+        order.quantity, order.price = match["quantity"], price
+        order.order_type, order.options = order_type, format_options(options)
+        self._pending[order.cl_ord_id] = order
+        return encode_body(
+            (fix.TAG_CLORDID, order.cl_ord_id),
+            (fix.TAG_SYMBOL, order.symbol),
+            (fix.TAG_SIDE, order.side),
+            (fix.TAG_TRANSACTTIME, _time(wall)),
+            (fix.TAG_ORDERQTY, order.quantity),
+            (fix.TAG_ORDTYPE, order_type),
+            (fix.TAG_PRICE, order.price),
+            *options.items(),
+        )
+
+    def _replace(self, match: re.Match[str], wall: int) -> bytes:
+        order = self._get_by_number(match["number"])
+        quantity, price = match["quantity"] or order.quantity, match["price"] or order.price
+        options = parse_options(match["options"])
+        if not (match["quantity"] or match["price"] or options):
+            raise InvalidCommandError(f"replace #{order.number} needs a QUANTITY, an @ PRICE or an option")
+        if not (quantity and (price or order.order_type in _UNPRICED_TYPES)):
+            raise InvalidCommandError(f"#{order.number} has no known quantity or price; run: status {order.number}")
+        return encode_body(
+            (fix.TAG_ORIGCLORDID, order.cl_ord_id),
+            (fix.TAG_ORDERID, order.order_id),
+            (fix.TAG_CLORDID, self._add_request(order)),
+            (fix.TAG_SYMBOL, order.symbol),
+            (fix.TAG_SIDE, order.side),
+            (fix.TAG_TRANSACTTIME, _time(wall)),
+            (fix.TAG_ORDERQTY, quantity),
+            (fix.TAG_ORDTYPE, order.order_type),
+            (fix.TAG_PRICE, price),
+            *options.items(),
+        )
+
+    def _cancel(self, order: TerminalOrder, wall: int) -> bytes:
+        return encode_body(
+            (fix.TAG_ORIGCLORDID, order.cl_ord_id),
+            (fix.TAG_ORDERID, order.order_id),
+            (fix.TAG_CLORDID, self._add_request(order)),
+            (fix.TAG_SYMBOL, order.symbol),
+            (fix.TAG_SIDE, order.side),
+            (fix.TAG_TRANSACTTIME, _time(wall)),
+        )
+
+    def _status_request(self, order: TerminalOrder) -> bytes:
+        return encode_body(
+            (_TAG_ORDSTATUSREQID, self._add_request(order)),
+            (fix.TAG_ORDERID, order.order_id),
+            (fix.TAG_CLORDID, order.cl_ord_id),
+            (fix.TAG_SYMBOL, order.symbol),
+            (fix.TAG_SIDE, order.side),
+        )
+
+    def _add_request(self, order: TerminalOrder) -> str:
+        """Register a pending request for an order and return its ID."""
+        self._requests += 1
+        request = f"{self._prefix}-r{self._requests}"
+        self._pending[request] = order
+        return request
+
+    def report(self, fields: Fields) -> Text:
+        """Process an application message from the venue and return the line to display."""
+        text = {name: value.decode("latin-1") for name, value in fields.items()}
+        if b"6" in text:
+            text[b"6"] = _pad_decimals(text.get(b"31", text.get(b"44", "")), text[b"6"])
+        escaped = {name: printable(value) for name, value in text.items()}
+        if fields[b"35"] == b"B":
+            return Text(f"news: {escaped.get(b'148', '')}: {escaped.get(b'58', '')}", "cyan")
+        if fields[b"35"] == b"r":  # drop copy only; each canceled order has its own report
+            summary = Text(f"mass cancel report: {escaped.get(b'533', '0')} canceled", "yellow")
+            return Text(f"{escaped.get(b'115', '')}: ").append_text(summary)
+        if fields[b"35"] not in (b"8", b"9"):
+            order = self._pending.pop(text.get(b"379", ""), None)
+            if order is None:
+                return self.rejected(fields)
+            return Text(f"#{order.number} rejected: {escaped.get(b'58', '')}", "red")
+        requested = self._pending.pop(text.get(b"790", text.get(b"11", "")), None)
+        order = requested or self._find_by_order_id(text[b"37"])
+        if fields[b"35"] == b"9":
+            request = "replace" if text.get(b"434") == "2" else "cancel"
+            summary = Text(f"{request} rejected: {escaped.get(b'58', escaped.get(b'102', ''))}", "red")
+        else:
+            summary = _describe_report(escaped)
+            if order is None and escaped[b"150"] == "F":  # fills are normally identified by order number alone
+                summary.append(f", OrderID {escaped[b'37']}")
+            if fields.get(b"97") == b"Y":  # an earlier run may already have shown this report
+                summary = Text("possible resend: ").append_text(summary)
+            if order is not None and text[b"37"] != _NO_ID:
+                order.apply_report(text)
+        if b"115" in text:  # drop copy: show the originating session
+            summary = Text(f"{escaped[b'115']}: ").append_text(summary)
+        return summary if order is None else Text(f"#{order.number} ").append_text(summary)
+
+    def rejected(self, fields: Fields) -> Text:
+        """Process a Reject(3) and return the line to display. The rejected request gets no other reply."""
+        self._pending.clear()
+        return describe_reject(fields)
+
+
+def list_completions(line: str) -> list[str]:
+    """Return the keywords that can complete the last word of an unfinished line."""
+    *words, partial = re.split(r"\s+", line.lower().lstrip())
+    if not words:
+        keywords: tuple[str, ...] = _COMMANDS
+    elif (words[0] in _SIDES and len(words) >= 3) or (words[0] == "replace" and len(words) >= 2):
+        keywords = VALUE_WORDS.get(words[-1], OPTION_WORDS)
+    else:
+        keywords = ()
+    return [keyword for keyword in keywords if keyword.startswith(partial)]
+
+
+def describe_reject(fields: Fields) -> Text:
+    """Return the line for any reject that gives its reason in Text(58)."""
+    return Text(f"rejected: {printable(fields.get(b'58', b'').decode('latin-1'))}", "red")
+
+
+def encode_body(*fields: tuple[bytes, str]) -> bytes:
+    """Encode the fields, omitting empty ones. The session adds the header and the trailer."""
+    message = fix.FixMessage()
+    for tag, value in fields:
+        message.append_pair(tag, value.encode("latin-1", "replace") or None)
+    return bytes(message.encode(raw=True))
+
+
+def _time(wall: int) -> str:
+    return timestamp_text(wall).decode()
+
+
+def _table(orders: list[TerminalOrder]) -> Table:
+    table = Table(box=None, pad_edge=False)
+    for column in ("#", "side", "quantity", "symbol", "price", "TIF", "left", "average", "OrderID"):
+        table.add_column(column, justify="right" if column in ("#", "quantity", "price", "left", "average") else "left")
+    for order in orders:
+        side = _SIDE_NAMES[order.side]
+        cells = (
+            str(order.number), side, order.quantity, order.symbol, order.price or "market", order.options, order.leaves,
+            order.average, order.order_id or "unacknowledged",
+        )  # fmt: skip
+        table.add_row(*(Text(printable(cell)) for cell in cells), style="green" if side == "buy" else "red")
+    return table
+
+
+def _describe_report(text: dict[bytes, str]) -> Text:
+    """Describe an ExecutionReport(8) according to its ExecType(150)."""
+    order_id, reason = f"OrderID {text[b'37']}", text.get(b"58", "")
+    match text[b"150"]:
+        case "0":
+            return Text(f"accepted: {_order_text(text)}, {order_id}")
+        case "F":
+            last = f"{_side(text)} {text[b'32']} {text[b'55']} @ {text[b'31']}"
+            average = f"average {text[b'6']}, ExecID {text[b'17']}"
+            return Text(f"traded: {last}, {text[b'151']} left, {average}", "bold green")
+        case "5":
+            priority = {"0": ", kept time priority", "1": ", lost time priority"}.get(text.get(b"638", ""), "")
+            return Text(f"replaced: {_order_text(text)}, {text[b'151']} left{priority}, {order_id}", "cyan")
+        case "4":
+            return Text(f"canceled{': ' if reason else ''}{reason}, {text[b'14']} filled, {order_id}", "yellow")
+        case "C":
+            return Text(f"expired, {text[b'14']} filled, {order_id}", "yellow")
+        case "D" | "L":
+            return Text(f"{_name_restatement(text)}: {_order_text(text)}, {text[b'151']} left, {order_id}", "cyan")
+        case "G" | "H":
+            event = "trade busted" if text[b"150"] == "H" else "trade corrected to"
+            last = f"{_side(text)} {text[b'32']} {text[b'55']} @ {text[b'31']}"
+            totals = f"{text[b'14']} filled, {text[b'151']} left, average {text[b'6']}"
+            return Text(f"{event}: {last}, {totals}, was ExecID {text[b'19']}", "bold yellow")
+        case "8":
+            return Text(f"rejected: {reason or text.get(b'103', '')}, {order_id}", "red")
+        case "I" if text[b"39"] == "8":
+            return Text(f"status unknown: {reason}", "red")
+        case "I":
+            state = _STATES.get(text[b"39"], f"OrdStatus {text[b'39']}")
+            return Text(f"{state}: {_order_text(text)}, {text[b'151']} left, average {text[b'6']}, {order_id}", "cyan")
+    return Text(f"ExecType {text[b'150']}: {_order_text(text)}")
+
+
+def _name_restatement(text: dict[bytes, str]) -> str:
+    if text.get(b"636") == "Y":
+        return "triggered"
+    return "reduced by self-trade prevention" if text.get(b"58", "").startswith("SELF_TRADE") else "restated"
+
+
+def _order_text(text: dict[bytes, str]) -> str:
+    price = f" @ {text[b'44']}" if b"44" in text else " at market" if text.get(b"40") in _UNPRICED_TYPES else ""
+    return f"{_side(text)} {text.get(b'38', '?')} {text.get(b'55', '?')}{price} {format_options(text)}".rstrip()
+
+
+def _pad_decimals(price: str, average: str) -> str:
+    """Pad an average price to at least the decimals of `price`: 10.5 becomes 10.50 next to 10.50."""
+    whole, _, decimals = average.partition(".")
+    decimals = decimals.ljust(len(price.partition(".")[2]), "0")
+    return f"{whole}.{decimals}" if decimals else whole
+
+
+def _side(text: dict[bytes, str]) -> str:
+    return _SIDE_NAMES.get(text.get(b"54", ""), "?")

@@ -1,0 +1,69 @@
+"""Checks the ledger's bookkeeping from the `transactions` stream alone.
+
+A replay proves that the transactor wrote what its code computes, but repeats any error in that code. This check runs
+none of it, and adds up the entries itself.
+"""
+
+from collections import Counter
+
+from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.records.codec import DECODE_ERRORS
+from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.transactions import Entry, Transaction, decode_transaction, next_transaction_id
+
+
+class BookkeepingError(Exception):
+    """A transaction breaks a rule of the ledger. The message says what was expected: "id 7, not 8"."""
+
+
+class BookkeepingAudit:
+    """Verifies ids, zero sums, running balances and history links of the transactions that follow `start`."""
+
+    def __init__(self, start: LedgerState) -> None:
+        self._start_position = start.count
+        self._skipped_ids = start.last_id - start.count
+        self._last_ids = {name: account.last_id for name, account in start.accounts.items()}
+        self._totals = {
+            (name, asset): int(total)
+            for name, account in start.accounts.items()
+            for asset, (total, _) in account.balances.items()
+        }
+
+    def check(self, stream_position: int, payload: bytes) -> None:
+        """Verify the stream's next record. Raises BookkeepingError."""
+        if stream_position < self._start_position:
+            return
+        try:
+            transaction = decode_transaction(payload)
+        except DECODE_ERRORS as error:
+            raise BookkeepingError("a transaction, not a malformed record") from error
+        expected = next_transaction_id(stream_position + self._skipped_ids, transaction.operation)
+        if transaction.id != expected:
+            raise BookkeepingError(f"id {expected}, not {transaction.id}")
+        self._skipped_ids = expected - stream_position - 1
+        if transaction.status is not Status.OK and (transaction.entries or transaction.details.effects):
+            raise BookkeepingError(f"no entries or effects with status {transaction.status.name}")
+        _check_zero_sum(transaction)
+        for entry in transaction.entries:
+            self._check_entry(entry)
+        for entry in transaction.entries:
+            self._last_ids[entry.account] = transaction.id
+
+    def _check_entry(self, entry: Entry) -> None:
+        key = entry.account, entry.asset
+        total = self._totals[key] = self._totals.get(key, 0) + int(entry.amount)
+        if int(entry.total) != total:
+            raise BookkeepingError(f"a total of {total} for {entry.account!a} in {entry.asset!a}, not {entry.total}")
+        if int(entry.held) < 0:
+            raise BookkeepingError(f"at least 0 held for {entry.account!a} in {entry.asset!a}, not {entry.held}")
+        if entry.previous != (previous := self._last_ids.get(entry.account, 0)):
+            raise BookkeepingError(f"previous transaction {previous} for {entry.account!a}, not {entry.previous}")
+
+
+def _check_zero_sum(transaction: Transaction) -> None:
+    sums: Counter[str] = Counter()
+    for entry in transaction.entries:
+        sums[entry.asset] += int(entry.amount)
+    for asset, total in sums.items():
+        if total:
+            raise BookkeepingError(f"a sum of 0 in {asset!a}, not {total}")

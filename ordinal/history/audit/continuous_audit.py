@@ -1,0 +1,182 @@
+"""Audits a running venue continuously, starting from the latest checkpoints.
+
+Like `ordinal audit`, it reads the stored history, and it takes the settled ends from the sequencers' status. Its
+only cost to the order path is reading from the same disk.
+"""
+
+import math
+import time
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import uvloop
+
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError, UnreachableError
+from ordinal.exchange.decoding.spec import DecoderSpec
+from ordinal.exchange.hosting.history import open_history
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.platform.decoder_commands import STREAM as DECISIONS
+from ordinal.exchange.records.positions import End, StreamEnd
+from ordinal.exchange.streams.api import History
+from ordinal.exchange.streams.levels import level_name
+from ordinal.exchange.telemetry.status import PartitionStatus
+from ordinal.history.audit.replay import (
+    AuditedStream,
+    DifferenceError,
+    NotComparableError,
+    PartitionAudit,
+    log_ends,
+    unique_results,
+)
+from ordinal.history.audit.workers import Progress
+from ordinal.history.venue_log import (
+    check_partition,
+    fetch_partitions,
+    name_venue,
+    observer_config,
+    tolerated_outage_s,
+)
+
+INTERVAL_S = 0.5
+
+
+class SettledEnds(NamedTuple):
+    """The settled end and the epoch of every partition."""
+
+    ends: Mapping[str, End]
+    input_ends: Mapping[str, End]
+    """Later settled ends, which include the cause of every record below `ends`."""
+    epochs: Mapping[str, int]
+
+
+def merge_settled_ends(
+    first: Sequence[PartitionStatus], second: Sequence[PartitionStatus], settle_level: int
+) -> SettledEnds:
+    """Combine two consecutive polls of the sequencers into consistent ends.
+
+    Sequencers respond at different times, and the cause of a report may be on another sequencer. Comparing output up
+    to the first poll with input up to the second includes every cause, even if two partitions feed each other.
+    """
+    level = level_name(settle_level)
+    earlier, later = ({entry.name: End(entry.levels[level]) for entry in status} for status in (first, second))
+    return SettledEnds(earlier, later, {entry.name: entry.epoch for entry in second})
+
+
+class ContinuousAudit:
+    """Audits each partition in `audited` until its first mismatch, which is kept in `differences`.
+
+    `stopped` holds the reason for each partition that cannot be audited, until the next operator decision about a
+    decoder. With `only_active`, this includes partitions whose active version is not the installed one, so that another
+    version's output is not reported as wrong. Otherwise the installed version is compared with all published output.
+    """
+
+    def __init__(
+        self,
+        config: ProcessConfig,
+        audited: Sequence[str],
+        decoders: Collection[DecoderSpec],
+        partitions: Collection[str],
+        only_active: bool = False,
+    ) -> None:
+        self._config = config
+        self._audited = audited
+        self._decoders = decoders
+        self._partitions = partitions
+        self._history: History | None = None
+        self.settled = SettledEnds({}, {}, {})
+        self.audits: dict[str, PartitionAudit] = {}
+        self.differences: dict[str, DifferenceError] = {}
+        self.stopped: dict[str, str] = {}
+        self.decision_count = StreamEnd(0)
+        """The number of decoder decisions known at the last comparison."""
+        self._only_active = only_active
+
+    def advance(self, settled: SettledEnds, progress: Progress) -> None:
+        """Compare all records up to the settled ends. This call blocks.
+
+        Raises LogError if the log is damaged. `progress` may raise an exception to abort.
+        """
+        log = self._refresh_log(settled)
+        self.settled = settled
+        self._apply_decisions(log)
+        # An indexer may see an effect before its cause. The JetStream history is newer, and has only settled records.
+        input_ends = settled.input_ends if self._config.jetstream is None else log_ends(log)
+        for partition in self._audited:
+            if partition in self.differences or partition in self.stopped or partition not in log.partitions:
+                continue
+            if partition not in self.audits:
+                self.audits[partition] = PartitionAudit(
+                    log, partition, self._decoders, self._partitions, from_checkpoint=True
+                )
+            try:
+                if self._only_active:
+                    self.audits[partition].check_active()
+                self.audits[partition].advance(log, settled.ends[partition], input_ends, progress)
+            except DifferenceError as difference:
+                self.differences[partition] = difference
+            except NotComparableError as error:
+                self.stopped[partition] = error.lines[0]
+
+    def _apply_decisions(self, log: History) -> None:
+        """Restart from the latest checkpoints after a new decision, which only affects newly created decoders."""
+        stream_ends = log.partitions[COMMAND].stream_ends if COMMAND in log.partitions else {}
+        decision_count = stream_ends.get(DECISIONS, StreamEnd(0))
+        if decision_count > self.decision_count:
+            self.decision_count = decision_count
+            self.audits.clear()
+            self.stopped.clear()
+
+    def _refresh_log(self, settled: SettledEnds) -> History:
+        """Extend the history. Reopen it after an epoch change, which may have truncated unsettled records."""
+        if self._history is not None and settled.epochs == self.settled.epochs:
+            self._history.refresh()
+        else:
+            self._history = open_history(self._config)
+        return self._history
+
+
+async def _poll_twice(
+    venue: Venue, data_dir: Path
+) -> tuple[Sequence[PartitionStatus], Sequence[PartitionStatus]] | None:
+    """Poll the sequencers twice. Return None if any of them does not respond."""
+    try:
+        first, second = [await fetch_partitions(venue, data_dir) for _ in range(2)]
+    except UnreachableError:
+        return None
+    return None if first is None or second is None else (first, second)
+
+
+def follow_audit(
+    venue: Venue, data_dir: Path, only: str | None, progress: Progress
+) -> tuple[list[AuditedStream], dict[str, End]]:
+    """Audit one or all partitions of a running venue until Ctrl-C.
+
+    Returns the result for each stream and the verified end of each partition. Raises DifferenceError at the first
+    mismatch, and UnreachableError if the venue is not running.
+    """
+    if only is not None:
+        check_partition(venue, only)
+    audited = [name for name in venue.audited_partitions if only in (None, name)]
+    audit = ContinuousAudit(observer_config(venue, data_dir), audited, venue.decoders.values(), venue.partitions)
+    last_response = -math.inf
+    try:
+        while True:
+            status = uvloop.run(_poll_twice(venue, data_dir))
+            if status is not None:
+                audit.advance(merge_settled_ends(*status, venue.settle_level), progress)
+                last_response = time.monotonic()
+            elif time.monotonic() - last_response > tolerated_outage_s(venue):
+                raise UnreachableError(
+                    f"{name_venue(venue, data_dir)}: the venue is not running, so there is nothing to follow"
+                )
+            for difference in audit.differences.values():
+                raise difference
+            for reason in audit.stopped.values():
+                raise CheckFailedError(reason)
+            time.sleep(INTERVAL_S)
+    except KeyboardInterrupt:  # the normal way to end --follow
+        results = unique_results(entry for found in audit.audits.values() for entry in found.results())
+        return results, {name: found.proved for name, found in audit.audits.items()}

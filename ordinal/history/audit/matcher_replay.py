@@ -1,0 +1,49 @@
+"""Rebuilds a matcher's state from the nearest checkpoint, as a matcher does at start-up. Its output is discarded."""
+
+import gc
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from ordinal.errors import CheckFailedError
+from ordinal.exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
+from ordinal.exchange.decoding.decisions import logged_decisions
+from ordinal.exchange.decoding.quarantine import under_quarantine
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.streams.api import History
+from ordinal.exchange.telemetry.reasons import kind_and_reason
+from ordinal.history.audit.workers import Progress
+
+_REPORT_EVERY = 4_096
+"""Blocks between progress updates."""
+
+
+def replay_matcher(log: History, partition: str, end: End, progress: Progress) -> Matcher:
+    """Return a matcher that has applied all records of the partition below `end`."""
+    matcher, cut = restore_nearest(log, lambda: Matcher(partition), partition, end)
+    apply = under_quarantine(matcher, logged_decisions(log, matcher.kind, partition).quarantined).apply
+    runs = log.runs(partition, Position(cut.end), end, matcher.reads)
+    with _gc_disabled():
+        for count, run in enumerate(runs):
+            name, first, event_time, sequencing_time = run.stream, run.position, run.event_time, run.sequencing_time
+            if count % _REPORT_EVERY == 0:
+                progress(partition, first, end)
+            position, stream_offset = int(first), run.first - first
+            try:
+                for position, payload in enumerate(run.payloads, first):
+                    apply(position, name, position + stream_offset, event_time, sequencing_time, payload)
+            except Exception as error:
+                reason = f"{partition} position {position} of {name} crashes matchers ({kind_and_reason(error)})"
+                raise CheckFailedError(f"{reason}; --as-of {position} shows the book before it") from error
+    progress(partition, end, end)
+    return matcher
+
+
+@contextmanager
+def _gc_disabled() -> Iterator[None]:
+    """Disable the cycle collector: a book leaves no cyclic garbage, and collections slow down as it grows."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.enable()

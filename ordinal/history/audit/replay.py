@@ -1,0 +1,570 @@
+"""`ordinal audit`: verifies the published output of every decoder by replaying its input (architecture, rule 7).
+
+The replay's output is compared byte for byte with the log at the same stream positions, and its state with every
+replica checkpoint that it passes. A full audit starts at position 0 and trusts no checkpoint. A quick or continuous
+audit starts at the latest checkpoint. The venue may be running, so output that is not written yet is only counted. A
+written record with no cause in the input is a mismatch.
+
+The installed code replays the output of every version. Equal bytes prove a range, whichever version wrote it. A
+mismatch in another version's output may be an intended change, so a full audit reports that range as not proved and
+continues from the checkpoint at which the next version took over.
+"""
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import cache, partial
+from heapq import merge
+from itertools import chain, takewhile
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError
+from ordinal.exchange.decoding.checkpoints.logged_checkpoints import LoggedCheckpoint, checkpoints_from, restore_nearest
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import digest_of_state
+from ordinal.exchange.decoding.cut import Cut
+from ordinal.exchange.decoding.decisions import logged_decisions
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.decoding.quarantine import under_quarantine
+from ordinal.exchange.decoding.runner import DecoderCrashedError
+from ordinal.exchange.decoding.spec import DecoderSpec
+from ordinal.exchange.ledger.service.recovery import restore_stored_view
+from ordinal.exchange.record_text import RecordJson, describe_payload, payload_text, record_to_json
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.ledger.streams import TRANSACTIONS
+from ordinal.exchange.records.partitions import CLEARING, COMMAND
+from ordinal.exchange.records.positions import End, Position, StreamPosition
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.streams.api import History, LogError, ReadRun
+from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
+from ordinal.history.audit.workers import Progress, map_partitions
+from ordinal.history.venue_log import check_partition, check_symbol_partitions, observer_config, read_log
+
+_REPORT_EVERY = 10_000
+
+_Derived = tuple[bytes, int]
+"""An output payload, and the input position that caused it."""
+
+
+@dataclass(slots=True)
+class AuditedStream:
+    """The audit result for one stream: counts of matching records, and of derived records not yet written."""
+
+    partition: str
+    stream: str
+    source: str
+    first: int = 0
+    """The first stream position compared."""
+    equal: int = 0
+    unwritten: int = 0
+    other_versions: int = 0
+    """The number of checkpoints skipped because another version, whose snapshot format may differ, wrote them."""
+
+
+def format_audit_result(entry: AuditedStream) -> str:
+    """Format the audit result for one stream."""
+    begin = f" from {entry.first} on" if entry.first else ""
+    unwritten = f", {entry.unwritten} not written yet" if entry.unwritten else ""
+    others = f", {entry.other_versions} of other versions" if entry.other_versions else ""
+    records = f"{entry.equal} records{begin} match the replay of {entry.source}{unwritten}{others}"
+    if (entry.partition, entry.stream) == (CLEARING, TRANSACTIONS):
+        records += "; ids are gapless, entries sum to zero and balances add up"
+    return f"{entry.partition} {entry.stream}: {records}"
+
+
+class DifferenceJson(RecordJson):
+    """The `difference` of `ordinal audit --json`: the written record, and the derived `kind` and `payload`, if any."""
+
+    partition: str
+    source: str
+    version: str | None
+    derived: Mapping[str, object] | None
+
+
+class DifferenceError(CheckFailedError):
+    """A published record differs from the replay. `expected` describes what was due if no record was `derived`."""
+
+    def __init__(
+        self,
+        found: Record,
+        partition: str,
+        source: str,
+        derived: bytes | None,
+        version: str | None,
+        expected: str = "nothing: no input caused it",
+    ) -> None:
+        described = None if derived is None else dict(zip(("kind", "payload"), describe_payload(derived), strict=True))
+        self.difference = DifferenceJson(
+            **record_to_json(found), partition=partition, source=source, version=version, derived=described
+        )
+        derived_text = expected if derived is None else payload_text(derived)
+        location = f"{partition} position {found.position}: {found.stream}[{found.stream_position}]"
+        writer = "" if version is None else f" (written by version {version})"
+        super().__init__(
+            (
+                f"{location} differs from {source}{writer}",
+                f"  written: {payload_text(found.payload)}",
+                f"  derived: {derived_text}",
+            )
+        )
+
+
+class NotComparableError(CheckFailedError):
+    """The installed decoder cannot replay the input: it crashed, or it is not the active version."""
+
+
+class UnprovedRange(NamedTuple):
+    """Input from `first` to `end` (exclusive) for which the installed code does not reproduce `version`'s output."""
+
+    decoder: str
+    partition: str
+    first: int
+    end: int
+    version: str
+    reason: str
+
+    def __str__(self) -> str:
+        return (
+            f"NOT PROVED: {self.partition} positions {self.first} to {self.end - 1}: {self.reason}; "
+            f"run ordinal audit from a release with {self.decoder} version {self.version}"
+        )
+
+
+class AuditReport(NamedTuple):
+    """The result of an audit that found no difference in the output of the installed versions."""
+
+    streams: list[AuditedStream]
+    unproved: list[UnprovedRange]
+
+
+def audit_venue(
+    venue: Venue, data_dir: Path, only: str | None, progress: Progress, from_checkpoint: bool = False, jobs: int = 1
+) -> AuditReport:
+    """Audit one partition or all, up to `jobs` of them in parallel. The outcome does not depend on `jobs`.
+
+    Raises DifferenceError at the first difference, and as `read_log` does.
+    """
+    if only is not None:
+        check_partition(venue, only)
+    log = read_log(observer_config(venue, data_dir))
+    check_symbol_partitions(venue, log)
+    ends = log_ends(log)
+    log.refresh()  # the causes of the records below `ends` may be in another sequencer's log (decision 22)
+
+    def audit_partition(partition: str, progress: Progress) -> AuditReport | CheckFailedError | LogError:
+        audit = PartitionAudit(log, partition, venue.decoders.values(), venue.partitions, from_checkpoint)
+        audit.advance(log, ends[partition], log_ends(log), progress)
+        try:
+            return AuditReport(audit.results(), audit.unproved)
+        except (CheckFailedError, LogError) as error:
+            return error  # raised last, because a difference in any partition's published output takes precedence
+
+    # Other partitions are empty, or hold no decoder output.
+    audited = [name for name in venue.partitions if name in ends and name in venue.audited_partitions]
+    streams, unproved = [], []
+    for report in map_partitions(audit_partition, [name for name in audited if only in (None, name)], progress, jobs):
+        if isinstance(report, Exception):
+            raise report
+        streams += report.streams
+        unproved += report.unproved
+    return AuditReport(unique_results(streams), list(dict.fromkeys(unproved)))
+
+
+def unique_results(audited: Iterable[AuditedStream]) -> list[AuditedStream]:
+    """Return one result per stream. A decoder's checkpoints are verified once for each partition that it writes."""
+    return list({(entry.partition, entry.stream): entry for entry in audited}.values())
+
+
+def log_ends(log: History) -> Mapping[str, End]:
+    """Return the end up to which each partition can be audited."""
+    return {name: table.end for name, table in log.partitions.items()}
+
+
+def published_input_end(log: History, spec: DecoderSpec, partition: str) -> End:
+    """Return the end of the input that a pair's latest checkpoint or published output covers.
+
+    Only later positions can be quarantined or given to another version. The installed decoder replays the input since
+    the checkpoint. Raises DifferenceError if it does not reproduce the output, and NotComparableError if it crashes.
+    """
+    end = End(0)
+    for target in log.partitions:
+        if spec.output_patterns(target, partition):
+            source = _Source(log, spec, partition, target, from_checkpoint=True)
+            source.extend_input(log, log_ends(log).get(partition, End(0)))
+            for record in source.read_output():
+                source.prove(_run_of(record), 0)
+            end = max(end, source.replays[-1].proved_input)
+    return end
+
+
+def _run_of(record: Record) -> ReadRun:
+    return ReadRun(
+        record.stream, record.position, record.stream_position, record.event_time, record.sequencing_time,
+        [record.payload],
+    )  # fmt: skip
+
+
+def _record_at(run: ReadRun, index: int) -> Record:
+    return Record(
+        Position(run.position + index), run.stream, StreamPosition(run.first + index), run.event_time,
+        run.sequencing_time, run.payloads[index],
+    )  # fmt: skip
+
+
+def _split_run(run: ReadRun, count: int) -> tuple[ReadRun, ReadRun | None]:
+    """Return the first `count` records of a run, and the others if there are any."""
+    if count >= len(run.payloads):
+        return run, None
+    stream, times = run.stream, (run.event_time, run.sequencing_time)
+    return (
+        ReadRun(stream, run.position, run.first, *times, run.payloads[:count]),
+        ReadRun(
+            stream, Position(run.position + count), StreamPosition(run.first + count), *times, run.payloads[count:]
+        ),
+    )
+
+
+class _Source:
+    """One decoder over one input partition: a replay from each checkpoint at which a version took over."""
+
+    def __init__(self, log: History, spec: DecoderSpec, name: str, target: str, from_checkpoint: bool) -> None:
+        self.spec = spec
+        self.name = name
+        self.target = target
+        self.log = log
+        self.input_end = End(0)
+        make = partial(spec.factory, name)
+        fresh = make()
+        self.kind, self.version = fresh.kind, fresh.version
+        self.decisions = logged_decisions(log, fresh.kind, name)
+        self.is_strict = from_checkpoint
+        """Whether another version's output must match too: upgrade checks compare the installed code with it."""
+        self.states: dict[str, AuditedStream] = {}
+        if from_checkpoint:
+            starts = [log_ends(log).get(name, End(0))]
+        else:
+            starts = [End(0), *(version_range.first for version_range in self.decisions.version_ranges[1:])]
+        self.replays: list[_Replay] = []
+        following: Cut | None = None
+        for start in reversed(starts):
+            decoder, begin = restore_nearest(log, make, name, start)
+            if following is None or begin.end < following.end:
+                self.replays.insert(0, _Replay(self, decoder, begin, following))
+                following = begin
+        self.begin = self.replays[0].begin
+
+    def writes(self, stream: str) -> bool:
+        """Return whether a stream of the target partition is this decoder's output."""
+        return self.spec.writes(self.target, stream, self.name)
+
+    def read_output(self) -> Iterator[Record]:
+        """Iterate over the published output that the starting checkpoint does not cover, by position."""
+        names = self.log.partitions[self.target].stream_ends
+        streams = (
+            self.log.stream_records(self.target, name, StreamPosition(self.begin.emitted.get((self.target, name), 0)))
+            for name in filter(self.writes, names)
+        )
+        return merge(*streams, key=lambda record: record.position)
+
+    def extend_input(self, log: History, end: End) -> None:
+        """Extend the input to `end`."""
+        self.log, self.input_end = log, end
+
+    def check_active(self) -> None:
+        """Raise NotComparableError if the installed version was not active when the audit started."""
+        if self.decisions.version != self.version:
+            message = f"installed {self.kind} version {self.version} of {self.name} is not active"
+            raise NotComparableError(f"{message}, {self.decisions.version or 'none'} is")
+
+    def prove(self, run: ReadRun, start: int) -> int:
+        """Compare output records from index `start` of a run, and return how many consecutive ones matched.
+
+        The count may stop short of the run's end. It is 0 if the record at `start` precedes the first replay or lies in
+        an unproved range. Only that record can raise an error, so errors are raised in position order.
+        """
+        stop = len(run.payloads)
+        for replay in reversed(self.replays):
+            first = replay.first_outputs.get(run.stream, 0) - run.first
+            if first <= start:
+                return replay.prove(run, start, stop)
+            stop = min(stop, first)
+        return 0
+
+
+class _Replay:
+    """The installed decoder over the input from the cut `begin` to the cut `following`, or to the end of the input."""
+
+    def __init__(self, source: _Source, decoder: Decoder, begin: Cut, following: Cut | None) -> None:
+        self._source = source
+        self._decoder = under_quarantine(decoder, source.decisions.quarantined)
+        self.begin = begin
+        self._following = following
+        self._read = begin.end
+        self.proved_input = begin.end
+        """One past the last input position with a proved output record."""
+        self.first_outputs = {
+            stream: count for (partition, stream), count in begin.emitted.items() if partition == source.target
+        }
+        """The stream position of the first derived record, by stream."""
+        self._steps: Iterator[bool] = iter(())
+        self._waiting: defaultdict[str, deque[_Derived]] = defaultdict(deque)
+        """The derived records that are not compared yet, by stream."""
+        self._next_outputs = Counter(self.first_outputs)
+        """The stream position of the first waiting record, by stream."""
+        self._digest_cache: dict[str, bytes] = {}
+        self.unproved: UnprovedRange | None = None
+
+    @property
+    def _end(self) -> End:
+        return self._source.input_end if self._following is None else min(self._source.input_end, self._following.end)
+
+    def prove(self, run: ReadRun, start: int, stop: int) -> int:
+        """Compare the records of a run from index `start` to `stop`; see `_Source.prove`."""
+        stream, payloads = run.stream, run.payloads
+        waiting = self._waiting[stream]
+        while not waiting and self._derive_more():
+            pass
+        if self.unproved is not None:
+            return 0
+        index, cause = start, 0
+        if self._next_outputs[stream] == run.first + start:
+            while index < stop and waiting and waiting[0][0] == payloads[index]:
+                _, cause = waiting.popleft()
+                index += 1
+        if index > start:
+            self._next_outputs[stream] = run.first + index
+            if cause >= self.proved_input:
+                self.proved_input = End(cause + 1)
+            return index - start
+        source = self._source
+        payload, cause = waiting[0] if waiting else (None, self._end - 1)
+        version = source.decisions.version_at(cause)
+        self._fail(cause, DifferenceError(_record_at(run, start), source.target, source.name, payload, version))
+        return 0
+
+    def _fail(self, position: int, error: CheckFailedError) -> None:
+        """Raise `error`, or mark the range as unproved if another version processed the input at `position`."""
+        source = self._source
+        version = source.decisions.version_at(position)
+        if source.is_strict or version is None or version == source.version:
+            raise error
+        self.unproved = UnprovedRange(source.kind, source.name, self.begin.end, self._end, version, error.lines[0])
+        self._waiting.clear()
+
+    def unwritten(self) -> dict[str, int]:
+        """Replay to the end of the input, and return the number of derived but uncompared records per stream."""
+        while self._derive_more():
+            pass
+        if self._following is not None:
+            self._check_all_written(self._following)
+        return {stream: len(waiting) for stream, waiting in self._waiting.items() if waiting}
+
+    def _check_all_written(self, cut: Cut) -> None:
+        """Fail if a derived record lies beyond the cut that closes the range: it will never be written."""
+        target = self._source.target
+        for stream, waiting in self._waiting.items():
+            for stream_position, (_, cause) in enumerate(waiting, self._next_outputs[stream]):
+                if stream_position >= cut.emitted.get((target, stream), 0):
+                    location = f"{target} {stream}[{stream_position}]"
+                    self._fail(cause, CheckFailedError(f"{location} is derived but was never written"))
+                    return
+
+    def _derive_more(self) -> bool:
+        """Take the next step of the replay. Return False if the input is exhausted or the range is unproved."""
+        if self.unproved is not None:
+            return False
+        if next(self._steps, False):
+            return True
+        if self._read >= self._end:
+            return False
+        self._steps = self._replay(self._read, self._end)
+        self._read = self._end
+        return True
+
+    def _replay(self, first: End, end: End) -> Iterator[bool]:
+        """Apply the input from `first` to `end`, and compare the state at each replica checkpoint below `end`.
+
+        Yields True after each run, and before a state comparison or a crash report. The output so far can then be
+        compared first, so that the earliest fault is the one reported.
+        """
+        source = self._source
+        checkpoints = checkpoints_from(source.log, self._decoder.kind, source.name, first)
+        runs = source.log.runs(source.name, Position(first), end, self._decoder.reads)
+        run = next(runs, None)
+        passed = takewhile(lambda found: found.end < end, checkpoints)
+        try:
+            for checkpoint in chain(passed, [None]):
+                stop = end if checkpoint is None else checkpoint.end
+                while run is not None and run.position < stop:
+                    run, rest = _split_run(run, stop - run.position)
+                    self._apply(run)
+                    yield True
+                    run = rest or next(runs, None)
+                if checkpoint is not None:
+                    self._compare_state(checkpoint)
+        except DecoderCrashedError as crash:
+            yield True
+            location = f"{source.name} position {crash.position} of {crash.stream}"
+            self._fail(crash.position, NotComparableError(f"{self._decoder.kind} crashed by {location} ({crash})"))
+
+    def _apply(self, run: ReadRun) -> None:
+        """Apply a run and queue its output to the target partition. Raises DecoderCrashedError."""
+        apply, target, waiting = self._decoder.apply, self._source.target, self._waiting
+        stream, event_time, sequencing_time = run.stream, run.event_time, run.sequencing_time
+        offset = run.first - run.position
+        for position, payload in enumerate(run.payloads, run.position):
+            try:
+                outputs = apply(position, stream, position + offset, event_time, sequencing_time, payload)
+            except Exception as error:
+                raise DecoderCrashedError(Position(position), stream, error) from error
+            for (partition, name), output in outputs:
+                if partition == target:
+                    waiting[name].append((output, position))
+
+    def _compare_state(self, checkpoint: LoggedCheckpoint) -> None:
+        record, named = checkpoint
+        fresh = AuditedStream(COMMAND, record.stream, self._source.name, record.stream_position)
+        entry = self._source.states.setdefault(record.stream, fresh)
+        if named.version != self._decoder.version:
+            entry.other_versions += 1
+            return
+        digest = digest_of_state(self._decoder.snapshot(), self._digest_cache)
+        if digest != named.digest:
+            raise DifferenceError(
+                record, COMMAND, self._source.name, encode(msgspec.structs.replace(named, digest=digest)), named.version
+            )
+        entry.equal += 1
+
+
+class PartitionAudit:
+    """Compares the records of one partition with replays of the decoders that write to it.
+
+    `decoders` and `partitions` are those of the whole venue. The verified range is `start` to `proved`.
+    """
+
+    def __init__(
+        self,
+        log: History,
+        partition: str,
+        decoders: Collection[DecoderSpec],
+        partitions: Collection[str],
+        from_checkpoint: bool,
+    ) -> None:
+        self._partition = partition
+        self._is_output = cache(lambda stream: any(spec.writes(partition, stream) for spec in decoders))
+        self._streams: dict[str, AuditedStream] = {}
+        self._writers: dict[str, _Source] = {}
+        self._sources = [
+            _Source(log, spec, name, partition, from_checkpoint)
+            for spec in decoders
+            for name in filter(spec.reads, partitions)
+            if spec.output_patterns(partition, name)
+            and (spec.required or logged_decisions(log, spec.kind, name).version_ranges)
+        ]
+        for source in self._sources:
+            optional = [output.pattern for output in source.spec.outputs if output.optional]
+            for pattern in source.spec.output_patterns(partition, source.name):
+                if "*" not in pattern and pattern not in optional:  # report it even if it is empty
+                    self._result_for(pattern, source)
+        self.start = min((self._first_output_position(log, source) for source in self._sources), default=Position(0))
+        self.proved = End(self.start)
+        self._bookkeeping = None
+        if partition == CLEARING:
+            view, _ = restore_stored_view(log, log.partitions[CLEARING].end if from_checkpoint else End(0))
+            self._bookkeeping = BookkeepingAudit(view.state)
+
+    @property
+    def version(self) -> str:
+        """The version of the first replaying decoder."""
+        return self._sources[0].version if self._sources else ""
+
+    def check_active(self) -> None:
+        """Raise NotComparableError if any installed version was not active when the audit started."""
+        for source in self._sources:
+            source.check_active()
+
+    def advance(self, log: History, end: End, input_ends: Mapping[str, End], progress: Progress) -> None:
+        """Compare the records below `end`. Their causes must lie below `input_ends`, by partition.
+
+        Raises DifferenceError at the first mismatch.
+        """
+        for source in self._sources:
+            source.extend_input(log, input_ends.get(source.name, End(0)))
+        first, stop = Position(self.proved), min(end, log.partitions[self._partition].end)
+        if first < stop:
+            report_at: int = first
+            for run in log.runs(self._partition, first, stop, self._is_output):
+                if run.position >= report_at:
+                    progress(self._partition, run.position, end)
+                    report_at = run.position + _REPORT_EVERY
+                self._compare(run)
+            self.proved = stop
+            # Unlike `runs`, `records` reads on to the next block, and so reports damage after the last record.
+            list(log.records(self._partition, Position(stop - 1), stop))
+        progress(self._partition, end, end)
+
+    def _compare(self, run: ReadRun) -> None:
+        """Compare a run of decoder output. After an error, `proved` is the position of the record that raised it."""
+        self.proved = End(run.position)
+        writer = self._writers.get(run.stream) or self._find_writer(run)
+        start = 0
+        while start < len(run.payloads):
+            equal = writer.prove(run, start)
+            if equal:
+                self._result_for(run.stream, writer).equal += equal
+            stop = start + (equal or 1)
+            if self._bookkeeping is not None and run.stream == TRANSACTIONS:
+                self._check_bookkeeping(self._bookkeeping, run, range(start, stop))
+            start = stop
+            self.proved = End(run.position + stop)
+
+    def _check_bookkeeping(self, bookkeeping: BookkeepingAudit, run: ReadRun, indexes: range) -> None:
+        for index in indexes:
+            try:
+                bookkeeping.check(run.first + index, run.payloads[index])
+            except BookkeepingError as error:
+                record = _record_at(run, index)
+                self.proved = End(record.position)
+                raise DifferenceError(record, CLEARING, "the bookkeeping rules", None, None, str(error)) from error
+
+    def results(self) -> list[AuditedStream]:
+        """Return the result for each stream, including checkpoint streams."""
+        for source in self._sources:
+            unwritten: Counter[str] = Counter()
+            for replay in source.replays:
+                unwritten.update(replay.unwritten())
+            for stream, count in unwritten.items():
+                self._result_for(stream, source).unwritten = count
+        states = [entry for source in self._sources for entry in source.states.values()]
+        return [*self._streams.values(), *states]
+
+    @property
+    def unproved(self) -> list[UnprovedRange]:
+        """The ranges of other versions that were not reproduced. Complete once `results` has been called."""
+        return [replay.unproved for source in self._sources for replay in source.replays if replay.unproved]
+
+    def _first_output_position(self, log: History, source: _Source) -> Position:
+        """Return the position of a source's first output that its starting checkpoint does not cover."""
+        if source.begin.end == 0:
+            return Position(0)
+        first = next(source.read_output(), None)
+        return Position(log.partitions[self._partition].end) if first is None else first.position
+
+    def _find_writer(self, run: ReadRun) -> _Source:
+        """Return the source of an output stream. Raises DifferenceError if the venue does not have that pair."""
+        writer = next((source for source in self._sources if source.writes(run.stream)), None)
+        if writer is None:
+            raise DifferenceError(_record_at(run, 0), self._partition, "the configured decoders", None, None)
+        self._writers[run.stream] = writer
+        return writer
+
+    def _result_for(self, stream: str, source: _Source) -> AuditedStream:
+        """Return a stream's result, creating it if needed."""
+        entry = self._streams.get(stream)
+        if entry is None:
+            begin = source.begin.emitted.get((self._partition, stream), 0)
+            entry = self._streams[stream] = AuditedStream(self._partition, stream, source.name, begin)
+        return entry

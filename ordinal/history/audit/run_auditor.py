@@ -1,0 +1,137 @@
+"""The auditor process, which verifies a running venue: `python -m ordinal.history.audit.run_auditor CONFIG.json`."""
+
+import asyncio
+import os
+import time
+from contextlib import closing
+
+from ordinal.exchange.hosting.decoders import decoder_specs
+from ordinal.exchange.hosting.process import EXIT_RESTART, Stop, run_process, serve
+from ordinal.exchange.hosting.process_config import ProcessConfig, Role
+from ordinal.exchange.hosting.status_client import StatusClient, open_status_client
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LinkStatus
+from ordinal.history.audit.continuous_audit import INTERVAL_S, ContinuousAudit, SettledEnds, merge_settled_ends
+from ordinal.polling.partition_poller import PartitionPoller
+
+_NICENESS = 10
+"""Gives the auditor a lower CPU priority than the trading processes."""
+log = logger()
+
+
+class _StoppedError(Exception):
+    """Aborts a comparison when a shutdown is requested."""
+
+
+class Auditor:
+    """Audits the partitions named in this process's roles."""
+
+    def __init__(self, config: ProcessConfig, stop: Stop, client: StatusClient) -> None:
+        self._config = config
+        self._stop = stop
+        self._roles = [Role.parse(role) for role in config.roles]
+        audited = [str(role.partition) for role in self._roles]
+        decoders, partitions = decoder_specs(config.projections).values(), [home.name for home in config.partitions]
+        self._audit = ContinuousAudit(config, audited, decoders, partitions, only_active=True)
+        self._poller = PartitionPoller(client, config)
+        self._must_restart = False
+        self._settled = SettledEnds({}, {}, {})
+        self._compared_ns = time.monotonic_ns()
+
+    async def run(self) -> int:
+        """Audit until shutdown and return the exit code. Raise LogError if the log is damaged.
+
+        A new decoder decision restarts the process, because it may come with a newly installed version.
+        """
+        comparing: asyncio.Task[None] | None = None
+        decision_count = 0
+        while not self._stop.requested.done():
+            await self._poll_ends()
+            if comparing is not None and comparing.done():
+                comparing.result()
+                comparing = None
+                if self._must_restart or decision_count not in (0, self._audit.decision_count):
+                    return EXIT_RESTART
+                decision_count = self._audit.decision_count
+            if comparing is None and self._settled.ends:
+                comparing = asyncio.create_task(self._advance(self._settled))
+            await asyncio.wait((self._stop.requested,), timeout=INTERVAL_S)
+        if comparing is not None:
+            await comparing
+        self._stop.requested.result()  # re-raises a config reload failure
+        return 0
+
+    async def reload(self, _: ProcessConfig) -> None:
+        """Request a restart, because a reload may add sources to a partition. No other process waits for an auditor."""
+        self._must_restart = True
+
+    async def _poll_ends(self) -> None:
+        first, second = await self._poller.poll(), await self._poller.poll()
+        if first is not None and second is not None:
+            self._settled = merge_settled_ends(first, second, self._config.settle_level)
+
+    async def _advance(self, settled: SettledEnds) -> None:
+        known = set(self._audit.differences)
+        try:
+            # Use a thread, so that status requests are served while the audit catches up.
+            await asyncio.to_thread(self._audit.advance, settled, self._progress)
+        except _StoppedError:
+            return
+        except LogError as error:
+            if not error.retryable:
+                raise
+            log.warning("log unavailable", reason=reason_of(error))
+            self._must_restart = True  # the comparison cannot resume in the middle
+            return
+        self._compared_ns = time.monotonic_ns()
+        for partition in self._audit.differences.keys() - known:
+            location, written, derived = self._audit.differences[partition].lines
+            log.error(
+                "audit mismatch: published record differs from replay",
+                location=location,
+                written=written.strip(),
+                derived=derived.strip(),
+            )
+
+    def _progress(self, partition: str, done: int, total: int) -> None:
+        if self._stop.requested.done():
+            raise _StoppedError
+
+    def status(self) -> DecoderHostStatus:
+        """Return each partition's verified and settled ends, in the format of a decoder's status."""
+        return DecoderHostStatus(
+            ready=True,
+            sequencers={name: LinkStatus(connected=not why, reason=why) for name, why in self._poller.reasons.items()},
+            decoders=[self._status_of(role) for role in self._roles],
+        )
+
+    def _status_of(self, role: Role) -> DecoderStatus:
+        partition = str(role.partition)
+        audit, difference = self._audit.audits.get(partition), self._audit.differences.get(partition)
+        return DecoderStatus(
+            kind=role.kind,
+            tag=role.tag,
+            partition=partition,
+            start=0 if audit is None else audit.start,
+            position=0 if audit is None else audit.proved,
+            input_end=self._settled.ends.get(partition, 0),
+            version="" if audit is None else audit.version,
+            stopped=self._audit.stopped.get(partition, ""),
+            difference=None if difference is None else difference.lines[0],
+            age_ns=time.monotonic_ns() - self._compared_ns,
+        )
+
+
+async def run_auditor(config: ProcessConfig, stop: Stop) -> int:
+    """Run the auditor until shutdown."""
+    os.nice(_NICENESS)
+    async with open_status_client(config) as client:
+        auditor = Auditor(config, stop, client)
+        with closing(await serve(config, auditor.status, stop, auditor.reload)):
+            return await auditor.run()
+
+
+if __name__ == "__main__":
+    run_process(run_auditor)

@@ -1,0 +1,188 @@
+"""`ordinal messages`: the FIX message log of a session, with message and field names."""
+
+import asyncio
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+
+from ordinal.config.process_plan import run_dir
+from ordinal.config.venue import Venue
+from ordinal.errors import UnreachableError, UsageError
+from ordinal.exchange.record_text import time_text
+from ordinal.exchange.telemetry.status import GatewayStatus
+from ordinal.exchange.telemetry.status_socket import fetch_status
+from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, CREDENTIAL_TAGS, DATA_TAGS, LOGON, REJECT, Tag
+from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind, logs_directory
+from ordinal.gateway.message_log.reader import LogEntry
+from ordinal.gateway.messages.dictionary import message_table
+from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.field_table import FIELDS
+from ordinal.history.venue_log import DATA_DIR_HINT
+
+_WRITE_TIMEOUT_S = 20
+_POLL_S = 0.02
+_HEADER_FIELD = {
+    tag: re.compile(rb"\x01%b=([^\x01]*)" % tag) for tag in (Tag.MSG_TYPE, Tag.MSG_SEQ_NUM, Tag.REF_SEQ_NUM)
+}
+_FIELD_NAMES = {tag: field.name for tag, field in FIELDS.items()} | {b"95": "RawDataLength", b"96": "RawData"}
+_OMITTED_TAGS = (Tag.BODY_LENGTH, Tag.MSG_TYPE, Tag.CHECK_SUM)
+_LOGON_ONLY_TAGS = (Tag.BEGIN_STRING, Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID)
+"""Tags that are the same in every message of a connection, unless the message is invalid."""
+
+
+async def find_gateway_logs(venue: Venue, data_dir: Path, session: str) -> tuple[list[Path], list[str]]:
+    """Return the log directories of the gateways on this host, and notices about what they may lack.
+
+    Waits until running gateways have written the messages exchanged so far. Raises UsageError for an unknown session,
+    and UnreachableError if there are no logs here.
+    """
+    roots = [data_dir, *(data_dir / node for node in venue.nodes)]
+    notices, elsewhere = [], []
+    for gateway in venue.processes_in_family("gateway"):
+        sockets = [run_dir(root) / f"{gateway.name}.sock" for root in roots]
+        notices += [f"{gateway.name} {notice}" for path in sockets if (notice := await _wait_written(path))]
+        if gateway.node is not None and not any(path.with_suffix(".json").exists() for path in sockets):
+            elsewhere.append(f"{gateway.name} keeps its message log on node {gateway.node}; run this command there")
+    directories = [directory for root in roots for directory in sorted(logs_directory(root).glob("*"))]
+    configured = [*(entry.comp_id for entry in venue.sessions), UNIDENTIFIED]
+    if session not in configured and session not in {log.name for each in directories for log in each.glob("*/*")}:
+        raise UsageError(f"{venue.file}: no session {session}; allowed: {', '.join(configured)}")
+    if not venue.message_log:
+        notices.append(f"{venue.file}: venue.message_log is false, so new messages are not logged")
+    if not directories and not any(run_dir(root).is_dir() for root in roots):
+        raise UnreachableError([f"{data_dir}: no message log; {DATA_DIR_HINT}", *elsewhere])
+    return directories, notices + elsewhere
+
+
+async def _wait_written(status_path: Path) -> str:
+    """Wait until a gateway, if it is running, has written what it has queued. Return a notice, or ""."""
+    queued = None
+    with suppress(ConnectionError, FileNotFoundError, PermissionError, ValueError):
+        try:
+            async with asyncio.timeout(_WRITE_TIMEOUT_S):
+                while isinstance(status := await fetch_status(status_path, _WRITE_TIMEOUT_S), GatewayStatus):
+                    queued = status.message_log_queued if queued is None else queued
+                    if status.message_log_processed >= min(queued, status.message_log_queued):
+                        dropped = status.counters.message_log_dropped_bytes
+                        return f"has dropped {dropped} bytes of its message logs; see its warnings" if dropped else ""
+                    await asyncio.sleep(_POLL_S)
+        except TimeoutError:
+            return "has not written its latest messages"
+    return ""
+
+
+def search_messages(entries: Iterable[LogEntry], text: str) -> Iterator[LogEntry]:
+    """Yield the entries that contain `text`, and the rejects that refer to one of them by RefSeqNum(45).
+
+    `text` may have `|` for SOH, may start with a field's name and `=`, or may be the name of a message type.
+    """
+    needle = text.encode(errors="surrogateescape")
+    needles = {needle, needle.replace(b"|", b"\x01")}
+    if named := re.fullmatch(rb"([A-Za-z]\w*)(?:\(\d+\))?(=.*)", needle):
+        needles |= {b"\x01" + tag + named[2] for tag, name in _FIELD_NAMES.items() if name.encode() == named[1]}
+    needles |= {b"\x0135=%b\x01" % msg_type for msg_type, name in _message_names().items() if name == text}
+    pattern = re.compile(b"|".join(map(re.escape, needles)))
+    matched: set[tuple[bool, bytes]] = set()  # whether each matching message is inbound, and its MsgSeqNum
+    for entry in entries:
+        is_match = pattern.search(entry.data) is not None
+        if (is_match or matched) and entry.kind is not ChunkKind.EVENT and not entry.is_garbled:
+            is_inbound, msg_type = entry.kind is ChunkKind.IN, _find_value(entry, Tag.MSG_TYPE)
+            key = (is_inbound, _find_value(entry, Tag.MSG_SEQ_NUM).lstrip(b"0"))
+            if is_match:
+                matched.add(key)
+            elif msg_type != LOGON and b"\x0143=Y\x01" not in entry.data:
+                matched.discard(key)  # the number is used again after a reset
+            if msg_type in (REJECT, BUSINESS_MESSAGE_REJECT):
+                is_match = is_match or (not is_inbound, _find_value(entry, Tag.REF_SEQ_NUM)) in matched
+        if is_match:
+            yield entry
+
+
+def format_entry(entry: LogEntry, is_raw: bool) -> str:
+    """Return an entry as one line of ASCII: with names, or if `is_raw` as it was sent, with `|` for SOH."""
+    prefix = f"{time_text(entry.time)} {entry.gateway}"
+    if entry.kind is ChunkKind.EVENT:
+        return f"{prefix} --  {_escape(entry.data)}"
+    prefix = f"{prefix} {entry.kind.name.lower():3}"
+    if entry.is_garbled or is_raw:
+        return f"{prefix} {'garbled ' * entry.is_garbled}{_format_raw(entry.data)}"
+    msg_type = _find_value(entry, Tag.MSG_TYPE)
+    omitted = _OMITTED_TAGS if msg_type == LOGON else _OMITTED_TAGS + _LOGON_ONLY_TAGS
+    fields = (_format_field(tag, value) for tag, value in _split_fields(entry.data) if tag not in omitted)
+    return f"{prefix} {_name_message(msg_type)}({_escape(msg_type)}) {' '.join(fields)}"
+
+
+def entry_to_json(entry: LogEntry) -> dict[str, object]:
+    """Return a line of `ordinal messages --json`. Bytes are decoded as Latin-1."""
+    line: dict[str, object] = {"time": entry.time, "gateway": entry.gateway, "kind": entry.kind.name.lower()}
+    line["text"] = entry.data.decode("latin-1")
+    if entry.kind is not ChunkKind.EVENT:
+        line["garbled"] = entry.is_garbled
+    if entry.kind is not ChunkKind.EVENT and not entry.is_garbled:
+        line["name"] = _name_message(_find_value(entry, Tag.MSG_TYPE))
+        line["fields"] = [
+            {"tag": tag.decode("latin-1"), "name": _FIELD_NAMES.get(tag), "value": value.decode("latin-1")}
+            for tag, value in _split_fields(entry.data)
+        ]
+    return line
+
+
+def _find_value(entry: LogEntry, tag: bytes) -> bytes:
+    found = _HEADER_FIELD[tag].search(entry.data)
+    return b"" if found is None else found[1]
+
+
+def _split_fields(message: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yield a message's tags and values, including repeated and invalid ones. A data field may contain SOH."""
+    at, data_tag, data_bytes = 0, None, 0
+    while at < len(message):
+        end = message.index(b"\x01", at)
+        tag, _, value = message[at:end].partition(b"=")
+        start = end - len(value)
+        if tag == data_tag and message.startswith(b"\x01", start + data_bytes):
+            end = start + data_bytes
+        yield tag, message[start:end]
+        data_tag, data_bytes = (DATA_TAGS.get(tag), int(value)) if value.isdigit() and len(value) < 10 else (None, 0)
+        at = end + 1
+
+
+def _format_field(tag: bytes, value: bytes) -> str:
+    label = f"{_FIELD_NAMES[tag]}({tag.decode()})" if tag in _FIELD_NAMES else _quote(tag)
+    if tag in CREDENTIAL_TAGS:
+        return f"{label}=***"
+    meaning = _value_names().get((tag, value))
+    return f"{label}={_quote(value)}" + (f"({meaning})" if meaning else "")
+
+
+def _format_raw(data: bytes) -> str:
+    """Write SOH as `|`, and escape a literal `|` so that a wrong delimiter can be seen."""
+    return "|".join(_escape(field).replace("|", r"\x7c") for field in data.split(b"\x01"))
+
+
+def _quote(value: bytes) -> str:
+    text = _escape(value).replace('"', r"\"")
+    return f'"{text}"' if " " in text else text
+
+
+def _escape(data: bytes) -> str:
+    """Escape control characters and other non-ASCII bytes, with which a peer could control the terminal."""
+    return data.decode("latin-1").encode("unicode_escape").decode("ascii")
+
+
+def _name_message(msg_type: bytes) -> str:
+    return _message_names().get(msg_type, "UnsupportedMessage")
+
+
+@cache
+def _message_names() -> dict[bytes, str]:
+    tables = (message_table.messages(version, Dialect.EXTENDED) for version in Version)
+    return {message.msg_type.encode(): message.name for table in tables for message in table}
+
+
+@cache
+def _value_names() -> dict[tuple[bytes, bytes], str]:
+    fields = (field for version in Version for field in message_table.fields(version, Dialect.EXTENDED))
+    return {(b"%d" % field.number, value.encode()): name for field in fields for value, name in field.values.items()}

@@ -1,0 +1,178 @@
+"""Reads the trade tapes of all symbol partitions as one sequence, for a trading day or from a cut (decision 61)."""
+
+import re
+from collections.abc import Iterator, Mapping
+from datetime import date
+from typing import NamedTuple
+
+import msgspec
+
+from ordinal.errors import CheckFailedError, UsageError
+from ordinal.exchange.record_text import time_text
+from ordinal.exchange.records.partitions import PartitionKind
+from ordinal.exchange.records.positions import End, Nanoseconds, Position
+from ordinal.exchange.records.trading import trade_tape
+from ordinal.exchange.records.trading.trade_tape import TapePayload
+from ordinal.exchange.reference.published_calendar import read_calendar
+from ordinal.exchange.streams.api import History, ReadRun
+from ordinal.exchange.streams.merge import Merge
+from ordinal.exchange.streams.time_search import Timeline
+from ordinal.history.audit.workers import Progress
+from ordinal.history.reporting.trading_days import DayBoundary, decode_tape_at, find_boundary
+
+_CUT_ENTRY = re.compile(r"([^=]+)=([0-9]{1,19})")
+_PROGRESS_POSITIONS = 10_000
+
+
+class TapeEvent(NamedTuple):
+    """A decoded tape record and its place in the merge. `sequencing_time` is corrected as by Timeline."""
+
+    sequencing_time: Nanoseconds
+    partition: str
+    position: int
+    record: TapePayload
+
+
+class Coverage(msgspec.Struct, frozen=True):
+    """The range that a report covers. `day` is None if it starts at a cut and is not limited to a day.
+
+    `start_cut` and `end_cut` are in the form of `format_cut`. `complete` is set if the day can gain no more records.
+    `held_back` counts the settled tape records of the range that follow `end_cut`. `notes` say why, for display.
+    """
+
+    day: date | None
+    start_cut: str
+    end_cut: str
+    complete: bool
+    held_back: int
+    notes: list[str]
+
+
+def format_cut(cut: Mapping[str, End]) -> str:
+    """Format a cut as `sym-1=1200,sym-2=950`."""
+    return ",".join(f"{partition}={position}" for partition, position in sorted(cut.items()))
+
+
+def parse_cut(text: str) -> dict[str, End]:
+    """Parse the output of `format_cut`. Raises UsageError."""
+    entries = [_CUT_ENTRY.fullmatch(entry) for entry in text.split(",")]
+    cut = {entry[1]: End(int(entry[2])) for entry in entries if entry}
+    if len(cut) < len(entries):
+        raise UsageError(f"--after: {text} is not a cut; expected one position per partition, as in sym-1=120,sym-2=95")
+    return cut
+
+
+class MergedTape:
+    """One pass over the merged tapes of `day`, from the cut `after`. With neither, it covers the latest day.
+
+    `settled` holds the settled ends of a running venue, taken before `history` was opened, and is empty for a stopped
+    one. Raises UsageError if `day` or `after` is beyond the log. Construction and reading raise LogError if records are
+    removed or damaged, and CheckFailedError if one is malformed.
+    """
+
+    def __init__(
+        self, history: History, settled: Mapping[str, End], day: date | None, after: Mapping[str, End] | None
+    ) -> None:
+        self._history = history
+        self._is_running = bool(settled)
+        stored = {name: history.partitions[name].end for name in PartitionKind.SYMBOL.select(history.partitions)}
+        self._ends = {name: min(end, settled.get(name, end)) for name, end in sorted(stored.items())}
+        self._timelines = {name: Timeline(history, name) for name in self._ends}
+        if not any(self._ends.values()):
+            raise CheckFailedError("the log has no records in any symbol partition; start the venue first")
+        if after is not None:
+            self._check_cut(after)
+        self._start = {name: (after or {}).get(name, End(0)) for name in self._ends}
+        self._stops = {name: DayBoundary(end, False) for name, end in self._ends.items()}
+        self._latest = max(self._read_time_before(name, end) for name, end in self._ends.items())
+        self._calendar = read_calendar(history)
+        latest_day = self._calendar.find_day(self._latest)
+        if day is not None and day > latest_day:
+            raise UsageError(f"--day: {day} is not in the log; the latest trading day is {latest_day}")
+        self.day = latest_day if day is None and after is None else day
+        if self.day is not None:
+            self._limit_to_day(*self._calendar.find_span(self.day))
+        self._merge = Merge(self._start)
+        self._held_back = 0
+
+    def read(self, progress: Progress) -> Iterator[TapeEvent]:
+        """Yield the records in merge order, up to the point that all partitions have passed."""
+        merge = self._merge
+        readers = {name: self._read_runs(name, progress) for name in self._ends}
+        while (name := merge.next_partition) is not None:
+            if (emitted := merge.pop()) is not None:
+                _, run = emitted
+                for position, payload in enumerate(run.payloads, run.position):
+                    yield TapeEvent(run.sequencing_time, name, position, decode_tape_at(name, position, payload))
+            elif name not in readers:
+                break
+            elif (following := next(readers[name], None)) is not None:
+                merge.add(name, following)
+            else:
+                del readers[name]
+                self._finish_input(name)
+        self._held_back = merge.buffered + sum(len(run.payloads) for runs in readers.values() for run in runs)
+
+    def describe(self) -> Coverage:
+        """Return the range that `read` has covered. Call it after reading all records."""
+        notes = []
+        unfinished = [name for name, stop in self._stops.items() if not stop.is_final]
+        if self.day is not None and unfinished:
+            _, day_end = self._calendar.find_span(self.day)
+            reason = f"it ends at {time_text(day_end)}, and the log ends at {time_text(self._latest)}"
+            if self._latest >= day_end:
+                reason = f"no tape record or matcher checkpoint follows its end yet in {', '.join(unfinished)}"
+            notes.append(f"{self.day} is incomplete: {reason}")
+        if self._held_back and (slowest := self._merge.next_partition) is not None:
+            notes.append(
+                f"{self._held_back} tape records are held back until {slowest} has passed their sequencing time; "
+                "repeat the command, or continue from the end cut with --after"
+            )
+        cuts = format_cut(self._start), format_cut(self._merge.cut)
+        return Coverage(self.day, *cuts, not unfinished, self._held_back, notes)
+
+    def _limit_to_day(self, day_start: int, day_end: int) -> None:
+        for name, end in self._ends.items():
+            start = find_boundary(self._history, name, day_start, end)
+            stop = find_boundary(self._history, name, day_end, end)
+            self._start[name] = max(self._start[name], start.position)
+            self._stops[name] = stop._replace(position=max(self._start[name], stop.position if stop.is_final else end))
+
+    def _check_cut(self, cut: Mapping[str, End]) -> None:
+        for name, position in cut.items():
+            if name not in self._ends:
+                raise UsageError(f"--after: no symbol partition {name}; allowed: {', '.join(self._ends)}")
+            if position > self._ends[name]:
+                raise UsageError(
+                    f"--after: {name}={position} is beyond the end of the partition, {self._ends[name]}; "
+                    "use an end cut that was printed for this data directory"
+                )
+        for name, end in self._ends.items():
+            # Only a partition that was added after the cut may be missing. Any other would be exported twice.
+            if name not in cut and end:
+                cut_time = min(self._read_time_before(other, position) for other, position in cut.items())
+                if self._read_time_before(name, End(1)) < cut_time:
+                    raise UsageError(f"--after: {format_cut(cut)} has no position for {name}; pass the whole end cut")
+
+    def _read_runs(self, partition: str, progress: Progress) -> Iterator[ReadRun]:
+        start, stop = self._start[partition], self._stops[partition].position
+        for first, end in self._history.partitions[partition].split(start, stop, _PROGRESS_POSITIONS):
+            progress(partition, first - start, stop - start)
+            for run in self._history.runs(partition, first, end, trade_tape.STREAM.__eq__):
+                time = self._timelines[partition].correct(run.position, run.sequencing_time)
+                yield run if time == run.sequencing_time else msgspec.structs.replace(run, sequencing_time=time)
+
+    def _finish_input(self, partition: str) -> None:
+        stop = self._stops[partition]
+        # A stopped venue's inputs are closed: after a restart, every new record has a later sequencing time.
+        if stop.is_final or not self._is_running:
+            self._merge.close(partition, stop.position)
+        else:
+            self._merge.advance(partition, stop.position, self._read_time_before(partition, stop.position))
+
+    def _read_time_before(self, partition: str, end: End) -> Nanoseconds:
+        """Return the corrected time of the last record below `end`, or 0 if there is none."""
+        if not end:
+            return Nanoseconds(0)
+        record = next(self._history.records(partition, Position(end - 1)))
+        return self._timelines[partition].correct(record.position, record.sequencing_time)

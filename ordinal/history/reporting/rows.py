@@ -1,0 +1,227 @@
+"""The rows of the orders and trades files (docs/operators/export.md).
+
+A column's annotation selects its format: `Time` is in nanoseconds UTC, `DecimalText` is an exact decimal, and
+`MemberText` comes from outside the venue, so CSV must escape it.
+"""
+
+from collections.abc import Iterator
+from functools import lru_cache
+from typing import Annotated
+
+import msgspec
+
+from ordinal.exchange.partitioners.user_partitioner import split_amendment, split_trade
+from ordinal.exchange.record_text import price_text, quantity_text, value_text
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Side
+from ordinal.exchange.records.trading.reference_data import Units
+from ordinal.exchange.records.trading.trade_tape import (
+    CancelRejected,
+    OrderAccepted,
+    OrderCanceled,
+    OrderExpired,
+    OrderReduced,
+    OrderRejected,
+    OrderReplaced,
+    OrderReport,
+    OrderRestated,
+    OrderTriggered,
+    Report,
+    RequestRejected,
+    Trade,
+    TradeAmended,
+)
+from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, Liquidity
+from ordinal.history.reporting.merged_tape import TapeEvent
+
+Time = Annotated[int, "time"]
+DecimalText = Annotated[str | None, "decimal"]
+MemberText = Annotated[str | None, "member"]
+
+_CACHED_TEXTS = 4_096
+_format_price = lru_cache(_CACHED_TEXTS)(price_text)
+_format_quantity = lru_cache(_CACHED_TEXTS)(quantity_text)
+_format_enum = lru_cache(_CACHED_TEXTS)(value_text)
+_ORDER_EVENTS: dict[type[Report], tuple[str, OrdStatus | None]] = {
+    OrderAccepted: ("ACCEPTED", None),
+    Fill: ("FILL", None),
+    OrderReplaced: ("REPLACED", None),
+    OrderRestated: ("RESTATED", None),
+    OrderTriggered: ("TRIGGERED", None),
+    OrderReduced: ("REDUCED", None),
+    OrderCanceled: ("CANCELED", OrdStatus.CANCELED),
+    OrderExpired: ("EXPIRED", OrdStatus.EXPIRED),
+}
+"""The event name of each report that changes an order, and the resulting status unless the quantities determine it."""
+
+
+class OrderRow(msgspec.Struct, gc=False):
+    """One event of an order, with the order's state after it."""
+
+    sequencing_time: Time
+    partition: str
+    position: int
+    transact_time: Time
+    event: str
+    participant: MemberText
+    session: MemberText
+    order_id: str | None = None
+    exec_id: str | None = None
+    cl_ord_id: MemberText = None
+    orig_cl_ord_id: MemberText = None
+    account: MemberText = None
+    symbol: MemberText = None
+    side: str | None = None
+    order_type: str | None = None
+    time_in_force: str | None = None
+    price: DecimalText = None
+    quantity: DecimalText = None
+    min_quantity: DecimalText = None
+    status: str | None = None
+    cum_quantity: DecimalText = None
+    leaves_quantity: DecimalText = None
+    trade_id: str | None = None
+    last_price: DecimalText = None
+    last_quantity: DecimalText = None
+    liquidity: str | None = None
+    requesting_session: MemberText = None
+    reason: str | None = None
+    detail: MemberText = None
+
+
+class TradeRow(msgspec.Struct, gc=False):
+    """One trade, bust or correction, with both of its sides."""
+
+    sequencing_time: Time
+    partition: str
+    position: int
+    transact_time: Time
+    trade_id: str
+    symbol: MemberText
+    price: DecimalText
+    quantity: DecimalText
+    aggressor: str | None
+    buy_participant: MemberText
+    buy_session: MemberText
+    buy_account: MemberText
+    buy_order_id: str
+    buy_exec_id: str
+    buy_cl_ord_id: MemberText
+    sell_participant: MemberText
+    sell_session: MemberText
+    sell_account: MemberText
+    sell_order_id: str
+    sell_exec_id: str
+    sell_cl_ord_id: MemberText
+    sell_side: str
+    event: str
+
+
+def build_trade_row(event: TapeEvent, trade: Trade | TradeAmended) -> TradeRow:
+    """Build the row of `trade`, which is the event's record."""
+    partition, is_buy = event.partition, trade.taker.attributes.side is Side.BUY
+    maker, taker = split_trade(trade) if isinstance(trade, Trade) else split_amendment(trade)
+    aggressor = None if taker.liquidity is Liquidity.AUCTION else "BUY" if is_buy else "SELL"
+    buy, sell = (taker, maker) if is_buy else (maker, taker)
+    return TradeRow(
+        event.sequencing_time, partition, event.position, trade.transact_time, _format_trade_id(partition, buy),
+        trade.symbol, _format_price(trade.price, trade.units), _format_quantity(buy.last_qty, trade.units),
+        aggressor, *_describe_side(partition, buy), *_describe_side(partition, sell),
+        sell.attributes.side.name, _name_amendment(buy) if isinstance(buy, FillAmended) else "TRADE",
+    )  # fmt: skip
+
+
+def build_order_rows(event: TapeEvent) -> Iterator[OrderRow]:
+    """Yield the order events of a tape record: two for a trade, maker first, and none for a status report."""
+    record = event.record
+    if isinstance(record, Trade | TradeAmended):
+        for fill in split_trade(record) if isinstance(record, Trade) else split_amendment(record):
+            yield _build_order_event(event, fill)
+    elif isinstance(record, OrderReport) and type(record) in _ORDER_EVENTS:
+        yield _build_order_event(event, record)
+    elif isinstance(record, OrderRejected):
+        yield _build_order_reject(event, record)
+    elif isinstance(record, RequestRejected):
+        yield _build_request_reject(event, record)
+
+
+def _build_order_event(event: TapeEvent, report: OrderReport) -> OrderRow:
+    name, status = (
+        (_name_amendment(report), report.ord_status) if type(report) is FillAmended else _ORDER_EVENTS[type(report)]
+    )
+    if status is None:
+        live = OrdStatus.PARTLY_FILLED if report.cum_qty else OrdStatus.NEW
+        status = live if report.leaves_qty else OrdStatus.FILLED
+    row, units = _start_row(event, report, name), report.units
+    row.order_id, row.exec_id = f"{event.partition}-{report.order_position}", _format_exec_id(event.partition, report)
+    row.cl_ord_id, row.status = report.cl_ord_id, status.name
+    row.cum_quantity = _format_quantity(report.cum_qty, units)
+    row.leaves_quantity = _format_quantity(report.leaves_qty, units)
+    _set_attributes(row, report.attributes, units)
+    if isinstance(report, Fill | FillAmended):
+        row.trade_id, row.liquidity = _format_trade_id(event.partition, report), report.liquidity.name
+        row.last_price = _format_price(report.last_px if isinstance(report, Fill) else report.price, units)
+        row.last_quantity = _format_quantity(report.last_qty, units)
+    elif isinstance(report, OrderReplaced):
+        row.orig_cl_ord_id, row.requesting_session = report.orig_cl_ord_id, report.requester.session
+    elif isinstance(report, OrderCanceled):
+        row.reason = report.reason.name
+        if report.requester is not None:
+            row.requesting_session = report.requester.session
+            if report.reason is CancelReason.MASS_CANCEL:  # as on FIX, each order keeps its ClOrdID
+                row.detail = report.requester.cl_ord_id
+            else:
+                row.cl_ord_id, row.orig_cl_ord_id = report.requester.cl_ord_id, report.cl_ord_id
+    return row
+
+
+def _name_amendment(report: FillAmended) -> str:
+    return "CORRECTION" if report.quantity else "BUST"
+
+
+def _build_order_reject(event: TapeEvent, reject: OrderRejected) -> OrderRow:
+    row = _start_row(event, reject, "REJECTED")
+    row.order_id, row.exec_id = f"{event.partition}-{reject.cause}", _format_exec_id(event.partition, reject)
+    row.cl_ord_id, row.account, row.symbol = reject.cl_ord_id, reject.account, reject.symbol
+    row.side, row.status = _format_enum("side", reject.side), "REJECTED"
+    row.reason, row.detail = reject.reject_reason.name, reject.detail or None
+    if reject.attributes is not None and reject.units is not None:
+        _set_attributes(row, reject.attributes, reject.units)
+    return row
+
+
+def _build_request_reject(event: TapeEvent, reject: RequestRejected) -> OrderRow:
+    row = _start_row(event, reject, "CANCEL_REJECTED" if isinstance(reject, CancelRejected) else "REPLACE_REJECTED")
+    row.order_id = None if reject.order_position is None else f"{event.partition}-{reject.order_position}"
+    row.cl_ord_id, row.orig_cl_ord_id, row.account = reject.cl_ord_id, reject.orig_cl_ord_id or None, reject.account
+    row.status = None if reject.ord_status is None else reject.ord_status.name
+    row.reason, row.detail = reject.reject_reason.name, reject.detail or None
+    return row
+
+
+def _start_row(event: TapeEvent, report: Report, name: str) -> OrderRow:
+    time, partition, position, _ = event
+    return OrderRow(time, partition, position, report.transact_time, name, report.participant, report.session)
+
+
+def _set_attributes(row: OrderRow, order: OrderAttributes, units: Units) -> None:
+    row.account, row.symbol, row.side = order.account, order.symbol, order.side.name
+    row.order_type = _format_enum("order_type", order.order_type)
+    row.time_in_force = _format_enum("time_in_force", order.time_in_force)
+    row.price = None if order.price is None else _format_price(order.price, units)
+    row.quantity = _format_quantity(order.quantity, units)
+    if order.options is not None and order.options.min_qty:
+        row.min_quantity = _format_quantity(order.options.min_qty, units)
+
+
+def _describe_side(partition: str, fill: Fill | FillAmended) -> tuple[str, str, str | None, str, str, str]:
+    order_id, exec_id = f"{partition}-{fill.order_position}", _format_exec_id(partition, fill)
+    return fill.participant, fill.session, fill.attributes.account, order_id, exec_id, fill.cl_ord_id
+
+
+def _format_exec_id(partition: str, report: Report) -> str:
+    return f"{partition}-{report.cause}-{report.ordinal}"
+
+
+def _format_trade_id(partition: str, fill: Fill | FillAmended) -> str:
+    return f"{partition}-{fill.cause if isinstance(fill, Fill) else fill.trade_cause}-T{fill.trade_number}"

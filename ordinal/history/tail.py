@@ -1,0 +1,211 @@
+"""`ordinal tail`: the records of a partition, decoded, from a running venue or a stopped one."""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
+from ordinal.exchange.hosting.process import stream_clients
+from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.streams.api import History, ReadRun, StreamClientError
+from ordinal.exchange.streams.levels import SEQUENCED, level_name, parse_level
+from ordinal.history.venue_log import (
+    check_partition,
+    fetch_partitions,
+    level_end,
+    name_venue,
+    observer_config,
+    read_log,
+    tolerated_outage_s,
+)
+
+_LOOKBACK_FACTOR = 8
+
+
+@dataclass(frozen=True, slots=True)
+class TailQuery:
+    """Selects positions from `first` up to `end` (exclusive; None for the current end), of one stream or all.
+
+    `last` keeps only that many of the latest records. `follow` continues with new records.
+    """
+
+    partition: str
+    first: int = 0
+    end: int | None = None
+    stream: str | None = None
+    level: str = "committed:1"
+    follow: bool = False
+    last: int | None = None
+
+
+Show = Callable[[Record], None]
+
+
+async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: Show) -> None:
+    """Show the selected records in order. With `follow`, continue until cancelled.
+
+    Raises UsageError, UnreachableError if there is no venue or it stops, and CheckFailedError if its log is damaged.
+    """
+    check_partition(venue, query.partition)
+    committers = 1 + len(venue.processes_in_family("committer"))
+    try:
+        level = parse_level(query.level, committers)
+    except ValueError as error:
+        allowed = ", ".join(level_name(level) for level in range(committers + 1))
+        raise UsageError(f"--level: {query.level} is not allowed; allowed: {allowed}") from error
+    observer = observer_config(venue, data_dir)
+    # The JetStream history has every record at every level, and is ahead of an indexer's status.
+    status = await fetch_partitions(venue, data_dir) if query.follow or venue.jetstream is None else None
+    if status is None and query.follow:
+        raise UnreachableError(
+            f"{name_venue(venue, data_dir)}: the venue is not running, so there is nothing to follow"
+        )
+    if status is None:
+        log = read_log(observer)
+        if query.last is not None:
+            query = replace(query, first=_find_start_of_last(log, query, query.last))
+        _show_from_log(log, query, None, show)
+        return
+    stop = level_end(venue, status, query.partition, query.level)
+    if query.last is not None:
+        end = stop if query.end is None else min(stop, query.end)
+        for record in await _fetch_last(venue, data_dir, query, query.last, level, End(end)):
+            show(record)
+        if not query.follow:
+            return
+        query = replace(query, first=end)
+    if query.follow or level == SEQUENCED:
+        # Records at the live edge may not be on disk yet, so read them from the sequencer.
+        await _Follower(venue, data_dir, query, level, None if query.follow else stop, show).run()
+    else:
+        _show_from_log(read_log(observer), query, stop, show)
+
+
+async def _fetch_last(
+    venue: Venue, data_dir: Path, query: TailQuery, last: int, level: int, end: End
+) -> Sequence[Record]:
+    """Fetch the last selected records below `end` from the sequencer, which has them indexed.
+
+    Opening the log directly would require a scan of the active segment. Searches backwards like `_find_start_of_last`.
+    """
+    lookback = last
+    while True:
+        first = max(query.first, end - lookback)
+        found: deque[Record] = deque(maxlen=last)
+        await _Follower(venue, data_dir, replace(query, first=first), level, end, found.append).run()
+        if len(found) == last or first == query.first:
+            return found
+        lookback *= _LOOKBACK_FACTOR
+
+
+def _find_start_of_last(log: History, query: TailQuery, last: int) -> int:
+    """Return the position at which the `last` latest selected records start, or `query.first` if there are fewer.
+
+    Searches backwards in growing steps, to find the latest records of a busy stream without reading all history.
+    """
+    if query.partition not in log.partitions:
+        return query.first
+    end = min(end for end in (query.end, log.partitions[query.partition].end) if end is not None)
+    lookback = last
+    while True:
+        first = max(query.first, end - lookback)
+        records = log.records(query.partition, Position(first), End(end))
+        found = [record.position for record in records if query.stream in (None, record.stream)]
+        if len(found) >= last or first == query.first:
+            return found[-last] if len(found) >= last else query.first
+        lookback *= _LOOKBACK_FACTOR
+
+
+def _show_from_log(log: History, query: TailQuery, stop: End | None, show: Show) -> None:
+    if query.partition not in log.partitions:
+        return  # the partition is configured but still empty
+    _check_stream(query, log.partitions[query.partition].stream_ends)
+    ends = [end for end in (stop, query.end) if end is not None]
+    end = End(min(ends)) if ends else None
+    if query.stream is not None and not query.first:
+        # Retention keeps some streams, such as `refdata`, while it removes the records around them.
+        records = log.stream_records(query.partition, query.stream)
+    else:
+        records = log.records(query.partition, Position(query.first), end)
+    for record in records:
+        if end is not None and record.position >= end:
+            break
+        if query.stream in (None, record.stream):
+            show(record)
+
+
+def _check_stream(query: TailQuery, names: Iterable[str]) -> None:
+    if query.stream is not None and query.stream not in names:
+        allowed = ", ".join(sorted(names))
+        raise UsageError(f"--stream: {query.stream} is not a stream of {query.partition}; allowed: {allowed}")
+
+
+class _Follower:
+    """Reads a partition through the sequencer as a read-only peer."""
+
+    def __init__(
+        self, venue: Venue, data_dir: Path, query: TailQuery, level: int, stop: End | None, show: Show
+    ) -> None:
+        self._query = query
+        ends = [end for end in (stop, query.end) if end is not None]
+        self._stop = min(ends) if ends else None
+        self._show = show
+        self._name = name_venue(venue, data_dir)
+        self._client = stream_clients(observer_config(venue, data_dir))[query.partition]
+        self._outage_s = tolerated_outage_s(venue)
+        self._finished = asyncio.Event()
+        self._subscription = self._client.subscribe(query.partition, self, level, Position(query.first))
+
+    async def run(self) -> None:
+        self._client.start()
+        if self._stop is not None and self._query.first >= self._stop:
+            self._finished.set()
+        finished = asyncio.ensure_future(self._finished.wait())
+        disconnected_s = 0
+        try:
+            while not finished.done() and not self._client.failed.done():
+                await asyncio.wait((finished, self._client.failed), timeout=1, return_when=asyncio.FIRST_COMPLETED)
+                disconnected_s = 0 if self._client.connected else disconnected_s + 1
+                if disconnected_s > self._outage_s:
+                    raise UnreachableError(f"{self._name}: the venue has stopped")
+            if self._client.failed.done():
+                self._client.failed.result()
+        except StreamClientError as error:
+            raise CheckFailedError(str(error)) from error
+        finally:
+            finished.cancel()
+            await self._client.close()
+
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Check that the stream exists, unless following: it may be created later."""
+        if not self._query.follow:
+            _check_stream(self._query, ends)
+
+    def on_truncated(self, cut: Position) -> Position:
+        """Resume at the truncation point: the records shown from there on were lost when their epoch ended."""
+        return cut
+
+    def on_records(self, run: ReadRun) -> None:
+        """Show the selected records."""
+        for record in _records(run):
+            if self._finished.is_set() or (self._stop is not None and record.position >= self._stop):
+                return
+            if self._query.stream in (None, record.stream):
+                self._show(record)
+
+    def on_level(self, end: End) -> None:
+        """Finish once all records below the stop position have been shown."""
+        if self._stop is not None and self._subscription.end >= self._stop:
+            self._finished.set()
+
+
+def _records(run: ReadRun) -> Iterator[Record]:
+    for offset, payload in enumerate(run.payloads):
+        yield Record(
+            Position(run.position + offset), run.stream, StreamPosition(run.first + offset), run.event_time,
+            run.sequencing_time, payload,
+        )  # fmt: skip

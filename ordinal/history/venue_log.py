@@ -1,0 +1,178 @@
+"""Reads the log of a running or stopped venue without taking a lock."""
+
+import re
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Protocol
+
+from ordinal.config.process_plan import OBSERVER, peer_config
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
+from ordinal.exchange.hosting.history import open_history
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.status_client import StatusClient, open_status_client
+from ordinal.exchange.records.partitions import PartitionKind
+from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.records.trading import reference_data
+from ordinal.exchange.records.trading.listings import Listings
+from ordinal.exchange.records.trading.order_entry import NO_ORDER
+from ordinal.exchange.records.trading.reference_data import Listing, decode_reference_data
+from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import PartitionStatus
+from ordinal.polling.partition_poller import PartitionPoller
+
+DATA_DIR_HINT = "use --data to select another data directory"
+"""The remedy in errors about a data directory that lacks what a command needs."""
+
+
+class VenueLayout(Protocol):
+    """The part of a Venue that finding an order or an instrument in the log requires."""
+
+    @property
+    def file(self) -> Path | str:
+        """The name of the venue in error messages."""
+
+    @property
+    def symbol_partitions(self) -> tuple[str, ...]:
+        """The names of the partitions that hold order books."""
+
+
+def observer_config(venue: Venue, data_dir: Path) -> ProcessConfig:
+    """Return the config with which a read-only command reaches the venue. Errors show `data_dir` as it was given."""
+    return replace(peer_config(venue, data_dir, OBSERVER), data_dir=str(data_dir))
+
+
+def tolerated_outage_s(venue: Venue) -> int:
+    """Return how long `--follow` waits for the venue. It outlasts a sequencer's restart, or a leader election."""
+    return 10 if venue.jetstream is None else 30
+
+
+def name_venue(venue: Venue, data_dir: Path) -> Path:
+    """Return the path that identifies a venue in error messages. Commands do not use a cluster's data directory."""
+    return data_dir if venue.jetstream is None else venue.file
+
+
+@asynccontextmanager
+async def connect_status(config: ProcessConfig) -> AsyncIterator[StatusClient]:
+    """Yield a command's status client. Raise UnreachableError if no NATS server of a cluster accepts it."""
+    async with open_status_client(config) as client:
+        if client.reason:
+            raise UnreachableError(client.reason)
+        yield client
+
+
+def read_log(config: ProcessConfig) -> History:
+    """Load the current log. Raise UnreachableError if it is missing or offline, and CheckFailedError if damaged."""
+    try:
+        return open_history(config)
+    except LogNotFoundError as error:
+        remedy = DATA_DIR_HINT if config.jetstream is None else "start the venue, or check venue.name"
+        raise UnreachableError(f"{error}; {remedy}") from error
+    except (LogError, OSError) as error:
+        if isinstance(error, LogError) and error.retryable:
+            raise UnreachableError(reason_of(error)) from error
+        raise CheckFailedError(reason_of(error)) from error
+
+
+async def read_settled_log(venue: Venue, data_dir: Path) -> tuple[History, dict[str, End]]:
+    """Return the log and each partition's settled end. A stopped venue has no ends: its whole log is settled."""
+    status = await fetch_partitions(venue, data_dir)
+    level = f"committed:{venue.settle_level}"
+    ends = {} if status is None else {name: level_end(venue, status, name, level) for name in venue.partitions}
+    return read_log_with_ends(observer_config(venue, data_dir), ends)
+
+
+def read_log_with_ends(config: ProcessConfig, polled: dict[str, End]) -> tuple[History, dict[str, End]]:
+    """Load the log after its settled ends were polled, and return it with the latest known settled ends."""
+    log = read_log(config)
+    # An indexer's status lags behind the JetStream history, which has only settled records.
+    return log, polled if config.jetstream is None else {name: log.partitions[name].end for name in polled}
+
+
+async def fetch_partitions(venue: Venue, data_dir: Path) -> list[PartitionStatus] | None:
+    """Fetch the status of every partition.
+
+    Returns None if the venue is not running. Raises UnreachableError if it is, but a partition's ends are unknown.
+    """
+    config = observer_config(venue, data_dir)
+    async with connect_status(config) as client:
+        poller = PartitionPoller(client, config)
+        partitions = await poller.poll()
+    if partitions is None and poller.is_running:
+        raise UnreachableError(next(f"{name} {reason}" for name, reason in poller.reasons.items() if reason))
+    return partitions
+
+
+def level_end(venue: Venue, status: Sequence[PartitionStatus], partition: str, level: str) -> End:
+    """Return a partition's end at `level` from `status`. Raise UsageError if the running venue lacks the partition."""
+    levels = next((entry.levels for entry in status if entry.name == partition), None)
+    if levels is None:
+        raise partitions_changed_error(venue, status)
+    return End(levels[level])
+
+
+def partitions_changed_error(venue: Venue, status: Sequence[PartitionStatus]) -> UsageError:
+    """Build the error for a config whose partitions differ from those of the running venue."""
+    running = ", ".join(partition.name for partition in status)
+    return UsageError(f"{venue.file}: partition: changed; the running venue has {running}")
+
+
+def check_partition(venue: Venue, name: str) -> None:
+    """Raise UsageError unless the config has this partition."""
+    if name not in venue.partitions:
+        raise UsageError(f"{venue.file}: no partition {name}; allowed: {', '.join(venue.partitions)}")
+
+
+def check_symbol_partitions(venue: VenueLayout, log: History) -> None:
+    """Raise UsageError if the config lacks a symbol partition of the log."""
+    for name in PartitionKind.SYMBOL.select(log.partitions):
+        if name not in venue.symbol_partitions:
+            problem = f"partition.{name}: missing, but the log has this partition"
+            raise UsageError(f"{venue.file}: {problem}; add [partition.{name}] to the config")
+
+
+def parse_order_id(venue: VenueLayout, order_id: str) -> tuple[str, Position]:
+    """Split an OrderID(37) into symbol partition and position. Raise UsageError if it is invalid for this venue."""
+    from ordinal.gateway.order_entry.converter import order_position  # the supervisor does not need the FIX dictionary
+
+    partition = order_id.rpartition("-")[0]
+    position = order_position(order_id.encode("utf-8", "replace"), partition)
+    if partition not in venue.symbol_partitions or position is None or position == NO_ORDER:
+        partitions = ", ".join(venue.symbol_partitions)
+        raise UsageError(f"{order_id} is not an OrderID; expected PARTITION-POSITION with one of {partitions}")
+    return partition, Position(position)
+
+
+def parse_trade_id(venue: VenueLayout, trade_id: str) -> tuple[str, Position, int]:
+    """Split a trade ID into symbol partition, position and number. Raise UsageError if it is invalid for this venue."""
+    match = re.fullmatch(r"(.+)-([0-9]{1,18})-T([0-9]{1,18})", trade_id)
+    if match is None or match[1] not in venue.symbol_partitions:
+        expected = (
+            f"PARTITION-POSITION-TNUMBER, as in SecondaryExecID(527), with one of {', '.join(venue.symbol_partitions)}"
+        )
+        raise UsageError(f"{trade_id} is not a trade ID; expected {expected}")
+    return match[1], Position(int(match[2])), int(match[3])
+
+
+def read_listings(log: History, partition: str) -> Listings:
+    """Return the instruments of a symbol partition."""
+    records = log.stream_records(partition, reference_data.STREAM)
+    return Listings(decode_reference_data(record.payload) for record in records)
+
+
+def find_partitions(venue: VenueLayout, log: History) -> dict[str, str]:
+    """Return the partition that listed each symbol last, including the symbols that were delisted since."""
+    latest: dict[str, tuple[tuple[bool, int], str]] = {}
+    for partition in venue.symbol_partitions:
+        listings, times = Listings(), {}
+        for record in log.stream_records(partition, reference_data.STREAM):
+            entry = decode_reference_data(record.payload)
+            if listings.apply(entry) and isinstance(entry, Listing):
+                times[entry.symbol] = record.sequencing_time
+        for symbol, time in times.items():
+            candidate = (symbol in listings.listed, time), partition
+            latest[symbol] = max(candidate, latest.get(symbol, candidate))
+    return {symbol: partition for symbol, (_, partition) in latest.items()}

@@ -1,0 +1,85 @@
+"""Decides which requests the monitor's HTTP port serves (decision 59). Sans-I/O."""
+
+import re
+import reprlib
+from collections.abc import Mapping
+from ipaddress import IPv4Address, IPv6Address, ip_address
+
+from ordinal.exchange.hosting.process_config import MonitorEntry, Permission
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.tokens import authenticate, check_account, check_permission
+
+OPERATOR_PREFIX = "/api/v1/operator/"
+"""The paths that show private data or are costly to serve."""
+
+_AUTHORITY = re.compile(r"(?:\[([0-9a-f:.]+)\]|([a-z0-9_.-]+))(?::[0-9]{1,5})?")
+_PROXY_HEADERS = ("Forwarded", "X-Forwarded-For", "X-Real-IP")
+
+
+def check_access(entry: MonitorEntry, path: str, headers: Mapping[str, str], peer: str) -> None:
+    """Raise ApiError unless the request may be served. `peer` is the client's IP address."""
+    if path == "/metrics" or path.startswith("/health/"):
+        return  # scrapers and probes use names that the operator cannot list in advance
+    authority = headers.get("Host", "").lower()
+    _check_host(entry, authority)
+    origin = headers.get("Origin")
+    if origin is not None and origin.lower() not in (f"http://{authority}", f"https://{authority}"):
+        message = (
+            f"Origin {reprlib.repr(origin)} is not allowed; a web page must have the same host and port as the API"
+        )
+        raise ApiError("forbidden_origin", message)
+    if not path.startswith(OPERATOR_PREFIX):
+        return
+    # Browsers send no Origin with the request for an image or a script.
+    if headers.get("Sec-Fetch-Site") in ("cross-site", "same-site"):
+        raise ApiError("forbidden_origin", "another site may not request operator data; open the console itself")
+    if not _is_local(entry, headers, peer):
+        _check_token(entry, headers, "admin")
+
+
+def may_read_session_metrics(entry: MonitorEntry, headers: Mapping[str, str], peer: str) -> bool:
+    """Return whether a scrape gets the series that name sessions. Raise ApiError if its token is invalid."""
+    if _is_local(entry, headers, peer):
+        return True
+    if "Authorization" not in headers:
+        return False
+    _check_token(entry, headers, "read")
+    return True
+
+
+def _is_local(entry: MonitorEntry, headers: Mapping[str, str], peer: str) -> bool:
+    # Behind a reverse proxy on the same machine, every peer is a loopback address.
+    is_proxied = bool(entry.http_hosts) or any(name in headers for name in _PROXY_HEADERS)
+    return not is_proxied and all(map(_is_loopback, (entry.host, _parse_host(headers.get("Host", "").lower()), peer)))
+
+
+def _check_token(entry: MonitorEntry, headers: Mapping[str, str], permission: Permission) -> None:
+    tokens = {token.sha256: token for token in entry.tokens}
+    token = authenticate(tokens, headers.get("Authorization", ""))
+    check_permission(token, permission)
+    check_account(token, None)  # a token for some accounts belongs to a member
+
+
+def _parse_host(authority: str) -> str:
+    match = _AUTHORITY.fullmatch(authority)
+    return match[1] or match[2] if match else ""
+
+
+def _check_host(entry: MonitorEntry, authority: str) -> None:
+    """Check a Host header. DNS rebinding needs a name, so every IP address is allowed."""
+    host = _parse_host(authority)
+    if _parse_address(host) is None and host not in ("localhost", entry.host.lower(), *entry.http_hosts):
+        remedy = "use an IP address, or add the name to venue.http_hosts"
+        raise ApiError("forbidden_host", f"Host {reprlib.repr(authority)} is not allowed; {remedy}")
+
+
+def _parse_address(host: str) -> IPv4Address | IPv6Address | None:
+    try:
+        return ip_address(host)
+    except ValueError:
+        return None
+
+
+def _is_loopback(host: str) -> bool:
+    address = _parse_address(host)
+    return host == "localhost" if address is None else address.is_loopback

@@ -1,0 +1,95 @@
+"""The HTTP application of the monitor: metrics, health, the public API and the console's files."""
+
+from functools import cache, partial
+from pathlib import Path
+
+import msgspec
+from aiohttp import web
+from aiohttp.typedefs import Handler
+from prometheus_client.exposition import CONTENT_TYPE_LATEST
+
+from ordinal.exchange.telemetry.health import FAILED
+from ordinal.gateway.http.limits import HttpLimits
+from ordinal.gateway.public_api.routes import OPENAPI_PATH
+from ordinal.gateway.public_api.server import PublicApi
+from ordinal.gateway.public_api.source import MarketDataSource
+from ordinal.monitor.console.access import check_access, may_read_session_metrics
+from ordinal.monitor.console.errors import send_errors
+from ordinal.monitor.console.operator_routes import list_console_routes
+from ordinal.monitor.monitor import Monitor
+
+_STATIC = Path(__file__).with_name("static")
+_HEADERS = {
+    "Content-Security-Policy": "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "no-referrer",
+}
+
+
+def build_application(monitor: Monitor, source: MarketDataSource) -> web.Application:
+    """Build the application. A reload of tokens or host names applies to the next request."""
+
+    @web.middleware
+    async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
+        assert monitor.config.monitor is not None
+        check_access(monitor.config.monitor, request.path, request.headers, request.remote or "")
+        return await handler(request)
+
+    application = web.Application(middlewares=(send_errors, guard))
+    application.on_response_prepare.append(_add_headers)
+    application.add_routes(
+        [
+            web.get("/metrics", partial(_serve_metrics, monitor)),
+            web.get("/health/live", _serve_liveness),
+            web.get("/health/ready", partial(_serve_readiness, monitor)),
+            web.get(OPENAPI_PATH, _serve_openapi),
+            web.get("/", partial(_serve_file, _STATIC / "index.html")),
+            *_list_static_routes(),
+            *PublicApi(source, monitor.config.limits.select(HttpLimits)).list_routes(),
+            *list_console_routes(monitor),
+        ]
+    )
+    return application
+
+
+async def _add_headers(_request: web.Request, response: web.StreamResponse) -> None:
+    response.headers.update(_HEADERS)
+    # A browser revalidates the console's files, so that it never mixes those of two releases.
+    response.headers["Cache-Control"] = "no-cache" if isinstance(response, web.FileResponse) else "no-store"
+
+
+def _list_static_routes() -> list[web.RouteDef]:
+    """Return one route per file, so that no path from a client reaches the file system."""
+    files = (file for file in _STATIC.rglob("*") if file.is_file())
+    return [web.get(f"/static/{file.relative_to(_STATIC)}", partial(_serve_file, file)) for file in files]
+
+
+async def _serve_file(file: Path, _request: web.Request) -> web.FileResponse:
+    return web.FileResponse(file)
+
+
+async def _serve_metrics(monitor: Monitor, request: web.Request) -> web.Response:
+    assert monitor.config.monitor is not None
+    has_sessions = may_read_session_metrics(monitor.config.monitor, request.headers, request.remote or "")
+    return web.Response(body=monitor.render_metrics(has_sessions), headers={"Content-Type": CONTENT_TYPE_LATEST})
+
+
+async def _serve_liveness(_request: web.Request) -> web.Response:
+    """Report only that this process is up, so that a matcher failure does not get the monitor restarted."""
+    return web.json_response({"status": "ok"})
+
+
+async def _serve_readiness(monitor: Monitor, _request: web.Request) -> web.Response:
+    health = monitor.health
+    return web.json_response(msgspec.to_builtins(health), status=503 if health.status == FAILED else 200)
+
+
+async def _serve_openapi(_request: web.Request) -> web.Response:
+    return web.Response(body=_encode_openapi(), content_type="application/json")
+
+
+@cache
+def _encode_openapi() -> bytes:
+    from ordinal.monitor.console.openapi import build_openapi  # rarely requested, and it imports importlib.metadata
+
+    return msgspec.json.encode(build_openapi())

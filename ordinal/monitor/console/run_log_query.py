@@ -1,0 +1,182 @@
+"""Runs one query of the log: `python -m ordinal.monitor.console.run_log_query MONITOR_CONFIG.json`.
+
+Reads a LogQuery from stdin and prints its result. On failure, it prints `[code, message]` and exits with 1.
+"""
+
+import asyncio
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import cast
+
+import msgspec
+
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
+from ordinal.exchange.hosting.parent_death import exit_with_supervisor
+from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
+from ordinal.exchange.hosting.status_client import open_status_client
+from ordinal.exchange.record_text import price_text, printable, quantity_text, time_text
+from ordinal.exchange.records.codec import try_decode
+from ordinal.exchange.records.partitions import PartitionKind
+from ordinal.exchange.records.positions import End, Position, StreamPosition
+from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading import trade_tape
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, TimeInForce
+from ordinal.exchange.records.trading.reference_data import Units
+from ordinal.exchange.streams.api import History, LogError
+from ordinal.exchange.telemetry.log import set_up_logging
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.public_api.messages import Level, Status
+from ordinal.history.book import view_book
+from ordinal.history.trace import trace_order
+from ordinal.history.venue_log import find_partitions, read_log_with_ends
+from ordinal.monitor.console.log_queries import BookQuery, LogQuery, TraceQuery
+from ordinal.monitor.console.operator_responses import OrderList, OrderRow, PastBook, Trace, TraceRow
+from ordinal.polling.partition_poller import PartitionPoller
+
+_TRACED_RECORDS = 1_000
+_LATEST_ORDERS = 25
+_SEARCHED_TAPE_RECORDS = 1_000
+
+
+@dataclass(frozen=True, slots=True)
+class _SettledLog:
+    """A venue's log up to its settled ends. Implements VenueLayout, with the venue's name as `file`."""
+
+    file: str
+    symbol_partitions: tuple[str, ...]
+    log: History
+    ends: dict[str, End]
+
+    def trace(self, query: TraceQuery) -> Trace:
+        entries, units = trace_order(self, self.log, self.ends, query.order_id, _ignore_progress)
+        rows = [
+            TraceRow(
+                partition=entry.partition,
+                position=entry.record.position,
+                stream=entry.record.stream,
+                time=time_text(entry.record.sequencing_time),
+                kind=entry.kind,
+                exec_id=entry.exec_id,
+                session=entry.request and entry.request.session,
+                msg_seq_num=entry.request and entry.request.msg_seq_num,
+                details=entry.describe(units),
+            )
+            for entry in entries[:_TRACED_RECORDS]
+        ]
+        return Trace(query.order_id, rows, len(entries) - len(rows))
+
+    def replay_book(self, query: BookQuery) -> PastBook:
+        partition = find_partitions(self, self.log).get(query.symbol)
+        if partition and query.position is not None and query.position > (end := self.ends[partition]):
+            allowed = f"allowed: 0 to {end}"
+            raise UsageError(f"position: {query.position} is beyond the end of {partition}; {allowed}")
+        view = view_book(self, self.log, self.ends, query.symbol, query.position, _ignore_progress)
+        assert partition is not None  # view_book rejects an unknown symbol
+        last = next(self.log.records(partition, Position(max(view.position - 1, 0)), view.position), None)
+        bids, asks = (
+            [Level(level.price, level.quantity, level.orders) for level in side[: query.depth]]
+            for side in (view.bids, view.asks)
+        )
+        return PastBook(
+            symbol=view.symbol,
+            partition=partition,
+            position=view.position,
+            end=self.ends[partition],
+            time=None if last is None else time_text(last.sequencing_time),
+            status=cast(Status, view.status),
+            bids=bids,
+            asks=asks,
+        )
+
+    def list_orders(self) -> OrderList:
+        orders = [order for partition in self.symbol_partitions for order in self._read_orders(partition)]
+        return OrderList(sorted(orders, key=lambda order: order.time)[::-1][:_LATEST_ORDERS])
+
+    def _read_orders(self, partition: str) -> Iterator[OrderRow]:
+        first = max(0, self.log.partitions[partition].stream_ends.get(trade_tape.STREAM, 0) - _SEARCHED_TAPE_RECORDS)
+        for record in self.log.stream_records(partition, trade_tape.STREAM, StreamPosition(first)):
+            order = try_decode(decode_record, record.payload)
+            if isinstance(order, trade_tape.OrderAccepted) and record.position < self.ends[partition]:
+                attributes = order.attributes
+                yield OrderRow(
+                    order_id=f"{partition}-{order.order_position}",
+                    time=time_text(order.transact_time),
+                    session=order.session,
+                    cl_ord_id=printable(order.cl_ord_id),
+                    symbol=attributes.symbol,
+                    side=attributes.side.name.lower(),
+                    quantity=quantity_text(attributes.quantity, order.units),
+                    price=None if attributes.price is None else price_text(attributes.price, order.units),
+                    terms=_describe_terms(attributes, order.units),
+                )
+
+
+def _describe_terms(attributes: OrderAttributes, units: Units) -> str:
+    """Return text such as `stop limit, good till cancel, stop price 10.00`."""
+    options = attributes.options or OrderOptions()
+    terms = (
+        OrderType(attributes.order_type).name,
+        TimeInForce(attributes.time_in_force).name,
+        options.stop_price and f"stop price {price_text(options.stop_price, units)}",
+        options.max_floor and f"displays {quantity_text(options.max_floor, units)}",
+        options.min_qty and f"minimum {quantity_text(options.min_qty, units)}",
+        options.post_only and "post-only",
+        options.self_trade_mode and f"self-trade: {options.self_trade_mode.name}",
+    )
+    return ", ".join(term.lower().replace("_", " ") for term in terms if isinstance(term, str))
+
+
+def _ignore_progress(_partition: str, _done: int, _total: int) -> None:
+    pass
+
+
+async def _fetch_settled_ends(config: ProcessConfig) -> dict[str, End]:
+    async with open_status_client(config) as client:
+        poller = PartitionPoller(client, config)
+        partitions = await poller.poll()
+    level = f"committed:{config.settle_level}"
+    ends = {row.name: End(row.levels[level]) for row in partitions or ()}
+    for home in config.partitions:
+        if poller.reasons[home.sequencer] or (partitions is not None and home.name not in ends):
+            raise UnreachableError(f"{home.sequencer} does not respond, so the settled end of {home.name} is unknown")
+    return ends
+
+
+def _open_log(config: ProcessConfig) -> _SettledLog:
+    log, ends = read_log_with_ends(config, asyncio.run(_fetch_settled_ends(config)))
+    return _SettledLog(config.venue, PartitionKind.SYMBOL.select(ends), log, ends)
+
+
+def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | OrderList:
+    """Run a query in this process. Raises ApiError."""
+    try:
+        log = _open_log(config)
+        if isinstance(query, TraceQuery):
+            return log.trace(query)
+        return log.replay_book(query) if isinstance(query, BookQuery) else log.list_orders()
+    except UsageError as error:
+        raise ApiError("invalid_request", printable(str(error))) from error
+    except UnreachableError as error:
+        raise ApiError("not_ready", str(error)) from error
+    except (CheckFailedError, LogError) as error:  # no such order, or removed or damaged history
+        is_temporary = isinstance(error, LogError) and error.retryable
+        raise ApiError("not_ready" if is_temporary else "not_found", reason_of(error)) from error
+
+
+def _main() -> int:
+    exit_with_supervisor()
+    set_up_logging("log-query", "error")
+    query = msgspec.json.decode(sys.stdin.buffer.read(), type=LogQuery)
+    try:
+        sys.stdout.buffer.write(msgspec.json.encode(run_query(load_process_config(Path(sys.argv[1])), query)))
+    except ApiError as error:
+        sys.stdout.buffer.write(msgspec.json.encode((error.code, error.message)))
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(_main())

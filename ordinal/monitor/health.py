@@ -1,0 +1,425 @@
+"""Health checks. Connected, caught up and current are evaluated separately (architecture, rule 12). Sans-I/O.
+
+The input is the status of each process; the output is one check per partition, decoder replica and gateway. A reply to
+a poll shows only that a process is up, so checks are based on positions: whether a reader has reached a recent position
+of its source, and whether it keeps advancing, as it must with every clock tick.
+"""
+
+import math
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from ordinal.config.venue import AUDITOR
+from ordinal.exchange.hosting.decoders import DECODERS
+from ordinal.exchange.hosting.limits import SupervisionLimits
+from ordinal.exchange.hosting.process_config import ProcessConfig, Role
+from ordinal.exchange.hosting.status_client import name_supervisor
+from ordinal.exchange.records.ledger.streams import TRANSACTOR
+from ordinal.exchange.records.partitions import CLEARING, PartitionKind, Ticks, select_by_ticks
+from ordinal.exchange.records.positions import Nanoseconds
+from ordinal.exchange.streams.venue_clock import TOLERANCE_NS, VenueClock
+from ordinal.exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
+from ordinal.exchange.telemetry.status import (
+    CommitterStatus,
+    DecoderHostStatus,
+    DecoderStatus,
+    GatewayStatus,
+    IndexerStatus,
+    LedgerStatus,
+    NodeStatus,
+    PartitionStatus,
+    ProcessState,
+    ProcessStatus,
+    SequencerStatus,
+)
+from ordinal.monitor.replica_states import ReplicaStates
+from ordinal.polling.cluster import (
+    NO_INDEXER,
+    check_lost_messages,
+    check_stores,
+    explain_no_leader,
+    list_indexers,
+    select_indexer,
+)
+from ordinal.polling.status_poller import PollResult, select_statuses
+
+NEW_PARTITION_GRACE_S = 30.0
+"""How long a partition added to a running venue may take to start trading before health fails."""
+
+
+class _PositionTracker:
+    """Tracks one position over time: when it last changed, and its value `stale_after_s` ago."""
+
+    def __init__(self, stale_after_s: float) -> None:
+        self._stale_after_s = stale_after_s
+        self._past: deque[tuple[float, int]] = deque()
+        self.end = -1
+        self.moved_at: float | None = None
+
+    def observe(self, end: int, now: float) -> None:
+        if end != self.end:
+            self.end, self.moved_at = end, now
+        self._past.append((now, end))
+        while len(self._past) > 1 and self._past[1][0] <= now - self._stale_after_s:
+            self._past.popleft()
+
+    def stale(self, now: float) -> bool:
+        return self.moved_at is None or now - self.moved_at > self._stale_after_s
+
+    @property
+    def earlier_end(self) -> int:
+        """The position `stale_after_s` ago, or the oldest one observed; 0 if there is only one observation.
+
+        Records seen by the first poll may have only just arrived, so a reader that lacks them is not lagging.
+        """
+        return self._past[0][1] if len(self._past) > 1 else 0
+
+    def age_s(self, now: float) -> float:
+        return 0.0 if self.moved_at is None else round(now - self.moved_at, 3)
+
+
+class HealthEvaluator:
+    """Evaluates rounds of poll results. `config` is the monitor's config, which lists the expected components."""
+
+    def __init__(self, config: ProcessConfig) -> None:
+        self._stale_after_s = config.limits.select(SupervisionLimits).stale_after_ms / 1000
+        self._trackers: dict[str, _PositionTracker] = {}
+        self._states = ReplicaStates()
+        self._homes: dict[str, str] = {}
+        self._grace_deadlines: dict[str, float] = {}
+        """For each recently added partition, the deadline to start trading."""
+        self._behind_since: dict[str, dict[str, float]] = {}
+        """By partition and NATS server, the time since which a follower has not caught up."""
+        self.expect(config)
+
+    def expect(self, config: ProcessConfig) -> None:
+        """Set the expected components from the monitor's config, keeping earlier observations."""
+        assert config.monitor is not None
+        self._config = config
+        if self._homes:
+            added = {home.name for home in config.partitions} - self._homes.keys()
+            self._grace_deadlines |= dict.fromkeys(added, math.inf)
+        self._homes = {home.name: home.sequencer for home in config.partitions}
+        self._without_ticks = {*select_by_ticks(self._homes, Ticks.NONE), *config.monitor.without_participants}
+        self._optional = {AUDITOR, *(spec.kind for spec in DECODERS if not spec.required)}
+        self._has_market = bool(PartitionKind.SYMBOL.select(self._homes))
+        if self._has_market:
+            self._optional |= {spec.kind for spec in DECODERS if spec.output_patterns(CLEARING)}
+        self._replicas = [
+            (process, Role.parse(role)) for process, roles in config.monitor.decoder_roles.items() for role in roles
+        ]
+        self._committers = {name: committer.sequencer for name, committer in config.committers.items()}
+        self._settled = f"committed:{config.settle_level}"
+        self._ledgers = config.monitor.ledgers
+        others = {*config.sequencers, *config.monitor.decoder_roles, *self._committers, *self._ledgers}
+        others |= {*config.monitor.monitors, *list_indexers(config)}
+        self.gateways = [name for name in config.monitor.processes if name not in others]
+
+    def evaluate(self, polled: Mapping[str, PollResult], now: float) -> Health:
+        """Evaluate one round. `now` is in monotonic seconds and must not decrease between calls."""
+        node = _node_reasons(select_statuses(polled, NodeStatus).values())
+        if self._config.jetstream is None:
+            partitions = {name: self._check_partition(name, polled, node, now) for name in self._homes}
+        else:
+            partitions = {name: self._check_replicated_partition(name, polled, now) for name in self._homes}
+        for process, role in self._replicas:
+            self._states.observe(role, find_decoder_status(polled[process].status, role))
+        replicas = [(role, self._check_replica(process, role, polled, node, now)) for process, role in self._replicas]
+        gateways = [self._check_gateway(name, polled, node, now) for name in self.gateways]
+        can_execute = any(check.alive for role, check in replicas if role.kind == TRANSACTOR)
+        ledgers = [self._check_ledger(name, polled, node, can_execute, now) for name in self._ledgers]
+        committers = [self._check_committer(name, polled, node, now) for name in self._committers]
+        damaged = {name: _log_damage(name, polled) for name in (*self._config.sequencers, *self._committers)}
+        lost = check_lost_messages(polled)
+        checks = (*check_stores(polled), *lost, *self._check_nodes(polled, node), *partitions.values())
+        checks += (*(check for _, check in replicas), *gateways, *ledgers, *committers)
+        clock = _check_clock(polled)
+        checks += tuple(filter(None, (*damaged.values(), clock)))
+        states = tuple(self._states.differences.values())
+        differing = bool(states) or any(_reports_mismatch(result.status) for result in polled.values())
+        statuses = select_statuses(polled, GatewayStatus)
+        order_entry = [name for name, status in statuses.items() if "order_entry" in status.purposes]
+        servers = [check for check in gateways if check.name in order_entry] if self._has_market else ledgers
+        is_reachable = any(check.alive for check in servers)
+        trading = self._is_trading(partitions, replicas, now) and is_reachable
+        # Damage in a committer's log only costs redundancy. In a sequencer's log it can lock members out.
+        if differing or lost or not trading or clock or any(damaged[name] for name in self._config.sequencers):
+            return Health(FAILED, checks, states)
+        return Health(DEGRADED if any(check.reason for check in checks) else OK, checks, states)
+
+    def _is_trading(self, partitions: Mapping[str, Check], replicas: list[tuple[Role, Check]], now: float) -> bool:
+        """Whether every partition is sequencing and has a live replica of each pair. New partitions are exempt."""
+        pairs: dict[tuple[str | None, str], list[Check]] = {}
+        for role, check in replicas:
+            if role.kind not in self._optional:
+                pairs.setdefault((role.partition, role.kind), []).append(check)
+        idle = {name for name, check in partitions.items() if not check.alive}
+        idle |= {str(partition) for (partition, _), pair in pairs.items() if not any(check.alive for check in pair)}
+        if self._has_market:
+            idle.discard(CLEARING)  # trading continues, and the ledger catches up from the tape
+        self._grace_deadlines = {
+            name: min(until, now + NEW_PARTITION_GRACE_S)
+            for name, until in self._grace_deadlines.items()
+            if now < until
+        }
+        return idle <= self._grace_deadlines.keys()
+
+    def _check_partition(
+        self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float
+    ) -> Check:
+        sequencer = self._homes[name]
+        status = polled[sequencer].status
+        tracker = self._tracker(name)
+        if not isinstance(status, SequencerStatus):
+            reason = self._disconnect_reason(sequencer, polled, node) or f"{sequencer} is not a sequencer"
+            return _disconnected_check(name, tracker, reason, now)
+        levels = next((partition.levels for partition in status.partitions if partition.name == name), {})
+        tracker.observe(levels.get("sequenced", -1), now)
+        settled = self._tracker(f"{name} {self._settled}")
+        settled.observe(levels.get(self._settled, 0), now)
+        caught_up = settled.end >= tracker.earlier_end
+        is_settling = caught_up or not settled.stale(now)
+        log = status.log
+        failed = log.failed
+        is_sequencing = name in self._without_ticks or not tracker.stale(now)
+        current = failed is None and is_sequencing and is_settling
+        reasons = [
+            f"the log failed: {failed}" if failed else "",
+            "" if is_sequencing or failed else _describe_silence(tracker, now),
+            "" if is_settling or failed else f"nothing was settled for {settled.age_s(now):.1f} s",
+            "" if caught_up else f"{self._settled} {settled.end} of {tracker.end}",
+            f"the disk is nearly full: {log.free_bytes} bytes free" if log.free_bytes_low else "",
+            *_differences(status, name),
+        ]
+        return Check(name, True, caught_up, current, tracker.age_s(now), _join_reasons(reasons))
+
+    def _check_replicated_partition(self, name: str, polled: Mapping[str, PollResult], now: float) -> Check:
+        """Check a partition on JetStream, where every sequenced record is settled."""
+        tracker, indexer = self._tracker(name), select_indexer(self._config, polled)
+        if indexer is None:
+            return _disconnected_check(name, tracker, NO_INDEXER, now)
+        replication = indexer.replication.get(name)
+        if replication is None or replication.leader is None:
+            return _disconnected_check(name, tracker, explain_no_leader(polled), now)
+        tracker.observe(next((row.levels["sequenced"] for row in indexer.partitions if row.name == name), -1), now)
+        # Under load, a healthy follower is often a few messages behind.
+        self._behind_since[name] = behind = {
+            server: self._behind_since.get(name, {}).get(server, now)
+            for server, has_caught_up in replication.followers.items()
+            if not has_caught_up
+        }
+        lagging = [server for server, since in behind.items() if now - since > self._stale_after_s]
+        current = name in self._without_ticks or not tracker.stale(now)
+        reasons = [
+            "" if current else _describe_silence(tracker, now),
+            *(f"follower {server} has not caught up" for server in lagging),
+            *_differences(indexer, name),
+        ]
+        return Check(name, True, not lagging, current, tracker.age_s(now), _join_reasons(reasons))
+
+    def _check_nodes(self, polled: Mapping[str, PollResult], node: Mapping[str, str]) -> Iterator[Check]:
+        """Check the supervisor and the indexer of each node of a cluster."""
+        for name, entry in self._config.nodes.items():
+            supervisor = name_supervisor(name)
+            yield _connection_check(supervisor, polled[supervisor].reason)
+            yield _connection_check(entry.indexer, self._disconnect_reason(entry.indexer, polled, node))
+
+    def _check_replica(
+        self, process: str, role: Role, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float
+    ) -> Check:
+        name = str(role)
+        tracker = self._tracker(name)
+        down_reason = self._disconnect_reason(process, polled, node)
+        decoder = find_decoder_status(polled[process].status, role)
+        if down_reason or decoder is None:
+            return _disconnected_check(name, tracker, down_reason or f"{process} does not host this role", now)
+        assert role.partition is not None
+        tracker.observe(decoder.position, now)
+        partition = self._tracker(role.partition)
+        if decoder.stopped:
+            return Check(name, True, False, False, tracker.age_s(now), decoder.stopped)
+        required_end = partition.earlier_end if role.kind != "clock" else 0
+        progress = self._check_progress(name, tracker, required_end, partition, now)
+        states = self._states.differences.get((role.kind, role.partition))
+        reasons = (decoder.difference or "", "" if states is None else str(states), progress.reason)
+        return replace(progress, reason=_join_reasons(reasons))
+
+    def _check_committer(
+        self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float
+    ) -> Check:
+        """Check an extra committer against the log it replicates, using the byte offsets its sequencer reports."""
+        sequencer = self._committers[name]
+        tracker, source = self._tracker(name), self._tracker(f"{sequencer} log")
+        status = polled[sequencer].status
+        link = status.committers.get(name) if isinstance(status, SequencerStatus) else None
+        down_reason = self._disconnect_reason(name, polled, node)
+        if down_reason or link is None:
+            return _disconnected_check(name, tracker, down_reason or f"{sequencer} does not report this committer", now)
+        if not link.connected:
+            return _disconnected_check(name, tracker, f"not connected to {sequencer}: {link.reason}", now)
+        source.observe(link.end, now)
+        tracker.observe(link.position, now)
+        return self._check_progress(name, tracker, source.earlier_end, source, now)
+
+    def _check_gateway(self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float) -> Check:
+        down_reason = self._disconnect_reason(name, polled, node)
+        status = polled[name].status
+        if down_reason or not isinstance(status, GatewayStatus):
+            readings = [tracker for key, tracker in self._trackers.items() if key.startswith(f"{name} ")]
+            age_s = max((tracker.age_s(now) for tracker in readings), default=0.0)
+            return Check(name, False, False, False, age_s, down_reason or f"{name} is not a gateway")
+        checks = []
+        for partition, reading in status.user_partitions.items():
+            tracker = self._tracker(f"{name} {partition}")
+            tracker.observe(reading.position, now)
+            source = self._tracker(partition)
+            checks.append(self._check_progress(partition, tracker, source.earlier_end, source, now))
+        stalled = [partition for partition in status.stalled_partitions if partition not in self._grace_deadlines]
+        checks += [Check(partition, True, True, False, 0.0, "is stalled: orders are rejected") for partition in stalled]
+        stale = [partition for partition in status.stale_market_data if partition not in self._grace_deadlines]
+        checks += [Check(partition, True, True, True, 0.0, "has stale market data") for partition in stale]
+        full = "accepts no connections: raise RLIMIT_NOFILE or limits.connections"
+        checks += [Check(f"port {port}", True, True, True, 0.0, full) for port in status.full_ports]
+        return Check(
+            name,
+            True,
+            all(check.caught_up for check in checks),
+            all(check.current for check in checks),
+            max((check.age_s for check in checks), default=0.0),
+            _join_reasons(f"{check.name} {check.reason}" for check in checks if check.reason),
+        )
+
+    def _check_ledger(
+        self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], can_execute: bool, now: float
+    ) -> Check:
+        """Check that a ledger service follows the clearing partition, and that its operations are executed."""
+        tracker, source, status = self._tracker(f"{name} {CLEARING}"), self._tracker(CLEARING), polled[name].status
+        if not isinstance(status, LedgerStatus) or not all(link.connected for link in status.sequencers.values()):
+            reason = self._disconnect_reason(name, polled, node) or f"{name} is not a ledger service"
+            return _disconnected_check(name, tracker, reason, now)
+        tracker.observe(status.position, now)
+        if not status.ready:
+            return Check(name, True, False, False, tracker.age_s(now), status.reason)
+        progress = self._check_progress(name, tracker, source.earlier_end, source, now)
+        waited_s = status.in_flight_age_ns / 1e9
+        stalls = [
+            "" if can_execute else "no transactor is working",
+            f"an operation has been in flight for {waited_s:.1f} s" if waited_s > self._stale_after_s else "",
+        ]
+        current = progress.current and not any(stalls)
+        return replace(progress, current=current, reason=_join_reasons([progress.reason, *stalls]))
+
+    def _check_progress(
+        self, name: str, tracker: _PositionTracker, required_end: int, source: _PositionTracker, now: float
+    ) -> Check:
+        """Check that a reader of `source` has reached `required_end` and advances while the source does."""
+        caught_up = tracker.end >= required_end
+        # A reader that has caught up with a stalled source is healthy. The source has its own check.
+        current = not tracker.stale(now) or (source.stale(now) and caught_up)
+        reasons = [
+            "" if current else f"position {tracker.end} has not moved for {tracker.age_s(now):.1f} s",
+            "" if caught_up else f"position {tracker.end} of {source.end}",
+        ]
+        return Check(name, True, caught_up, current, tracker.age_s(now), _join_reasons(reasons))
+
+    def _disconnect_reason(self, process: str, polled: Mapping[str, PollResult], node: Mapping[str, str]) -> str:
+        """Return why a process counts as disconnected, or "" if it is connected."""
+        status = polled[process].status
+        if status is None:
+            return node.get(process) or f"{process} {polled[process].reason}"
+        for sequencer, link in status.sequencers.items():
+            if not link.connected:
+                return f"not connected to {sequencer}: {link.reason}"
+        return "" if status.ready else f"{process} is starting"
+
+    def _tracker(self, name: str) -> _PositionTracker:
+        return self._trackers.setdefault(name, _PositionTracker(self._stale_after_s))
+
+
+def _disconnected_check(name: str, tracker: _PositionTracker, reason: str, now: float) -> Check:
+    return Check(name, False, False, False, tracker.age_s(now), reason)
+
+
+def _connection_check(name: str, reason: str) -> Check:
+    """Return the check of a component that has no position."""
+    return Check(name, not reason, not reason, not reason, 0.0, reason)
+
+
+def _describe_silence(tracker: _PositionTracker, now: float) -> str:
+    return f"nothing was sequenced for {tracker.age_s(now):.1f} s: no clock ticks reach it"
+
+
+def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Check | None:
+    """Return a failing check that names the damaged files in a process's log, if there are any."""
+    status = polled[process].status
+    if not isinstance(status, SequencerStatus | CommitterStatus) or not status.damage:
+        return None
+    remedy = "restore the file or accept the loss (docs/operators/operations.md, Damaged segments)"
+    return Check(f"{process} log", True, True, False, 0.0, _join_reasons([*status.damage, remedy]))
+
+
+def _check_clock(polled: Mapping[str, PollResult]) -> Check | None:
+    """Return a failing check if venue time disagrees with a system clock in any partition."""
+    sequencers = select_statuses(polled, SequencerStatus).values()
+    reasons = [read_clock(partition).explain() for status in sequencers for partition in status.partitions]
+    for name, status in select_statuses(polled, IndexerStatus).items():
+        reasons += (_explain_cluster_clock(name, status, partition) for partition in status.partitions)
+    reason = next(filter(None, reasons), None)
+    return None if reason is None else Check("venue time", True, True, False, 0.0, reason)
+
+
+def _explain_cluster_clock(indexer: str, status: IndexerStatus, partition: PartitionStatus) -> str:
+    """Return how a partition's time disagrees with the clock of its leader or of an indexer's host, or ""."""
+    leader = status.replication[partition.name].leader
+    source = f"{partition.name}, whose leader is NATS server {leader}" if leader else partition.name
+    if reason := read_clock(partition).explain():
+        # Stall detection compares the times of two partitions (decision 94).
+        return f"{source}: {reason}; until then, gateways may reject new orders as in a stall"
+    if (behind_ns := partition.system_time - status.now) > TOLERANCE_NS:
+        problem = f"the system clock of the host of {indexer} is {behind_ns // 10**9} s behind the latest timestamp"
+        return f"{problem} of {source}; synchronize the clocks of the hosts"
+    return ""
+
+
+def read_clock(partition: PartitionStatus) -> VenueClock:
+    """Return the state of a running partition's clock."""
+    return VenueClock(Nanoseconds(partition.venue_time), Nanoseconds(partition.system_time))
+
+
+def _join_reasons(reasons: Iterable[str]) -> str:
+    return "; ".join(reason for reason in reasons if reason)
+
+
+def find_decoder_status(status: ProcessStatus | None, role: Role) -> DecoderStatus | None:
+    """Return the entry for one role in a process's status, or None if there is none."""
+    wanted = (role.kind, role.partition, role.tag)
+    decoders = status.decoders if isinstance(status, DecoderHostStatus) else []
+    return next((decoder for decoder in decoders if (decoder.kind, decoder.partition, decoder.tag) == wanted), None)
+
+
+def _node_reasons(supervisors: Iterable[NodeStatus]) -> dict[str, str]:
+    """Return the supervisor's reason for each process that is down. Empty in containers, which have no supervisor."""
+    return {
+        process.name: f"{process.name} is {process.state}: {process.last_death}"
+        for supervisor in supervisors
+        for process in supervisor.processes
+        if process.state in (ProcessState.RESTARTING, ProcessState.FAILED)
+    }
+
+
+def _differences(status: SequencerStatus | IndexerStatus, partition: str) -> list[str]:
+    """Describe where replicas wrote different bytes at one position. The engine cannot tell which is wrong."""
+    return [
+        f"replicas differ at {entry.stream} {entry.stream_position}"
+        for entry in status.replica_differences
+        if entry.partition == partition
+    ]
+
+
+def _reports_mismatch(status: ProcessStatus | None) -> bool:
+    """Whether the engine reports a replica mismatch or an auditor reports an audit mismatch."""
+    if isinstance(status, DecoderHostStatus):
+        return any(decoder.difference for decoder in status.decoders)
+    return isinstance(status, SequencerStatus | IndexerStatus) and bool(status.replica_differences)

@@ -1,0 +1,447 @@
+"""Prometheus metrics from polled status. Labels come from config, reference data and code, never from traffic."""
+
+from collections import Counter
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
+from itertools import accumulate
+
+from msgspec.structs import asdict
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from ordinal.config.venue import AUDITOR
+from ordinal.exchange.decoding.spec import DecoderSpec
+from ordinal.exchange.hosting.decoders import decoder_specs
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.records.trading.operator_commands import KillScope
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.streams.address import JETSTREAM
+from ordinal.exchange.telemetry.health import DEGRADED, FAILED, OK, Health
+from ordinal.exchange.telemetry.histogram import BOUNDS_NS, Histogram
+from ordinal.exchange.telemetry.status import (
+    DecoderHostStatus,
+    GatewayStatus,
+    IndexerStatus,
+    LedgerStatus,
+    NodeStatus,
+    ProcessStatus,
+    RecordCounts,
+    SequencerStatus,
+)
+from ordinal.gateway.messages.order_rejects import CODES
+from ordinal.monitor.trading import PartitionTotals, update_totals
+from ordinal.polling.cluster import (
+    list_damage,
+    list_indexers,
+    list_nodes,
+    list_stores,
+    list_supervisors,
+    select_indexer,
+)
+from ordinal.polling.status_poller import PollResult, select_statuses
+
+_NANOSECONDS = 1_000_000_000
+_MICROSECONDS = 1_000_000
+_FREE_BYTES = "Free bytes on the log's disk."
+_REPLICA_DIFFERENCES = "Streams whose replicas wrote different bytes at one position."
+
+Samples = Iterable[tuple[tuple[str, ...], float | None]]
+"""Label values and the value of each series. A series is left out while its value is None."""
+
+
+class VenueCollector(Collector):
+    """Exports the latest poll results. A scrape does not contact any process. `config` is the monitor's."""
+
+    def __init__(self, config: ProcessConfig) -> None:
+        self.config = config
+        self._polled: Mapping[str, PollResult] = {}
+        self._health: Health | None = None
+        self._trading: dict[str, PartitionTotals] = {}
+
+    def observe(self, polled: Mapping[str, PollResult], health: Health) -> None:
+        """Store a round of poll results and its health result."""
+        self._polled, self._health = dict(polled), health
+        update_totals(self._trading, select_statuses(polled, DecoderHostStatus).values())
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield the metric families of the latest round."""
+        if self._health is None:
+            return
+        yield from _health_metrics(self._health)
+        yield from _process_metrics(self._polled, list_supervisors(self.config))
+        decoders = decoder_specs(self.config.projections)
+        if self.config.jetstream is None:
+            sequencers = select_statuses(self._polled, SequencerStatus)
+            yield from _partition_metrics(sequencers.values())
+            yield from _record_metrics(sequencers.values(), decoders)
+            yield from _log_metrics(sequencers)
+        else:
+            yield from _cluster_metrics(self.config, self._polled, decoders)
+        yield from _decoder_metrics(select_statuses(self._polled, DecoderHostStatus).values(), self._health)
+        yield from _trading_metrics(self._trading)
+        yield _kill_switch_metric(select_statuses(self._polled, DecoderHostStatus).values())
+        gateways = select_statuses(self._polled, GatewayStatus)
+        yield from _gateway_metrics(gateways)
+        yield from _delivery_metrics(gateways)
+        if ledgers := select_statuses(self._polled, LedgerStatus):
+            yield from _ledger_metrics(ledgers)
+
+
+def _gauge(name: str, text: str, labels: tuple[str, ...], samples: Samples) -> Metric:
+    family = GaugeMetricFamily(f"ordinal_{name}", text, labels=labels)
+    for values, value in samples:
+        if value is not None:
+            family.add_metric(values, value)
+    return family
+
+
+def _counter(name: str, text: str, labels: tuple[str, ...], samples: Samples) -> Metric:
+    family = CounterMetricFamily(f"ordinal_{name}", text, labels=labels)
+    for values, value in samples:
+        if value is not None:
+            family.add_metric(values, value)
+    return family
+
+
+def _histogram(name: str, text: str, label: str, histograms: Mapping[str, Histogram | None]) -> Metric:
+    family = HistogramMetricFamily(f"ordinal_{name}", text, labels=(label,))
+    bounds = [*(str(bound / _NANOSECONDS) for bound in BOUNDS_NS), "+Inf"]
+    for value, histogram in histograms.items():
+        if histogram is not None:
+            buckets = list(zip(bounds, accumulate(histogram.counts), strict=False))
+            family.add_metric((value,), buckets, histogram.sum_ns / _NANOSECONDS)
+    return family
+
+
+def _health_metrics(health: Health) -> Iterator[Metric]:
+    yield _gauge(
+        "health", "1 for the venue's current status.", ("status",),
+        (((status,), float(status == health.status)) for status in (OK, DEGRADED, FAILED)),
+    )  # fmt: skip
+    yield _gauge(
+        "check", "1 if this condition of a health check is met.", ("check", "condition"),
+        (
+            ((check.name, condition), float(getattr(check, condition)))
+            for check in health.checks
+            for condition in ("connected", "caught_up", "current")
+        ),
+    )  # fmt: skip
+
+
+def _process_metrics(polled: Mapping[str, PollResult], supervisors: Container[str]) -> Iterator[Metric]:
+    results = {name: result for name, result in polled.items() if name not in supervisors}
+    processes = select_statuses(results, ProcessStatus)
+    label = ("process",)
+    yield _gauge(
+        "process_up", "1 for a process that answered the last poll.", label,
+        (((name,), float(result.status is not None)) for name, result in results.items()),
+    )  # fmt: skip
+    yield _gauge(
+        "process_resident_bytes", "Resident memory.", label,
+        (((name,), status.rss_bytes) for name, status in processes.items()),
+    )  # fmt: skip
+    yield _counter(
+        "process_cpu_seconds", "CPU time used.", label,
+        (((name,), status.cpu_us / _MICROSECONDS) for name, status in processes.items()),
+    )  # fmt: skip
+    yield _gauge(
+        "process_start_time_seconds", "When the process started, in seconds UTC.", label,
+        (((name,), status.started / _NANOSECONDS) for name, status in processes.items()),
+    )  # fmt: skip
+    supervised = [child for node in select_statuses(polled, NodeStatus).values() for child in node.processes]
+    yield _counter(
+        "process_deaths", "Unexpected exits since the venue was started on this node.", label,
+        (((process.name,), process.deaths) for process in supervised),
+    )  # fmt: skip
+
+
+def _cluster_metrics(
+    config: ProcessConfig, polled: Mapping[str, PollResult], decoders: Mapping[str, DecoderSpec]
+) -> Iterator[Metric]:
+    """Export one indexer's view: every indexer sees the same records."""
+    yield _gauge(
+        "node_up", "1 for a node whose supervisor answered the last poll.", ("node",),
+        (((node.name,), node.running) for node in list_nodes(config, polled)),
+    )  # fmt: skip
+    stores = list_stores(polled)
+    yield _gauge("log_free_bytes", _FREE_BYTES, ("sequencer",), (((it.server,), it.free_bytes) for it in stores))
+    faults = {(it.server, "stopped"): it.is_stopped for it in stores} | {(it.server, "damaged"): False for it in stores}
+    faults |= {(it.server, "damaged"): True for it in list_damage(polled) if it.server is not None}
+    yield _gauge(
+        "server_store_fault", "1 for a NATS server whose store has stopped or is damaged.", ("server", "fault"),
+        faults.items(),
+    )  # fmt: skip
+    indexer = select_indexer(config, polled)
+    if indexer is None:
+        return
+    yield from _partition_metrics([indexer])
+    if indexer.name == list_indexers(config)[0]:  # another indexer began to count at another time
+        yield from _record_metrics([indexer], decoders)
+    yield _counter(
+        "replica_differences", _REPLICA_DIFFERENCES, ("sequencer",), [((JETSTREAM,), len(indexer.replica_differences))]
+    )
+    rows, label = indexer.replication.items(), ("partition",)
+    yield _gauge(
+        "partition_has_leader", "1 if this node reaches the partition's leader.", label,
+        (((name,), row.leader is not None) for name, row in rows),
+    )  # fmt: skip
+    yield _gauge(
+        "partition_leader", "1 for the NATS server that leads the partition.", (*label, "server"),
+        (((name, row.leader), 1) for name, row in rows if row.leader is not None),
+    )  # fmt: skip
+    yield _gauge(
+        "partition_follower_caught_up", "1 for a follower that has caught up with the leader.", (*label, "server"),
+        (((name, server), caught_up) for name, row in rows for server, caught_up in row.followers.items()),
+    )  # fmt: skip
+    yield _gauge(
+        "partition_bytes", "Bytes of the partition's log on each NATS server.", label,
+        (((name,), row.bytes) for name, row in rows),
+    )  # fmt: skip
+
+
+def _partition_metrics(statuses: Iterable[SequencerStatus | IndexerStatus]) -> Iterator[Metric]:
+    partitions = [partition for status in statuses for partition in status.partitions]
+    label = ("partition",)
+    yield _gauge(
+        "position", "End of a partition at a level: a count of records.", ("partition", "level"),
+        (((p.name, level), end) for p in partitions for level, end in p.levels.items()),
+    )  # fmt: skip
+    yield _gauge("epoch", "The partition's current epoch.", label, (((p.name,), p.epoch) for p in partitions))
+    yield _gauge("streams", "Streams in the partition.", label, (((p.name,), p.streams) for p in partitions))
+
+
+def _record_metrics(
+    statuses: Collection[SequencerStatus | IndexerStatus], decoders: Mapping[str, DecoderSpec]
+) -> Iterator[Metric]:
+    labels = ("partition", "writer", "tag")
+    appended = _by_writer((status.appended for status in statuses), decoders)
+    absorbed = _by_writer((status.absorbed for status in statuses), decoders)
+    yield _counter("records_appended", "Published records that were appended.", labels, appended.items())
+    yield _counter("absorbed", "Published records that were absorbed as duplicates.", labels, absorbed.items())
+
+
+def _by_writer(sequencers: Iterable[RecordCounts], decoders: Mapping[str, DecoderSpec]) -> dict[tuple[str, ...], float]:
+    """Sum a counter by partition, writer kind and tag. Stream names may contain member names, so are not labels."""
+    counts: dict[tuple[str, ...], float] = {}
+    for partitions in sequencers:
+        for partition, streams in partitions.items():
+            for stream, by_tag in streams.items():
+                writer = _writer_of(partition, stream, decoders)
+                for tag, count in by_tag.items():
+                    key = (partition, writer, tag if tag in ("a", "b") else "")
+                    counts[key] = counts.get(key, 0) + count
+    return counts
+
+
+def _writer_of(partition: str, stream: str, decoders: Mapping[str, DecoderSpec]) -> str:
+    # Heartbeats have a label of their own, so that the matcher's count shows only trading.
+    if stream in ("heartbeat", "clock"):
+        return stream
+    if stream in ("refdata", "operator", "moved-orders"):
+        return "operator"
+    if stream.startswith(("orders/", "gateways/")):
+        return "gateway"
+    return next((kind for kind, spec in decoders.items() if spec.writes(partition, stream)), "other")
+
+
+def _log_metrics(sequencers: Mapping[str, SequencerStatus]) -> Iterator[Metric]:
+    label = ("sequencer",)
+    logs = [((name,), status.log) for name, status in sequencers.items()]
+    yield _gauge("log_segments", "Segments of the log.", label, ((key, log.segments) for key, log in logs))
+    yield _gauge("log_bytes", "Bytes of the log.", label, ((key, log.bytes) for key, log in logs))
+    yield _gauge(
+        "log_unsettled_bytes", "Bytes appended and not yet synced.", label,
+        ((key, log.unsettled_bytes) for key, log in logs),
+    )  # fmt: skip
+    yield _gauge("log_free_bytes", _FREE_BYTES, label, ((key, log.free_bytes) for key, log in logs))
+    yield _gauge(
+        "log_sync_seconds_median", "Median time of the last syncs.", label,
+        (((name,), status.log.sync_us_p50 / _MICROSECONDS) for name, status in sequencers.items()),
+    )  # fmt: skip
+    yield _histogram(
+        "log_sync_seconds", "Time to write and sync each group of blocks.", "sequencer",
+        {name: status.log.sync_times for name, status in sequencers.items()},
+    )  # fmt: skip
+    retained = [(name, status.retention) for name, status in sequencers.items() if status.retention is not None]
+    yield _gauge(
+        "log_free_point_bytes", "Oldest log offset still needed, as of the last time history was due for retention.",
+        label, (((name,), retention.free_point) for name, retention in retained),
+    )  # fmt: skip
+    yield _gauge(
+        "log_segments_retained", "Segments processed by retention since start-up.", label,
+        (((name,), retention.segments) for name, retention in retained),
+    )  # fmt: skip
+    yield _counter(
+        "rejected_peers", "Peers rejected for a protocol or authorization error.", label,
+        (((name,), status.rejected_peers) for name, status in sequencers.items()),
+    )  # fmt: skip
+    yield _counter(
+        "replica_differences", _REPLICA_DIFFERENCES, label,
+        (((name,), len(status.replica_differences)) for name, status in sequencers.items()),
+    )  # fmt: skip
+
+
+def _decoder_metrics(statuses: Iterable[DecoderHostStatus], health: Health) -> Iterator[Metric]:
+    decoders = [decoder for status in statuses for decoder in status.decoders]
+    labels = ("decoder", "partition", "tag")
+    keys = [(decoder.kind, decoder.partition, decoder.tag or "") for decoder in decoders]
+    yield _gauge(
+        "decoder_position", "Records of its partition that a decoder has read; for a clock, its stream end.", labels,
+        ((key, decoder.position) for key, decoder in zip(keys, decoders, strict=True)),
+    )  # fmt: skip
+    yield _counter(
+        "decoder_rewinds", "Times a decoder rewound because an epoch ended below its read position.", labels,
+        ((key, decoder.rewinds) for key, decoder in zip(keys, decoders, strict=True)),
+    )  # fmt: skip
+    differing = {(difference.decoder, difference.partition) for difference in health.state_differences}
+    pairs = dict.fromkeys((entry.kind, entry.partition) for entry in decoders if entry.checkpoint is not None)
+    yield _gauge(
+        "replica_states_differ", "1 if the replicas of a decoder have different states.", ("decoder", "partition"),
+        ((pair, float(pair in differing)) for pair in pairs),
+    )  # fmt: skip
+    yield _gauge(
+        "audit_difference", "1 if an auditor found published output that differs from replay.", ("partition",),
+        (
+            ((decoder.partition,), float(decoder.difference is not None))
+            for decoder in decoders
+            if decoder.kind == AUDITOR
+        ),
+    )  # fmt: skip
+    yield _gauge(
+        "checkpoint_hold_seconds_longest", "Longest decoder pause caused by a checkpoint.", labels,
+        (
+            (key, decoder.checkpoint.longest_pause_ns / _NANOSECONDS)
+            for key, decoder in zip(keys, decoders, strict=True)
+            if decoder.checkpoint is not None  # clocks have no checkpoints
+        ),
+    )  # fmt: skip
+
+
+def _trading_metrics(totals: Mapping[str, PartitionTotals]) -> Iterator[Metric]:
+    labels = ("partition", "symbol")
+    texts = {"orders": "Accepted new orders.", "trades": "Trades.", "volume": "Traded quantity, as in OrderQty(38)."}
+    for name, text in texts.items():
+        yield _counter(
+            name, text, labels,
+            (
+                ((partition, symbol), float(value))
+                for partition, total in totals.items()
+                for (counter, symbol), value in total.counts.items()
+                if counter == name
+            ),
+        )  # fmt: skip
+    markets = {partition: total.latest for partition, total in totals.items() if total.latest is not None}
+    yield _gauge(
+        "resting_orders", "Live orders, in the books or waiting.", ("partition",),
+        (((partition,), market.resting_orders) for partition, market in markets.items()),
+    )  # fmt: skip
+    yield _gauge(
+        "instrument_status", "1 for an instrument's current status.", (*labels, "status"),
+        (
+            ((partition, symbol, phase.lower()), float(phase == current))
+            for partition, market in markets.items()
+            for symbol, current in market.phases.items()
+            for phase in TradingPhase.__members__
+        ),
+    )  # fmt: skip
+
+
+def _kill_switch_metric(hosts: Collection[DecoderHostStatus]) -> Metric:
+    partitions = sorted({role.partition for host in hosts for role in host.decoders if role.kind == "matcher"})
+    active = {(it.partition, it.scope, it.name) for host in hosts for it in host.kill_switches}  # once per pair
+    counts = Counter(switch[:2] for switch in active)
+    keys = [(partition, scope.name.lower()) for partition in partitions for scope in KillScope]
+    return _gauge("kill_switches", "Active kill switches.", ("partition", "scope"), ((it, counts[it]) for it in keys))
+
+
+def _delivery_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
+    yield _histogram(
+        "order_latency_seconds", "Time from reading a new order to writing its first report.", "gateway",
+        {name: status.order_latency for name, status in gateways.items()},
+    )  # fmt: skip
+    yield _gauge(
+        "drop_copy_lag_records", "The largest backlog of a logged-on drop-copy session.", ("gateway",),
+        (
+            ((name,), max((session.drop_copy_lag or 0 for session in status.sessions), default=0))
+            for name, status in gateways.items()
+            if "drop_copy" in status.purposes
+        ),
+    )  # fmt: skip
+    yield _gauge(
+        "session_drop_copy_lag_records", "User stream records that a logged-on drop-copy session has yet to be sent.",
+        ("gateway", "session"),
+        (((name, row.name), row.drop_copy_lag) for name, status in gateways.items() for row in status.sessions),
+    )  # fmt: skip
+
+
+def _gateway_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
+    rows = [((name, session.name), session) for name, status in gateways.items() for session in status.sessions]
+    labels = ("gateway", "session")
+    yield _gauge(
+        "session_connected", "1 for a session that is logged on.", labels,
+        ((key, row.connected) for key, row in rows),
+    )  # fmt: skip
+    yield _gauge(
+        "session_in_flight", "Orders sequenced for a session and not yet answered.", labels,
+        ((key, row.in_flight) for key, row in rows),
+    )  # fmt: skip
+    yield _gauge(
+        "session_next_in", "Next expected inbound MsgSeqNum.", labels,
+        ((key, row.next_in) for key, row in rows),
+    )  # fmt: skip
+    yield _gauge("session_next_out", "Next outbound MsgSeqNum.", labels, ((key, row.next_out) for key, row in rows))
+    yield _gauge(
+        "gateway_position", "Records of a user partition that a gateway has read.", ("gateway", "partition"),
+        (
+            ((name, partition), reading.position)
+            for name, status in gateways.items()
+            for partition, reading in status.user_partitions.items()
+        ),
+    )  # fmt: skip
+    yield _counter(
+        "rejects", "Rejects of client messages, by the code in Text(58).", ("gateway", "code"),
+        (
+            ((name, code), status.rejections.get(code, 0))
+            for name, status in gateways.items()
+            for code in CODES
+        ),
+    )  # fmt: skip
+    yield _counter(
+        "gateway_events", "Gateway events, by name.", ("gateway", "event"),
+        (((name, event), n) for name, status in gateways.items() for event, n in asdict(status.counters).items()),
+    )  # fmt: skip
+
+
+def _ledger_metrics(ledgers: Mapping[str, LedgerStatus]) -> Iterator[Metric]:
+    label = ("process",)
+    rows = [((name,), status) for name, status in ledgers.items()]
+    # Values that come from the view would fall and rise again while a restarted service catches up.
+    ready = [(key, row) for key, row in rows if row.ready]
+    yield _gauge(
+        "ledger_index", "Id of the last transaction at a stage of the pipeline.", (*label, "index"),
+        (((*key, index), value) for key, row in rows for index, value in asdict(row.indexes).items()),
+    )  # fmt: skip
+    yield _gauge(
+        "ledger_in_flight", "Submitted operations that are not committed yet.", label,
+        ((key, row.in_flight) for key, row in rows),
+    )  # fmt: skip
+    yield _gauge(
+        "ledger_waiting_requests", "Requests that wait for room in the pipeline.", label,
+        ((key, row.waiting_requests) for key, row in rows),
+    )  # fmt: skip
+    yield _gauge("ledger_accounts", "Ledger accounts.", label, ((key, row.accounts) for key, row in ready))
+    yield _gauge("ledger_holds", "Open holds.", label, ((key, row.holds) for key, row in ready))
+    yield _counter(
+        "ledger_transactions", "Committed transactions, by status.", (*label, "status"),
+        (((*key, status), count) for key, row in rows for status, count in row.transactions.items()),
+    )  # fmt: skip
+    yield _counter(
+        "ledger_alerts", "Clearing alerts over the ledger's whole history, by reason.", (*label, "reason"),
+        (((*key, kind), count) for key, row in ready for kind, count in row.alerts.items()),
+    )  # fmt: skip
+    yield _counter(
+        "ledger_failed_submissions", "Requests to submit that failed, by error code.", (*label, "code"),
+        (((*key, code), count) for key, row in rows for code, count in row.failed_submissions.items()),
+    )  # fmt: skip
+    yield _counter(
+        "ledger_log_reads", "Reads of the log by queries.", label, ((key, row.log_reads) for key, row in rows)
+    )

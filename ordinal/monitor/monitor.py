@@ -1,0 +1,104 @@
+"""The monitor: polls the status of every process and derives metrics and health from it.
+
+Polling runs in the background and requests are served from the latest results, so a hung process cannot delay a scrape.
+"""
+
+import asyncio
+import time
+from collections.abc import Mapping
+from datetime import UTC, datetime
+
+from prometheus_client import CollectorRegistry, generate_latest
+
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.status_client import StatusClient
+from ordinal.exchange.telemetry.health import OK, Health
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import MonitorStatus
+from ordinal.monitor.health import HealthEvaluator
+from ordinal.monitor.metrics import VenueCollector
+from ordinal.monitor.pipeline import Pipeline, PipelineObserver
+from ordinal.polling.cluster import list_supervisors
+from ordinal.polling.status_poller import INTERVAL_S, PollResult, StatusPoller
+
+log = logger()
+
+
+class Monitor:
+    """The latest state of the venue, which `watch` keeps up to date. `config` is the config in effect."""
+
+    def __init__(self, config: ProcessConfig, client: StatusClient) -> None:
+        assert config.monitor is not None
+        self.config = config
+        self._client = client
+        self._poller = StatusPoller(client, (*config.monitor.processes, *list_supervisors(config)))
+        self._evaluator = HealthEvaluator(config)
+        self._collector = VenueCollector(config)
+        self._registry = CollectorRegistry(auto_describe=False)
+        self._registry.register(self._collector)
+        self._health = self._evaluator.evaluate(self._poller.latest, time.monotonic())
+        self._metrics: dict[bool, bytes] = {}
+        self._observer = PipelineObserver()
+        self.pipeline = Pipeline(config.venue, datetime.now(UTC), self._health.status, {}, [], [], [])
+
+    async def poll_once(self) -> None:
+        """Poll every process once, so that the first health result is based on real data."""
+        await self._poller.poll_once()
+        self._observe()
+
+    async def watch(self) -> None:
+        """Poll and evaluate health until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._poller.poll_forever())
+            group.create_task(self._evaluate_forever())
+
+    async def reload(self, config: ProcessConfig) -> None:
+        """Start monitoring the processes and partitions that a reloaded config adds."""
+        assert config.monitor is not None
+        self.config = config
+        self._client.nodes = config.nodes
+        self._poller.add((*config.monitor.processes, *list_supervisors(config)))
+        self._evaluator.expect(config)
+        self._collector.config = config
+
+    async def _evaluate_forever(self) -> None:
+        while True:
+            await asyncio.sleep(INTERVAL_S)  # the first round is already evaluated
+            self._observe()
+
+    def _observe(self) -> None:
+        health = self._evaluator.evaluate(self._poller.latest, time.monotonic())
+        if health.status != self._health.status:
+            reasons = {check.name: check.reason for check in health.checks if check.reason}
+            emit = log.info if health.status == OK else log.warning
+            emit("health changed", was=self._health.status, now=health.status, reasons=reasons)
+        self._health = health
+        self._collector.observe(self._poller.latest, health)
+        self._metrics.clear()
+        self.pipeline = self._observer.observe(
+            self.config, self._evaluator.gateways, self.polled, health, datetime.now(UTC)
+        )
+
+    @property
+    def health(self) -> Health:
+        """The latest health result."""
+        return self._health
+
+    @property
+    def polled(self) -> Mapping[str, PollResult]:
+        """The latest poll result of each process, by name."""
+        return self._poller.latest
+
+    def status(self) -> MonitorStatus:
+        """Return the monitor's own status, which includes the health result for `ordinal status`."""
+        return MonitorStatus(ready=True, health=self._health)
+
+    def render_metrics(self, has_sessions: bool) -> bytes:
+        """Return the metrics in the Prometheus text format, with or without the series that name sessions.
+
+        They are rendered once per poll, so that a flood of scrapes cannot occupy the event loop.
+        """
+        if has_sessions not in self._metrics:
+            lines = generate_latest(self._registry).splitlines(keepends=True)
+            self._metrics[has_sessions] = b"".join(line for line in lines if has_sessions or b'session="' not in line)
+        return self._metrics[has_sessions]

@@ -1,0 +1,228 @@
+"""The venue as a graph of stages with rates, lag and health, for the console. Sans-I/O.
+
+The document is public, so it names no participant, session or order.
+"""
+
+from collections import deque
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from typing import Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from ordinal.exchange.hosting.decoders import decoder_specs
+from ordinal.exchange.hosting.process_config import CLOCK, ProcessConfig, Role
+from ordinal.exchange.records.partitions import PartitionKind
+from ordinal.exchange.telemetry.health import Health
+from ordinal.exchange.telemetry.status import GatewayStatus, IndexerStatus, LedgerStatus, ProcessStatus, SequencerStatus
+from ordinal.monitor.events import Event, EventLog, ProcessRow
+from ordinal.monitor.health import find_decoder_status
+from ordinal.polling.cluster import NodeRow, list_indexers, list_nodes, select_indexer
+from ordinal.polling.status_poller import PollResult, select_statuses
+
+_RATE_SAMPLES = 5
+"""Polls over which a rate is averaged."""
+_NO_ROLE = Role("")
+_STAGES = {PartitionKind.SYMBOL: "symbol", PartitionKind.USER: "user", PartitionKind.CLEARING: "clearing"}
+"""The id of the stage that holds the partitions of each kind."""
+
+
+class Component(Struct, frozen=True):
+    """A partition, replica or process. `name` is that of its health check, and `reason` is empty if it is healthy.
+
+    `rate` is per second, and counts records, FIX messages (gateways), transactions (ledger services) or log bytes
+    (sequencers, committers and indexers). `lag` counts what is not yet applied, settled, answered or synced. Either is
+    null if it is unknown or does not apply.
+    """
+
+    name: str
+    process: str
+    partition: str | None
+    tag: str | None
+    state: Literal["ok", "degraded", "down"]
+    reason: str
+    rate: float | None
+    lag: int | None
+
+
+class Stage(Struct, frozen=True):
+    """The components of one kind. `inputs` and `outputs` are the ids of the stages that they read and write."""
+
+    id: str
+    inputs: list[str]
+    outputs: list[str]
+    components: list[Component]
+
+
+class Pipeline(Struct, frozen=True, omit_defaults=True):
+    """The state of the venue at the latest poll. `problems` has the reason of every failing health check, by name.
+
+    Only a cluster has `nodes` and `leaders`: by partition, the NATS server that leads it, or null if none is reachable.
+    """
+
+    venue: str
+    time: datetime
+    health: str
+    problems: dict[str, str]
+    stages: list[Stage]
+    processes: list[ProcessRow]
+    events: list[Event]
+    nodes: list[NodeRow] = []
+    leaders: dict[str, str | None] = {}
+
+
+class PipelineObserver:
+    """Derives the Pipeline from successive polls."""
+
+    def __init__(self) -> None:
+        self._events = EventLog()
+        self._samples: dict[Hashable, deque[tuple[int, int]]] = {}
+
+    def observe(
+        self,
+        config: ProcessConfig,
+        gateways: Sequence[str],
+        polled: Mapping[str, PollResult],
+        health: Health,
+        now: datetime,
+    ) -> Pipeline:
+        """Return the document for one round of polls."""
+        self._events.observe(config, polled, health, now)
+        stages = _StageBuilder(config, polled, health, self._samples).build(gateways)
+        problems = {check.name: check.reason for check in health.checks if check.reason}
+        processes, events = list(self._events.processes.values()), list(self._events.events)
+        indexer, nodes = select_indexer(config, polled), list_nodes(config, polled)
+        leaders = {} if indexer is None else {name: row.leader for name, row in indexer.replication.items()}
+        return Pipeline(config.venue, now, health.status, problems, stages, processes, events, nodes, leaders)
+
+
+class _StageBuilder:
+    """Builds the stages of one round. `samples` has recent (wall time, count) pairs by component, and is updated."""
+
+    def __init__(
+        self,
+        config: ProcessConfig,
+        polled: Mapping[str, PollResult],
+        health: Health,
+        samples: dict[Hashable, deque[tuple[int, int]]],
+    ) -> None:
+        self._config = config
+        self._polled = polled
+        self._checks = {check.name: check for check in health.checks}
+        self._samples = samples
+        self._sequencers = select_statuses(polled, SequencerStatus)
+        self._indexer = select_indexer(config, polled)
+
+    def build(self, gateways: Sequence[str]) -> list[Stage]:
+        assert self._config.monitor is not None
+        stages = [
+            Stage("gateway", [], ["symbol"], [self._describe_gateway(name, inbound=True) for name in gateways]),
+            *(Stage(name, [], [], list(self._describe_partitions(kind))) for kind, name in _STAGES.items()),
+            *self._build_decoder_stages(self._config.monitor.decoder_roles),
+            Stage("reports", ["user"], [], [self._describe_gateway(name, inbound=False) for name in gateways]),
+            Stage("ledger", ["clearing"], ["clearing"], list(map(self._describe_ledger, self._config.monitor.ledgers))),
+            Stage("log", [], [], list(self._describe_logs())),
+        ]
+        ids = {stage.id for stage in stages if stage.components}
+        return [
+            replace(
+                stage,
+                inputs=[it for it in stage.inputs if it in ids],
+                outputs=[it for it in stage.outputs if it in ids],
+            )
+            for stage in stages
+            if stage.components
+        ]
+
+    def _build_decoder_stages(self, roles: Mapping[str, tuple[str, ...]]) -> Iterable[Stage]:
+        """Return a stage `KIND:INPUT` for each kind of decoder, clock or auditor and each kind of input partition."""
+        specs = decoder_specs(self._config.projections)
+        stages: dict[str, Stage] = {}
+        for process, role in ((process, Role.parse(text)) for process, texts in roles.items() for text in texts):
+            source = _find_stage(str(role.partition))
+            stage_id = f"{role.kind}:{source}"
+            if stage_id not in stages:
+                spec = specs.get(role.kind)
+                targets = [
+                    _find_stage(home.name)
+                    for home in self._config.partitions
+                    if spec is not None and spec.output_patterns(home.name, role.partition or "")
+                ]
+                inputs, outputs = ([], [source]) if role.kind == CLOCK else ([source], list(dict.fromkeys(targets)))
+                stages[stage_id] = Stage(stage_id, inputs, outputs, [])
+            status = self._polled[process].status
+            decoder = find_decoder_status(status, role)
+            lag = None if decoder is None or role.kind == CLOCK else max(0, decoder.input_end - decoder.position)
+            rate = self._measure_rate(str(role), status, decoder.position if decoder else None)
+            stages[stage_id].components.append(self._describe(str(role), process, rate, lag, role))
+        return stages.values()
+
+    def _describe_partitions(self, kind: PartitionKind) -> Iterator[Component]:
+        for home in self._config.partitions:
+            if PartitionKind.of(home.name) is kind:
+                status = self._indexer or self._sequencers.get(home.sequencer)
+                levels = next((row.levels for row in status.partitions if row.name == home.name), {}) if status else {}
+                end = levels.get("sequenced")
+                lag = None if end is None else end - levels.get(f"committed:{self._config.settle_level}", 0)
+                yield self._describe(home.name, home.sequencer, self._measure_rate(home.name, status, end), lag)
+
+    def _describe_gateway(self, name: str, inbound: bool) -> Component:
+        """Count FIX messages by the sessions' sequence numbers, each of which may be reset separately."""
+        status = self._polled[name].status
+        if not isinstance(status, GatewayStatus):
+            return self._describe(name, name, None, None)
+        rate = 0.0
+        for row in status.sessions:
+            number = (row.next_in if inbound else row.next_out) if row.connected else None
+            rate += self._measure_rate((name, row.name, inbound), status, number) or 0
+        in_flight = sum(row.in_flight for row in status.sessions) if inbound else None
+        return self._describe(name, name, round(rate, 1), in_flight)
+
+    def _describe_ledger(self, name: str) -> Component:
+        status = self._polled[name].status
+        if not isinstance(status, LedgerStatus):
+            return self._describe(name, name, None, None)
+        return self._describe(name, name, self._measure_rate(name, status, status.indexes.commit), status.in_flight)
+
+    def _describe_logs(self) -> Iterator[Component]:
+        for name in self._config.sequencers:
+            status = self._sequencers.get(name)
+            check = self._checks.get(f"{name} log")
+            reason = f"{name} {self._polled[name].reason}" if status is None else check.reason if check else ""
+            rate = self._measure_rate(name, status, status.log.bytes if status else None)
+            yield Component(name, name, None, None, "down" if reason else "ok", reason, rate, None)
+        for name, committer in self._config.committers.items():
+            status = self._sequencers.get(committer.sequencer)
+            link = status.committers.get(name) if status else None
+            rate = self._measure_rate(name, status, link.position if link else None)
+            yield self._describe(name, name, rate, max(0, link.end - link.position) if link else None)
+        for name in list_indexers(self._config):
+            indexer = self._polled[name].status
+            logs = indexer.replication.values() if isinstance(indexer, IndexerStatus) else ()
+            size = sum(row.bytes for row in logs) if logs else None
+            yield self._describe(name, name, self._measure_rate(name, indexer, size), None)
+
+    def _describe(
+        self, name: str, process: str, rate: float | None, lag: int | None, role: Role = _NO_ROLE
+    ) -> Component:
+        check = self._checks[name]
+        state: Literal["ok", "degraded", "down"] = "down" if not check.alive else "degraded" if check.reason else "ok"
+        return Component(name, process, role.partition, role.tag, state, check.reason, rate, lag)
+
+    def _measure_rate(self, key: Hashable, status: ProcessStatus | None, count: int | None) -> float | None:
+        """Return the growth of `count` per second. A count that decreases, as after a restart, begins a new series."""
+        samples = self._samples.setdefault(key, deque(maxlen=_RATE_SAMPLES))
+        if count is None or (samples and count < samples[-1][1]):
+            samples.clear()
+        if status is None or count is None:
+            return None
+        if not samples or status.now != samples[-1][0]:
+            samples.append((status.now, count))
+        first_time, first_count = samples[0]
+        return round((count - first_count) * 1e9 / (status.now - first_time), 1) if status.now > first_time else None
+
+
+def _find_stage(partition: str) -> str:
+    kind = PartitionKind.of(partition)
+    return _STAGES.get(kind, "log") if kind else "log"

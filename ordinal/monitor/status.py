@@ -1,0 +1,368 @@
+"""`ordinal status`: poll each process once and combine the results."""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Literal
+
+from msgspec import Struct
+from msgspec.structs import asdict, astuple
+from rich.console import Console
+from rich.table import Table
+from rich.text import Text
+
+from ordinal.config.venue import Venue
+from ordinal.errors import UnreachableError
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.status_client import name_supervisor
+from ordinal.exchange.record_text import printable, time_text
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.streams.api import History
+from ordinal.exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
+from ordinal.exchange.telemetry.status import (
+    ChildStatus,
+    DecoderHostStatus,
+    DecoderStatus,
+    GatewayStatus,
+    HaltedInstrument,
+    IndexerStatus,
+    KillSwitchStatus,
+    LedgerIndexes,
+    LedgerStatus,
+    MonitorStatus,
+    NodeStatus,
+    PartitionStatus,
+    ProcessState,
+    ProcessStatus,
+    RejectedLogon,
+    ReplicationStatus,
+    SequencerStatus,
+)
+from ordinal.history.venue_log import connect_status, observer_config, read_log
+from ordinal.monitor.rejected_logons import group_rejected_logons
+from ordinal.polling.cluster import list_nodes, list_supervisors, select_indexer
+from ordinal.polling.status_poller import PollResult, StatusPoller, select_statuses
+
+_Table = tuple[str, Sequence[str], Sequence[Sequence[object]]]
+"""The title, column headings and rows of a table."""
+
+
+class UnsupervisedProcess(Struct):
+    """A process of a venue that is stopped or runs without a supervisor, so no exit history is known."""
+
+    name: str
+    pid: int | None
+    state: ProcessState | Literal["unknown"]
+    """Unknown if its node does not answer: a node that is only cut off still runs its processes."""
+
+
+class DecoderRow(Struct):
+    """A decoder replica or an auditor. `name` is its kind; the other fields are those of DecoderStatus."""
+
+    name: str
+    tag: str | None
+    partition: str
+    position: int
+    input_end: int
+    rewinds: int
+    version: str
+
+
+class ClockRow(Struct):
+    """A clock replica. It reads no partition, so it has a tick count and no lag."""
+
+    tag: str | None
+    partition: str
+    ticks: int
+
+
+class SessionRow(Struct):
+    """The public fields of a SessionStatus."""
+
+    gateway: str
+    name: str
+    participant: str
+    connected: bool
+    next_in: int | None
+    next_out: int | None
+    in_flight: int
+    disabled: bool = False
+
+
+class LedgerRow(Struct):
+    """The public fields of a LedgerStatus."""
+
+    name: str
+    indexes: LedgerIndexes
+    in_flight: int
+    accounts: int
+    alerts: dict[str, int]
+
+
+class RetentionRow(Struct):
+    """A sequencer's name and the fields of its RetentionStatus."""
+
+    sequencer: str
+    history: str
+    free_point: int
+    segments: int
+
+
+class UnknownHealth(Struct, kw_only=True):
+    """Stands in for Health when no monitor responds."""
+
+    status: str = FAILED
+    checks: tuple[Check, ...] = ()
+    reason: str
+
+
+class PhaseRow(Struct, frozen=True, order=True):
+    """An instrument that is closed or in an auction. `phase` is the lowercase name of its TradingPhase."""
+
+    partition: str
+    symbol: str
+    phase: str
+
+
+class VenueStatus(Struct):
+    """The output of `ordinal status --json`. Units are as in ordinal.exchange.telemetry.status."""
+
+    processes: Sequence[ChildStatus | UnsupervisedProcess]
+    partitions: list[PartitionStatus]
+    decoders: list[DecoderRow]
+    installed_versions: dict[str, str]
+    clocks: list[ClockRow]
+    sessions: list[SessionRow]
+    halted: list[HaltedInstrument]
+    history: list[RetentionRow]
+    rejected_logons: list[RejectedLogon]
+    health: Health | UnknownHealth
+    ledgers: list[LedgerRow] = []
+    kill_switches: list[KillSwitchStatus] = []
+    phases: list[PhaseRow] = []
+
+
+class NodeSummary(Struct):
+    """A node: whether its supervisor responds, and the health that its monitor reports, if one responds."""
+
+    name: str
+    host: str
+    running: bool
+    health: str | None
+    processes: tuple[str, ...]
+
+
+class ClusterStatus(VenueStatus, kw_only=True):
+    """The status of a venue on JetStream. `replication` is by partition."""
+
+    nodes: list[NodeSummary]
+    replication: dict[str, ReplicationStatus]
+
+
+async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
+    """Return the status document, from the log if the venue is stopped. Raises UnreachableError if it has no log."""
+    config = observer_config(venue, data_dir)
+    async with connect_status(config) as client:
+        poller = StatusPoller(client, (*venue.processes, *list_supervisors(config)))
+        await poller.poll_once()
+    indexer = select_indexer(config, poller.latest)
+    status = _combine(venue, config, poller.latest, indexer)
+    if venue.jetstream is None:
+        return status
+    monitors = select_statuses(poller.latest, MonitorStatus)
+    health = {venue.processes[name].node: monitor.health.status for name, monitor in monitors.items()}
+    nodes = [
+        NodeSummary(row.name, venue.nodes[row.name].host, row.running, health.get(row.name), row.processes)
+        for row in list_nodes(config, poller.latest)
+    ]
+    return ClusterStatus(**asdict(status), nodes=nodes, replication={} if indexer is None else indexer.replication)
+
+
+def _combine(
+    venue: Venue, config: ProcessConfig, polled: Mapping[str, PollResult], indexer: IndexerStatus | None
+) -> VenueStatus:
+    any_running = bool(select_statuses(polled, ProcessStatus))
+    sequencers = select_statuses(polled, SequencerStatus)
+    hosts, gateways = (
+        select_statuses(polled, DecoderHostStatus).values(),
+        select_statuses(polled, GatewayStatus).values(),
+    )
+    partitions = [partition for status in sequencers.values() for partition in status.partitions]
+    partitions += [] if indexer is None else indexer.partitions
+    roles = [role for host in hosts for role in host.decoders]
+    halted = {instrument for host in hosts for instrument in host.halted}  # both matcher replicas report them
+    return VenueStatus(
+        processes=_processes(venue, polled),
+        partitions=partitions or _partitions_of_log(_log(config, any_running)),
+        decoders=[
+            DecoderRow(role.kind, role.tag, role.partition, role.position, role.input_end, role.rewinds, role.version)
+            for role in roles
+            if role.kind != "clock"
+        ],
+        installed_versions={kind: venue.decoders[kind].factory(name).version for kind, name in venue.decoder_pairs},
+        clocks=[ClockRow(role.tag, role.partition, role.position) for role in roles if role.kind == "clock"],
+        sessions=[
+            SessionRow(
+                row.gateway,
+                row.name,
+                row.participant,
+                row.connected,
+                row.next_in,
+                row.next_out,
+                row.in_flight,
+                row.disabled,
+            )
+            for gateway in gateways
+            for row in gateway.sessions
+        ],
+        halted=sorted(halted, key=lambda instrument: (instrument.partition, instrument.symbol)),
+        phases=_list_phases(roles),
+        kill_switches=sorted({switch for host in hosts for switch in host.kill_switches}, key=astuple),
+        history=[
+            RetentionRow(name, retention.history, retention.free_point, retention.segments)
+            for name, status in sequencers.items()
+            if (retention := status.retention) is not None
+        ],
+        rejected_logons=[logon for gateway in gateways for logon in gateway.rejected_logons],
+        health=_health(venue, polled) if any_running else UnknownHealth(reason="the venue is not running"),
+        ledgers=[
+            LedgerRow(name, ledger.indexes, ledger.in_flight, ledger.accounts, ledger.alerts)
+            for name, ledger in select_statuses(polled, LedgerStatus).items()
+        ],
+    )
+
+
+def _log(config: ProcessConfig, any_running: bool) -> History | None:
+    if any_running and config.jetstream is not None:
+        return None  # the indexers have no partitions while they wait for a quorum, and a read would wait too
+    try:
+        return read_log(config)
+    except UnreachableError:
+        if any_running:
+            return None
+        raise
+
+
+def _list_phases(roles: Sequence[DecoderStatus]) -> list[PhaseRow]:
+    """Return the instruments that are closed or in an auction, as the matcher replica that is ahead reports them."""
+    trading = {role.partition: role.trading for role in sorted(roles, key=lambda role: role.position) if role.trading}
+    return sorted(
+        PhaseRow(partition, symbol, name.lower())
+        for partition, status in trading.items()
+        for symbol, name in status.phases.items()
+        if TradingPhase[name] is TradingPhase.CLOSED or TradingPhase[name].is_auction
+    )
+
+
+def _processes(venue: Venue, polled: Mapping[str, PollResult]) -> Sequence[ChildStatus | UnsupervisedProcess]:
+    rows: list[ChildStatus | UnsupervisedProcess] = []
+    processes = venue.processes.values()
+    for node in dict.fromkeys(process.node for process in processes):
+        supervisor = polled[name_supervisor(node)].status
+        if isinstance(supervisor, NodeStatus):
+            rows += supervisor.processes
+        else:
+            rows += [_unsupervised(it.name, polled[it.name].status, node) for it in processes if it.node == node]
+    return rows
+
+
+def _unsupervised(name: str, status: ProcessStatus | None, node: str | None) -> UnsupervisedProcess:
+    if status is None:
+        return UnsupervisedProcess(name, None, ProcessState.STOPPED if node is None else "unknown")
+    return UnsupervisedProcess(name, status.pid, ProcessState.RUNNING if status.ready else ProcessState.STARTING)
+
+
+def _partitions_of_log(log: History | None) -> list[PartitionStatus]:
+    if log is None:
+        return []
+    return [
+        PartitionStatus(name, table.epoch, {"sequenced": table.end, "committed:1": table.end})
+        for name, table in log.partitions.items()
+    ]
+
+
+def _health(venue: Venue, polled: Mapping[str, PollResult]) -> Health | UnknownHealth:
+    """Return the best result of the monitors: a cluster trades if any node does. One poll cannot show progress."""
+    results = [monitor.health for monitor in select_statuses(polled, MonitorStatus).values()]
+    if results:
+        return min(results, key=lambda health: (OK, DEGRADED, FAILED).index(health.status))
+    reasons = [polled[monitor.name].reason for monitor in venue.processes_in_family("monitor")]
+    return UnknownHealth(reason=f"the monitor {next(filter(None, reversed(reasons)), 'is not running')}")
+
+
+def print_status(status: VenueStatus, console: Console) -> None:
+    """Print the status as tables."""
+    health = status.health
+    reason = f", {health.reason}" if isinstance(health, UnknownHealth) else ""
+    console.print(f"health: {health.status}{reason}", highlight=False, markup=False)
+    for check in health.checks:
+        if check.reason:
+            console.print(f"  {check.name}: {printable(check.reason)}", highlight=False, markup=False)
+    for title, columns, rows in _list_tables(status):
+        if rows:
+            table = Table(*columns, box=None, pad_edge=False)
+            for row in rows:
+                # Wrap in Text so that client-supplied strings are not interpreted as markup.
+                table.add_row(*(Text("-" if cell is None else printable(str(cell))) for cell in row))
+            console.print(title, style="italic")  # as a table's own title it would wrap at the table's width
+            console.print(table)
+
+
+def _list_cluster_tables(status: ClusterStatus) -> list[_Table]:
+    nodes = [
+        (row.name, row.host, "running" if row.running else "unreachable", row.health, ", ".join(row.processes))
+        for row in status.nodes
+    ]
+    leaders = [
+        (name, row.leader, ", ".join(it if row.followers[it] else f"{it} (behind)" for it in row.followers), row.bytes)
+        for name, row in status.replication.items()
+    ]
+    return [
+        ("nodes", ("name", "host", "state", "health", "processes"), nodes),
+        ("replication", ("partition", "leader", "followers", "bytes"), leaders),
+    ]
+
+
+def _list_tables(status: VenueStatus) -> list[_Table]:
+    processes = [
+        (
+            row.name,
+            row.pid,
+            row.state,
+            *((row.deaths, row.last_death) if isinstance(row, ChildStatus) else (None, None)),
+        )
+        for row in status.processes
+    ]
+    levels = status.partitions[0].levels if status.partitions else ()
+    partitions = [(row.name, row.epoch, *map(row.levels.get, levels)) for row in status.partitions]
+    decoders = [
+        (row.name, row.partition, row.tag, row.position, max(0, row.input_end - row.position), row.version)
+        for row in status.decoders
+    ]
+    sessions = [
+        (row.name, row.gateway, "disabled" if row.disabled else row.connected, row.next_in, row.next_out, row.in_flight)
+        for row in status.sessions
+    ]
+    ledgers = [
+        (row.name, *astuple(row.indexes), row.in_flight, row.accounts, sum(row.alerts.values()))
+        for row in status.ledgers
+    ]
+    retention = [(row.sequencer, row.history, row.segments) for row in status.history]
+    rejected = [
+        (time_text(logon.time), times, logon.session, logon.reason)
+        for logon, times in group_rejected_logons(status.rejected_logons)
+    ]
+    return [
+        *(_list_cluster_tables(status) if isinstance(status, ClusterStatus) else ()),
+        ("processes", ("name", "pid", "state", "deaths", "last death"), processes),
+        ("partitions", ("name", "epoch", *levels), partitions),
+        ("decoders", ("name", "partition", "tag", "position", "lag", "version"), decoders),
+        ("installed versions", ("decoder", "version"), list(status.installed_versions.items())),
+        ("clocks", ("partition", "tag", "ticks"), [(row.partition, row.tag, row.ticks) for row in status.clocks]),
+        ("sessions", ("name", "gateway", "connected", "next in", "next out", "in flight"), sessions),
+        ("ledger", ("name", "compute", "commit", "snapshot", "in flight", "accounts", "alerts"), ledgers),
+        ("retention", ("sequencer", "history", "segments"), retention),
+        ("halted instruments", ("symbol", "partition"), [(row.symbol, row.partition) for row in status.halted]),
+        ("phases", ("symbol", "partition", "phase"), [(it.symbol, it.partition, it.phase) for it in status.phases]),
+        ("kill switches", ("scope", "name", "partition", "by", "why"), list(map(astuple, status.kill_switches))),
+        ("rejected logons", ("last", "times", "session", "reason"), rejected),
+    ]

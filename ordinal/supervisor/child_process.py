@@ -1,0 +1,52 @@
+"""A child process that can be awaited."""
+
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+from ordinal.exchange.hosting.parent_death import SUPERVISOR_PID
+from ordinal.exchange.operating_system import wait_for_exit
+
+
+def command_line(module: str, config: Path) -> list[str]:
+    """Return the command that runs `module` with its config file. `-P` keeps the working directory off sys.path."""
+    return [sys.executable, "-P", "-m", module, str(config)]
+
+
+class ChildProcess:
+    """A running child. It inherits stdout and stderr, and must call `exit_with_supervisor` to die with its parent."""
+
+    def __init__(self, command: list[str], discard_stdout: bool = False) -> None:
+        """Start the process. Raise OSError on failure."""
+        # Importing aiohttp loads the system's CA certificates, 2 MiB. A venue trusts only the CAs in its config.
+        environment = os.environ | {SUPERVISOR_PID: str(os.getpid()), "SSL_CERT_FILE": os.devnull}
+        # With a separate process group, Ctrl-C reaches only the parent, which stops its children in order.
+        stdout = subprocess.DEVNULL if discard_stdout else None
+        self._process = subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=stdout, env=environment, process_group=0
+        )
+        self.pid = self._process.pid
+
+    async def exited(self) -> int:
+        """Wait for the process to exit. Return its exit code, or the negated number of the signal that killed it."""
+        return await wait_for_exit(self._process)
+
+    def terminate(self) -> None:
+        """Request a graceful shutdown (SIGTERM)."""
+        self._process.terminate()
+
+    def kill(self) -> None:
+        """Kill the process (SIGKILL)."""
+        self._process.kill()
+
+
+def describe_exit(code: int) -> str:
+    """Format an exit status: `exit code 1`, `signal SIGKILL`."""
+    if code >= 0:
+        return f"exit code {code}"
+    try:
+        return f"signal {signal.Signals(-code).name}"
+    except ValueError:
+        return f"signal {-code}"

@@ -1,0 +1,78 @@
+"""Chooses a node's data directory, and keeps the data of the two engines apart."""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from ordinal.config.process_plan import default_data_dir
+from ordinal.config.venue import Venue
+from ordinal.errors import UsageError
+from ordinal.exchange.hosting.local_storage import find_log_directories
+from ordinal.exchange.streams.address import JETSTREAM
+from ordinal.exchange.streams.api import LogNotFoundError
+
+_MARKER = "jetstream-engine"
+"""An empty file in each data directory of a JetStream venue. The local engine is recognised by its log."""
+BACKUP_MARKER = "ordinal-backup"
+"""An empty file in each backup, even an incomplete one."""
+RESTORE_MARKER = "restoring"
+"""An empty file in a data directory from the beginning of a restore to its end."""
+
+
+def check_node(venue: Venue, node: str | None) -> None:
+    """Raise UsageError unless `node` is a node of a JetStream venue, or None for a venue on the local engine."""
+    if venue.jetstream is None and node is not None:
+        raise UsageError(f"--node {node}: {venue.file} uses the local engine, which has no nodes; omit --node")
+    if venue.jetstream is not None and node not in venue.nodes:
+        problem = "--node: missing" if node is None else f"--node {node}: not a node of {venue.file}"
+        raise UsageError(f"{problem}; allowed: {', '.join(venue.nodes)} (ordinal run-cluster starts them all)")
+
+
+def is_backup(directory: Path) -> bool:
+    """Return whether `ordinal backup` has written to a directory."""
+    return os.path.exists(directory / BACKUP_MARKER)  # noqa: PTH110 - Path.exists raises for an unreadable directory
+
+
+def check_outside_backups(data_dir: Path) -> None:
+    """Raise UsageError if a directory is a backup or lies in one, as the default of a backup's own config does."""
+    if any(map(is_backup, (data_dir, *data_dir.resolve().parents))):
+        raise UsageError(
+            f"--data {data_dir}: is in a backup, and would issue ids again; use ordinal restore with another directory"
+        )
+
+
+def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -> Path:
+    """Return `data` or the default directory, which has a subdirectory per node, and mark it as the engine's.
+
+    Raises UsageError if the directory belongs to the other engine, is in a backup, is partly restored, or is read-only.
+    """
+    if data is None:
+        default = prepare_data_dir(venue, default_data_dir(venue.file))
+        return default if node is None else prepare_data_dir(venue, default / node)
+    remedy = "a venue cannot change its engine, so choose another directory"
+    if venue.jetstream is None:
+        if os.path.exists(data / _MARKER):  # noqa: PTH110 - Path.exists raises for an unreadable directory
+            raise UsageError(f"--data {data}: belongs to the {JETSTREAM} engine, but {venue.file} uses local; {remedy}")
+        check_outside_backups(data)
+        if os.path.exists(data / RESTORE_MARKER):  # noqa: PTH110
+            raise UsageError(f"--data {data}: its restore was interrupted; repeat ordinal restore")
+        return data
+    try:
+        with suppress(LogNotFoundError):
+            find_log_directories(data)
+            raise UsageError(f"--data {data}: belongs to the local engine, but {venue.file} uses {JETSTREAM}; {remedy}")
+        data.mkdir(parents=True, exist_ok=True, mode=0o700)
+        (data / _MARKER).touch()
+    except OSError as error:
+        raise UsageError(f"--data {data}: {error.strerror}; choose a writable directory") from error
+    return data
+
+
+def write_private_file(path: Path, text: str) -> None:
+    """Replace a file atomically, with mode 0600. A concurrent reader never sees a partial file."""
+    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+    temporary = path.with_name(f"{path.name}.new")
+    temporary.unlink(missing_ok=True)
+    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
+        file.write(text)
+    temporary.replace(path)

@@ -1,0 +1,168 @@
+"""`ordinal run-cluster`: runs every NATS server and node of a JetStream venue on this machine, as a trial."""
+
+import asyncio
+import signal
+import sys
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+from ordinal.config.checks import is_loopback
+from ordinal.config.process_plan import run_dir
+from ordinal.config.venue import BOTS, Venue
+from ordinal.errors import CheckFailedError, ConfigErrors, UsageError
+from ordinal.exchange.hosting.hangup import handle_hangup
+from ordinal.exchange.hosting.limits import SupervisionLimits
+from ordinal.exchange.hosting.status_client import NODE
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import NodeStatus
+from ordinal.exchange.telemetry.status_socket import fetch_status
+from ordinal.fix_tools.bots import launch
+from ordinal.fix_tools.bots.plan import BotPlan
+from ordinal.supervisor.child_process import ChildProcess, command_line, describe_exit
+from ordinal.supervisor.data_directory import prepare_data_dir
+from ordinal.supervisor.nats_server import ServerProgram, write_server_config
+from ordinal.supervisor.node import check_ports_free, lock_data_dir
+
+RESTART_DELAY_S = 20
+"""How long a killed node or server stays down, so that the user can watch the others take over."""
+_POLL_S = 0.1
+_STOP_GRACES = 6
+"""The multiple of `stop_grace_ms` that a node gets to stop, because it stops its processes in several groups."""
+_RUN_PROGRAM = (sys.executable, "-P", "-m", "ordinal.supervisor.run_program")
+_ORDINAL = (sys.executable, "-P", "-m", "ordinal.cli.console_script")
+
+log = logger()
+
+Announcer = Callable[[Mapping[str, int]], None]
+"""Receives the pids by name: `NODE` for a node's supervisor, and `nats-NODE` for its server."""
+
+
+def server_process_name(node: str) -> str:
+    """Return the name of a node's server in logs and in the pids passed to an Announcer."""
+    return f"nats-{node}"
+
+
+def check_local_cluster(venue: Venue) -> None:
+    """Raise UsageError unless the venue is on JetStream, with all its nodes and servers on this machine."""
+    if venue.jetstream is None:
+        raise UsageError(f"{venue.file}: uses the local engine; start it with ordinal run, or use config/cluster.toml")
+    errors, remedy = ConfigErrors(venue.file), "start each node with ordinal run --node"
+    if venue.jetstream.servers:
+        errors.add("jetstream.servers", f"not allowed with run-cluster, which starts its own servers; {remedy}")
+    for name, node in venue.nodes.items():
+        if not is_loopback(node.host):
+            errors.add(f"node.{name}.host", f'"{node.host}" is not a loopback address; {remedy}')
+    errors.raise_if_any()
+
+
+async def run_local_cluster(
+    venue: Venue, data_dir: Path, program: ServerProgram, announce: Announcer, bots: BotPlan | None
+) -> None:
+    """Run the cluster until SIGTERM, SIGINT or SIGHUP. Each node has a subdirectory of `data_dir`.
+
+    Raises UsageError if a directory or port is in use, and CheckFailedError if a node or server exits during start-up.
+    """
+    with lock_data_dir(data_dir):
+        with ExitStack() as unused:  # each node locks its directory again
+            for node in venue.nodes:
+                unused.enter_context(lock_data_dir(prepare_data_dir(venue, data_dir / node)))
+        check_ports_free(venue, servers=True)
+        await _LocalCluster(venue, data_dir.resolve(), program, bots).run(announce)
+
+
+class _LocalCluster:
+    """Starts the servers, nodes and bots, restarts those that exit, and stops them in order."""
+
+    def __init__(self, venue: Venue, data_dir: Path, program: ServerProgram, bots: BotPlan | None) -> None:
+        self._venue = venue
+        self._data_dir = data_dir
+        self._commands: dict[str, list[str]] = {}
+        for node in venue.server_nodes:
+            config = write_server_config(venue, node, data_dir / node)
+            options = ("--config", str(config), "--log", str(config.with_suffix(".log")))
+            self._commands[server_process_name(node)] = [*_RUN_PROGRAM, str(program.path), *options]
+        for node in venue.nodes:
+            options = ("--data", str(data_dir / node), "--port-base", str(venue.port_base))
+            self._commands[node] = [*_RUN_PROGRAM, *_ORDINAL, "run", str(venue.file), "--node", node, *options]
+        self._bots = bots
+        self._children: dict[str, ChildProcess] = {}
+        self._exits: dict[str, asyncio.Future[int]] = {}
+        self._stop_requested = asyncio.Event()
+
+    async def run(self, announce: Announcer) -> None:
+        for number in (signal.SIGTERM, signal.SIGINT):
+            asyncio.get_running_loop().add_signal_handler(number, self._on_signal)
+        handle_hangup(self._stop_requested.set)
+        running = asyncio.ensure_future(self._keep_running(announce))
+        stopping = asyncio.ensure_future(self._stop_requested.wait())
+        try:
+            await asyncio.wait((running, stopping), return_when=asyncio.FIRST_COMPLETED)
+            if running.done():
+                running.result()
+        finally:
+            running.cancel()
+            stopping.cancel()
+            await self._stop()
+
+    def _on_signal(self) -> None:
+        if self._stop_requested.is_set():  # a second signal skips the orderly shutdown
+            for child in self._children.values():
+                child.kill()
+        self._stop_requested.set()
+
+    async def _keep_running(self, announce: Announcer) -> None:
+        for name in self._commands:
+            self._start(name)
+        while not all([await self._is_open(node) for node in self._venue.nodes]):
+            await asyncio.wait(self._exits.values(), timeout=_POLL_S, return_when=asyncio.FIRST_COMPLETED)
+            self._check_started()
+        announce({name: child.pid for name, child in self._children.items()})
+        if self._bots is not None:
+            self._commands[BOTS] = command_line(launch.ENTRY_MODULE, launch.write_plan(self._bots))
+            self._start(BOTS)
+        await asyncio.gather(*map(self._restart_on_exit, self._commands))
+
+    def _start(self, name: str) -> None:
+        child = self._children[name] = ChildProcess(self._commands[name], discard_stdout=True)
+        self._exits[name] = asyncio.ensure_future(child.exited())
+        log.info("process started", child=name, pid=child.pid)
+
+    async def _is_open(self, node: str) -> bool:
+        with suppress(OSError, ValueError):
+            status = await fetch_status(run_dir(self._data_dir / node) / f"{NODE}.sock")
+            return isinstance(status, NodeStatus) and status.open
+        return False
+
+    def _check_started(self) -> None:
+        logs = {server_process_name(node): self._data_dir / node / "nats.log" for node in self._venue.server_nodes}
+        for name, exited in self._exits.items():
+            if exited.done():
+                message = f"{name}: {describe_exit(exited.result())} before the venue was open"
+                raise CheckFailedError(f"{message}; see {logs.get(name, 'its error above')}")
+
+    async def _restart_on_exit(self, name: str) -> None:
+        while True:
+            code = await asyncio.shield(self._exits[name])
+            log.warning("process died", child=name, how=describe_exit(code), restart_in_s=RESTART_DELAY_S)
+            await asyncio.sleep(RESTART_DELAY_S)
+            self._start(name)
+
+    async def _stop(self) -> None:
+        """Stop the nodes with gateways first, so that decoders still answer the last orders, and the servers last."""
+        nodes = self._venue.nodes
+        with_gateways = {str(gateway.node) for gateway in self._venue.processes_in_family("gateway")}
+        for group in ((BOTS,), sorted(with_gateways), nodes, map(server_process_name, nodes)):
+            await self._stop_group(group)
+
+    async def _stop_group(self, names: Iterable[str]) -> None:
+        running = [name for name in names if name in self._exits and not self._exits[name].done()]
+        if not running:
+            return
+        for name in running:
+            self._children[name].terminate()
+        grace_s = _STOP_GRACES * self._venue.limits.select(SupervisionLimits).stop_grace_ms / 1000
+        await asyncio.wait([self._exits[name] for name in running], timeout=grace_s)
+        for name in running:
+            self._children[name].kill()  # has no effect after an exit
+            log.info("process stopped", child=name, how=describe_exit(await self._exits[name]))

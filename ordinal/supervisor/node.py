@@ -1,0 +1,343 @@
+"""`ordinal run`: starts the node's processes in order, supervises them and stops them in order."""
+
+import asyncio
+import fcntl
+import os
+import signal
+import socket
+import time
+from collections.abc import Callable, Container, Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from ordinal.admin.activation import activate_installed
+from ordinal.admin.reference_data import publish_reference_data
+from ordinal.config.ports import PORTS
+from ordinal.config.process_plan import (
+    OPERATOR,
+    entry_module,
+    peer_config,
+    plan_processes,
+    run_dir,
+    serves_only_market_data,
+    start_rank,
+    stop_rank,
+)
+from ordinal.config.venue import BOTS, INDEXER, Venue
+from ordinal.errors import CheckFailedError, ConfigErrors, UnreachableError, UsageError
+from ordinal.exchange.hosting.hangup import handle_hangup
+from ordinal.exchange.hosting.limits import SupervisionLimits
+from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
+from ordinal.exchange.hosting.status_client import NODE, name_supervisor, open_status_client, relay_statuses
+from ordinal.exchange.streams.api import ForeignRecordsError
+from ordinal.exchange.telemetry.log import hide_routine_events, logger
+from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.exchange.telemetry.status import NodeStatus, ProcessState
+from ordinal.exchange.telemetry.status_socket import serve_status
+from ordinal.fix_tools.bots import launch
+from ordinal.fix_tools.bots.plan import BotPlan
+from ordinal.supervisor.child_process import command_line
+from ordinal.supervisor.data_directory import write_private_file
+from ordinal.supervisor.node_settings import digest_node_settings
+from ordinal.supervisor.restarts import RestartPolicy
+from ordinal.supervisor.supervision import SupervisedProcess, disconnect_reason
+
+_ADDED_FILE = "added-processes"
+"""The file that lists the processes added by reloads, one per line."""
+_POLL_S = 0.25
+"""How often the supervisor reads that file."""
+
+
+async def run_venue(
+    venue: Venue,
+    data_dir: Path,
+    announce: Callable[[bool], None],
+    bots: BotPlan | None = None,
+    node: str | None = None,
+    defer_changes: bool = False,
+) -> None:
+    """Run the venue until SIGTERM, SIGINT or SIGHUP. Once every process is ready, start `bots` and call `announce`.
+
+    `announce` receives whether this start has created the venue.
+
+    On JetStream, run only the processes of `node`. Raises UsageError if `data_dir`, a port or `node` is in use or the
+    reference data was changed, CheckFailedError if a process fails during start-up, and UnreachableError if the NATS
+    cluster is unavailable for `cluster_wait_s`. In every case, all started processes are stopped first. With
+    `defer_changes`, changed instruments and a changed day end keep their published values until a reload.
+    """
+    plan = plan_processes(venue, data_dir, node)
+    with lock_data_dir(data_dir):
+        check_ports_free(venue, node=node)
+        if node is not None:
+            await check_node_stopped(peer_config(venue, data_dir, OPERATOR), node)
+        (run_dir(data_dir) / _ADDED_FILE).unlink(missing_ok=True)
+        for config in plan.values():
+            write_process_config(config)
+        supervisor = _Node(venue, data_dir, plan, bots, defer_changes)
+        async with relay_statuses(peer_config(venue, data_dir, OPERATOR, node), node, supervisor.process_names):
+            await supervisor.run(announce)
+
+
+async def check_node_stopped(operator: ProcessConfig, node: str) -> None:
+    """Raise UsageError if a supervisor of `node` responds. Status requests would reach either of two at random."""
+    async with open_status_client(operator) as client:
+        try:
+            await client.fetch(name_supervisor(node))
+        except (OSError, ValueError):
+            return
+    raise UsageError(f"--node {node}: is already running; stop it, or choose another node")
+
+
+@contextmanager
+def lock_data_dir(data_dir: Path) -> Iterator[None]:
+    """Lock the data directory, creating it if needed. Raise UsageError if another venue holds the lock."""
+    directory = run_dir(data_dir)
+    try:
+        directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+        lock = os.open(directory / "node.lock", os.O_RDWR | os.O_CREAT, 0o600)
+    except OSError as error:
+        raise UsageError(f"--data {data_dir}: {error.strerror}; choose a writable directory") from error
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError as error:
+        os.close(lock)
+        raise UsageError(
+            f"--data {data_dir}: in use by a running venue; stop it, or choose another directory"
+        ) from error
+    try:
+        yield
+    finally:
+        os.close(lock)
+
+
+def check_ports_free(venue: Venue, own: Container[int] = (), node: str | None = None, servers: bool = False) -> None:
+    """Raise UsageError if a port is in use. `own` lists the ports that this venue has already bound.
+
+    `node` selects the processes of one node, and `servers` adds the ports of the NATS servers.
+    Gateways use SO_REUSEPORT, so two venues would otherwise share a port unnoticed.
+    """
+    errors = ConfigErrors(venue.file)
+    addresses = {
+        f"process.{process.name}.{kind.key}": (venue.listen_host(process), process.ports[kind.name])
+        for process in venue.processes.values()
+        for kind in PORTS
+        if kind.name in process.ports and node in (None, process.node)
+    }
+    for name, table in venue.nodes.items() if servers else ():
+        addresses |= {f"node.{name}.{key}": (table.host, port) for key, port in table.ports.items()}
+    for key, (host, port) in addresses.items():
+        if port in own:
+            continue
+        with socket.socket() as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                probe.bind((host, port))
+            except OSError as error:
+                message = f"{port} on {host}: {system_reason_of(error).lower()}"
+                errors.add(key, f"{message}; choose a free port, or shift all with --port-base")
+    errors.raise_if_any()
+
+
+def write_process_config(config: ProcessConfig) -> Path:
+    """Write a process's config file with mode 0600, because a gateway's config contains password hashes."""
+    write_private_file(config.path, config.to_json())
+    return config.path
+
+
+def start_processes(data_dir: Path, names: Iterable[str]) -> None:
+    """Ask the running supervisor to start new processes. Their config files must already exist."""
+    path = run_dir(data_dir) / _ADDED_FILE
+    temporary = path.with_suffix(".new")
+    temporary.write_text("".join(f"{name}\n" for name in dict.fromkeys([*added_processes(data_dir), *names])))
+    temporary.replace(path)
+
+
+def added_processes(data_dir: Path) -> list[str]:
+    """Return the names of the processes added since the venue started."""
+    path = run_dir(data_dir) / _ADDED_FILE
+    return path.read_text().split() if path.exists() else []
+
+
+class _Node:
+    """Starts and stops the venue's processes in dependency order."""
+
+    def __init__(
+        self, venue: Venue, data_dir: Path, plan: dict[str, ProcessConfig], bots: BotPlan | None, defer_changes: bool
+    ) -> None:
+        self._defer_changes = defer_changes
+        self._settings = {} if venue.jetstream is None else digest_node_settings(venue)
+        self._venue = venue
+        self._data_dir = data_dir
+        self._log = logger(venue=venue.name)
+        self._configs = dict(plan)
+        self._processes = {name: self._supervise(config) for name, config in plan.items()}
+        # The bots are clients: they are not in the node's status, so their failure does not affect health.
+        self._bots = None if bots is None else self._supervise_bots(bots)
+        self._tasks: list[asyncio.Task[None]] = []
+        self._stop_requested = asyncio.Event()
+        self._force_stop = asyncio.Event()
+        self._is_open = False
+
+    @property
+    def process_names(self) -> Container[str]:
+        """A live view of the names of the supervised processes."""
+        return self._processes.keys()
+
+    def _supervise(self, config: ProcessConfig) -> SupervisedProcess:
+        command = command_line(entry_module(config), config.path)
+        limits = self._venue.limits.select(SupervisionLimits)
+        policy = RestartPolicy(limits.crashes_per_minute)
+        return SupervisedProcess(
+            config.name, command, config.status_path, config.reason_path, policy, limits.hang_timeout_s
+        )
+
+    def _supervise_bots(self, plan: BotPlan) -> SupervisedProcess:
+        command = command_line(launch.ENTRY_MODULE, launch.write_plan(plan))
+        limits = self._venue.limits.select(SupervisionLimits)
+        policy, reason_path = RestartPolicy(limits.crashes_per_minute), plan.status_path.with_suffix(".reason")
+        return SupervisedProcess(BOTS, command, plan.status_path, reason_path, policy, limits.hang_timeout_s)
+
+    async def run(self, announce: Callable[[bool], None]) -> None:
+        loop = asyncio.get_running_loop()
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(number, self._on_signal)
+        # Never counts as a second signal: both the shell and the kernel send SIGHUP when a terminal closes.
+        handle_hangup(self._stop_requested.set)
+        path = run_dir(self._data_dir) / f"{NODE}.sock"
+        server = await serve_status(path, NODE, lambda: self._status)
+        opening = asyncio.ensure_future(self._open(announce))
+        stopping = asyncio.ensure_future(self._stop_requested.wait())
+        adding: asyncio.Future[None] | None = None
+        try:
+            await asyncio.wait((opening, stopping), return_when=asyncio.FIRST_COMPLETED)
+            if opening.done():
+                opening.result()
+                adding = asyncio.ensure_future(self._start_added_processes())
+                await asyncio.wait((adding, stopping), return_when=asyncio.FIRST_COMPLETED)
+                if adding.done():
+                    adding.result()
+        finally:
+            if adding is not None:
+                adding.cancel()
+            opening.cancel()
+            stopping.cancel()
+            await self._stop()
+            server.close()
+            path.unlink(missing_ok=True)
+
+    @property
+    def _status(self) -> NodeStatus:
+        return NodeStatus(
+            ready=True,
+            processes=[process.status for process in self._processes.values()],
+            open=self._is_open,
+            settings=self._settings,
+        )
+
+    def _on_signal(self) -> None:
+        if self._stop_requested.is_set():
+            self._force_stop.set()  # a second signal skips the grace period
+        self._stop_requested.set()
+
+    async def _open(self, announce: Callable[[bool], None]) -> None:
+        is_new = False
+        for group in self._group_by_rank(start_rank):
+            family = self._configs[group[0].name].family
+            if family == INDEXER:
+                is_new |= await self._join_cluster(group[0])
+                continue
+            await asyncio.gather(*(self._start(process) for process in group))
+            if family == "sequencer":
+                is_new |= await publish_reference_data(self._venue, self._data_dir, self._defer_changes)
+                await activate_installed(self._venue, self._data_dir)
+        self._is_open = True
+        self._log.info("venue open", data=str(self._data_dir), new=is_new)
+        hide_routine_events(False)
+        if self._bots is not None:
+            self._tasks.append(asyncio.ensure_future(self._bots.keep_running()))
+        announce(is_new)
+
+    async def _join_cluster(self, indexer: SupervisedProcess) -> bool:
+        """Wait for the logs, then publish the reference data and the activations that no other node has published.
+
+        Return whether this node has created the venue.
+        """
+        wait_s = self._venue.limits.select(SupervisionLimits).cluster_wait_s
+        try:
+            async with asyncio.timeout(wait_s):
+                await self._start(indexer)
+        except TimeoutError:
+            reason = await disconnect_reason(self._configs[indexer.name].status_path) or "the logs are not ready"
+            message = f"the NATS cluster is unavailable after {wait_s} s (cluster_wait_s): {reason}"
+            raise UnreachableError(f"{self._venue.file}: {message}; start its servers") from None
+        deadline = time.monotonic() + wait_s
+        is_new = False
+        while True:
+            try:
+                # Both steps claim their streams before reading them, so concurrent nodes take turns.
+                is_new |= await publish_reference_data(self._venue, self._data_dir, self._defer_changes)
+                # A restarted node must not replace the version that the replicas on other nodes are running.
+                await activate_installed(self._venue, self._data_dir, only_new=True)
+            except (UnreachableError, CheckFailedError) as error:
+                interrupted = isinstance(error.__cause__, TimeoutError | ForeignRecordsError)
+                if time.monotonic() > deadline or not (interrupted or isinstance(error, UnreachableError)):
+                    raise
+                self._log.warning("start-up delayed", reason=error.lines[0])  # by an election, or by another node
+                await asyncio.sleep(_POLL_S)
+            else:
+                return is_new
+
+    async def _start_added_processes(self) -> None:
+        """Start the processes that a reload adds, in the usual start order."""
+        while True:
+            await asyncio.sleep(_POLL_S)
+            added = [name for name in added_processes(self._data_dir) if name not in self._processes]
+            for name in added:
+                added_config = load_process_config(run_dir(self._data_dir) / f"{name}.json")
+                self._configs[name] = added_config
+                self._processes[name] = self._supervise(added_config)
+            for group in self._group_by_rank(start_rank):
+                starting = (self._start(process) for process in group if process.name in added)
+                for outcome in await asyncio.gather(*starting, return_exceptions=True):
+                    if isinstance(outcome, CheckFailedError):
+                        self._log.error("process failed", reason=str(outcome))  # the venue continues without it
+                    elif outcome is not None:
+                        raise outcome
+
+    async def _start(self, process: SupervisedProcess) -> None:
+        self._tasks.append(asyncio.ensure_future(process.keep_running()))
+        if self._configs[process.name].family == "committer":
+            return  # the sequencer itself waits for the committers that it needs
+        ready = asyncio.ensure_future(process.became_ready.wait())
+        gave_up = asyncio.ensure_future(process.gave_up.wait())
+        try:
+            await asyncio.wait((ready, gave_up), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            ready.cancel()
+            gave_up.cancel()
+        if process.gave_up.is_set():
+            why = process.reason or process.last_death
+            if serves_only_market_data(self._configs[process.name]):
+                self._log.error("continuing without market data", child=process.name, reason=why)
+                return
+            raise CheckFailedError(f"{process.name}: failed before the venue was open: {why}")
+
+    async def _stop(self) -> None:
+        grace_s = self._venue.limits.select(SupervisionLimits).stop_grace_ms / 1000
+        self._log.info("venue stopping")
+        hide_routine_events(True)
+        if self._bots is not None:
+            await self._bots.stop(grace_s, self._force_stop)
+        for group in self._group_by_rank(stop_rank):
+            started = [process for process in group if process.state is not ProcessState.WAITING]
+            await asyncio.gather(*(process.stop(grace_s, self._force_stop) for process in started))
+        await asyncio.gather(*self._tasks)
+        self._log.info("venue stopped")
+
+    def _group_by_rank(self, rank: Callable[[ProcessConfig], tuple[int, int]]) -> list[list[SupervisedProcess]]:
+        """Group the processes by rank, lowest first."""
+        ranks = {name: rank(self._configs[name]) for name in self._processes}
+        return [
+            [process for name, process in self._processes.items() if ranks[name] == number]
+            for number in sorted(set(ranks.values()))
+        ]

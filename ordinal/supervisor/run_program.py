@@ -1,0 +1,10 @@
+"""Runs a program so that it dies with its supervisor: `python -m ordinal.supervisor.run_program PATH ARGUMENTS`."""
+
+import os
+import sys
+
+from ordinal.exchange.hosting.parent_death import exit_with_supervisor
+
+if __name__ == "__main__":
+    exit_with_supervisor()  # the request survives exec
+    os.execv(sys.argv[1], sys.argv[1:])

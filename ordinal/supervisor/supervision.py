@@ -1,0 +1,177 @@
+"""Supervises one process: starts it, watches it, restarts it after a crash and stops it on request."""
+
+import asyncio
+import time
+from collections.abc import Awaitable
+from pathlib import Path
+
+import msgspec
+
+from ordinal.exchange.hosting.process import EXIT_NO_RESTART, EXIT_RESTART
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import ChildStatus, ProcessState, ProcessStatus
+from ordinal.exchange.telemetry.status_socket import read_status
+from ordinal.supervisor.child_process import ChildProcess, describe_exit
+from ordinal.supervisor.restarts import RestartPolicy
+from ordinal.supervisor.watchdog import wait_until_hung
+
+_READY_POLL_S = 0.02
+
+
+class SupervisedProcess:
+    """Keeps one process running. `became_ready` is set when it is first ready, and `gave_up` when it has failed.
+
+    A process that is hung for `hang_timeout_s` seconds is killed and restarted. `reason` is the last error logged
+    before the most recent crash, or "" if there was none.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        command: list[str],
+        status_path: Path,
+        reason_path: Path,
+        policy: RestartPolicy,
+        hang_timeout_s: float,
+    ) -> None:
+        self.name = name
+        self.state = ProcessState.WAITING
+        self.deaths = 0
+        self.last_death: str | None = None
+        self.reason = ""
+        self.became_ready = asyncio.Event()
+        self.gave_up = asyncio.Event()
+        self._command = command
+        self._status_path = status_path
+        self._reason_path = reason_path
+        self._policy = policy
+        self._hang_timeout_s = hang_timeout_s
+        self._child: ChildProcess | None = None
+        self._stop = asyncio.Event()
+        self._log = logger(child=name)
+
+    @property
+    def status(self) -> ChildStatus:
+        """The name, pid (None while not running), state, crash count and last exit status."""
+        pid = self._child.pid if self._child is not None else None
+        return ChildStatus(
+            name=self.name,
+            pid=pid,
+            state=self.state,
+            deaths=self.deaths,
+            last_death=self.last_death,
+        )
+
+    async def keep_running(self) -> None:
+        """Start the process and restart it whenever it exits, until it is stopped or has failed."""
+        while not self._stop.is_set():
+            started = time.monotonic()
+            code = await self._run_once()
+            if self._stop.is_set():
+                break
+            if code == EXIT_RESTART:
+                continue
+            self.deaths += 1
+            self.last_death = describe_exit(code)
+            self.reason = self._reason_path.read_text() if self._reason_path.exists() else ""
+            delay = self._policy.delay_after_crash(started, time.monotonic())
+            if delay is None or code == EXIT_NO_RESTART:
+                self._fail()
+                return
+            self.state = ProcessState.RESTARTING
+            self._log.warning("process died", how=self.last_death, restart_in_s=delay)
+            await _wait_for_first(self._stop.wait(), asyncio.sleep(delay))
+        self.state = ProcessState.STOPPED
+
+    async def stop(self, grace_s: float, force: asyncio.Event) -> None:
+        """Send SIGTERM and wait for the exit. Kill the process after `grace_s`, or as soon as `force` is set."""
+        self._stop.set()
+        child = self._child
+        if child is None:
+            return
+        self.state = ProcessState.STOPPING
+        child.terminate()
+        exiting = asyncio.ensure_future(child.exited())
+        await _wait_for_first(asyncio.shield(exiting), force.wait(), asyncio.sleep(grace_s))
+        if not exiting.done():
+            self._log.warning("process killed", reason="it did not stop in time")
+            child.kill()
+        self._log.info("process stopped", how=describe_exit(await exiting))
+
+    async def _run_once(self) -> int:
+        self.state = ProcessState.STARTING
+        self._reason_path.unlink(missing_ok=True)
+        try:
+            child = ChildProcess(self._command)
+        except OSError as error:
+            self._log.error("process not started", reason=reason_of(error))
+            return 1
+        self._child = child
+        self._log.info("process started", pid=child.pid)
+        watching = asyncio.ensure_future(self._watch(child))
+        try:
+            return await child.exited()
+        finally:
+            watching.cancel()
+            self._child = None
+
+    async def _watch(self, child: ChildProcess) -> None:
+        await asyncio.gather(self._announce_ready(child), self._kill_when_hung(child))
+
+    async def _kill_when_hung(self, child: ChildProcess) -> None:
+        await wait_until_hung(
+            child.pid, self._status_path, self._hang_timeout_s, lambda: self.state is ProcessState.STARTING
+        )
+        if not self._stop.is_set():
+            child.kill()
+            self._log.error("process killed", reason=f"unresponsive for {self._hang_timeout_s} s (hang_timeout_s)")
+
+    async def _announce_ready(self, child: ChildProcess) -> None:
+        while not await is_ready(self._status_path, child.pid):  # noqa: ASYNC110 # another process cannot set an Event
+            await asyncio.sleep(_READY_POLL_S)
+        if not self._stop.is_set():
+            self.state = ProcessState.RUNNING
+            self.became_ready.set()
+            self._log.info("process ready", pid=child.pid)
+
+    def _fail(self) -> None:
+        self.state = ProcessState.FAILED
+        self.gave_up.set()
+        self._log.error("process failed", how=self.last_death, reason=self.reason, deaths=self.deaths)
+
+
+async def is_ready(status_path: Path, pid: int) -> bool:
+    """Return whether the process with this pid reports that it is ready."""
+    status = await _fetch_common_status(status_path)
+    return status is not None and status.ready and status.pid == pid
+
+
+async def pid_of(status_path: Path) -> int | None:
+    """Return the pid of the process that serves a status socket, or None if there is no response."""
+    status = await _fetch_common_status(status_path)
+    return None if status is None else status.pid
+
+
+async def disconnect_reason(status_path: Path) -> str:
+    """Return why a process is not connected to its stream engine, or "" if it is, or does not respond."""
+    status = await _fetch_common_status(status_path)
+    return "" if status is None else next((link.reason for link in status.sequencers.values() if link.reason), "")
+
+
+async def _fetch_common_status(status_path: Path) -> ProcessStatus | None:
+    """Decode only the common fields, because a restarted child may run a newer release than its supervisor."""
+    try:
+        return msgspec.json.decode(await read_status(status_path), type=ProcessStatus)
+    except (OSError, ValueError):
+        return None
+
+
+async def _wait_for_first(*awaitables: Awaitable[object]) -> None:
+    """Wait until one is done and cancel the others."""
+    tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            task.cancel()

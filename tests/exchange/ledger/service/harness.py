@@ -1,0 +1,156 @@
+"""A sequencer, a transactor and ledger services in one event loop, with the permissions of config/ledger.toml."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Container, Iterable
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import access_table
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
+from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.decoding.limits import CheckpointLimits
+from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
+from ordinal.exchange.ledger.service.service import LedgerService
+from ordinal.exchange.ledger.transactor.transactor import Transactor
+from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.ledger.operations import (
+    DefineAsset,
+    Deposit,
+    OpenAccount,
+    Operation,
+    Submission,
+    Transfer,
+)
+from ordinal.exchange.records.ledger.transactions import Transaction
+from ordinal.exchange.streams.access import Access
+from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.storage.disk import DISK
+from ordinal.exchange.streams.local.storage.retention import retain
+from ordinal.exchange.streams.local.storage.segment import list_segments
+from ordinal.exchange.streams.retention import Retention
+from tests.exchange.ledger.partition import START_TIME
+from tests.exchange.streams.local.harness import HeldDisk, client, sequencer, until, written_size
+from tests.ordinal.venues import LEDGER
+
+PARTITIONS = ("clearing", "command", "state")
+ACCESS = (*access_table(load_venue(LEDGER)), Access("other", "clearing", ("*",), ("*",)))
+
+
+def transfers(*amounts: int) -> list[Submission]:
+    """Return transfers from alice to bob, each with its amount as the reference."""
+    return [Submission(Transfer("alice", "bob", "USD", amount), str(amount)) for amount in amounts]
+
+
+def _encode_now(parts: Iterable[Part], known: Container[str]) -> asyncio.Future[list[EncodedPart]]:
+    encoded = asyncio.get_running_loop().create_future()
+    encoded.set_result([encode_part(part, known) for part in parts])
+    return encoded
+
+
+class LedgerVenue:
+    """Starts and stops each component separately."""
+
+    def __init__(self, directory: Path, limits: StreamLimits) -> None:
+        self.directory = directory
+        self.wall_time = START_TIME
+        self._limits = limits
+        self._disk = HeldDisk()
+        self._stacks = {name: AsyncExitStack() for name in ("ledger", "clearing-a", "other", "sequencer")}
+
+    async def _connect(self, process: str) -> dict[str, StreamClient]:
+        await self._stacks[process].aclose()
+        connection = await self._stacks[process].enter_async_context(client(self.directory, process))
+        return dict.fromkeys(PARTITIONS, connection)
+
+    async def start_sequencer(self) -> None:
+        running = sequencer(
+            self.directory,
+            self._limits,
+            self._disk,
+            partitions=PARTITIONS,
+            access=ACCESS,
+            wall_clock=lambda: self.wall_time,
+        )
+        await self._stacks["sequencer"].enter_async_context(running)
+
+    async def stop_sequencer(self) -> None:
+        """Stop the sequencer. If settling is suspended, the records since then are lost."""
+        loses_tail = not self._disk.may_sync.is_set()
+        self.resume_settling()
+        await self._stacks["sequencer"].aclose()
+        if loses_tail:
+            os.truncate(self._segment, self._settled_size)
+
+    def suspend_settling(self) -> None:
+        self._disk.may_sync.clear()
+        self._segment = max(self.directory.glob("log/segment-*.log"))
+        self._settled_size = written_size(self._segment)
+
+    def resume_settling(self) -> None:
+        self._disk.may_sync.set()
+
+    async def start_transactor(self) -> None:
+        clients, make = await self._connect("clearing-a"), partial(Transactor, "clearing")
+        limits = CheckpointLimits(checkpoint_s=2**40)
+        self._driver = DecoderDriver(make, "clearing", "a", SEQUENCED, clients, limits, _encode_now)
+        await self._driver.start()
+
+    async def stop_transactor(self) -> None:
+        await self._stacks["clearing-a"].aclose()
+
+    async def checkpoint(self) -> None:
+        await self._driver.finish()
+        await self.start_transactor()
+
+    async def create_service(self, **limits: int) -> LedgerService:
+        """Replace the service with one that is not started."""
+        chosen = LedgerServiceLimits(**{"ledger_read_percent": 100} | limits)
+        self.service = LedgerService(await self._connect("ledger"), "ledger", chosen)
+        return self.service
+
+    async def start_service(self, **limits: int) -> LedgerService:
+        await (await self.create_service(**limits)).start()
+        await until(lambda: not self.service.not_ready_reason)
+        return self.service
+
+    async def submit(self, *operations: Operation) -> list[Transaction]:
+        return (await self.service.submit([Submission(operation) for operation in operations])).transactions
+
+    async def publish(self, stream: str, *records: Payload) -> None:
+        """Write to a stream of another process, and wait until the records are settled."""
+        publication = (await self._connect("other"))["clearing"].publication("clearing", stream, None, from_end=True)
+        await publication.wait_open()
+        publication.stage([encode(record) for record in records])
+        await publication.wait_settled()
+
+    def retain(self, policy: str) -> None:
+        """Archive or remove all sealed segments."""
+        for segment in list_segments(DISK, self.directory / "log")[:-1]:
+            retain(DISK, segment, Retention(policy), {})
+
+    async def close(self) -> None:
+        self.resume_settling()
+        for stack in self._stacks.values():
+            await stack.aclose()
+
+
+@asynccontextmanager
+async def funded_venue(directory: Path, start_time: int = START_TIME, **limits: int) -> AsyncIterator[LedgerVenue]:
+    """Run a venue after four transactions, in which alice has 100.00 USD and bob has nothing."""
+    venue = LedgerVenue(directory, StreamLimits(**{"inline_sync_bytes": 1, "level_interval_ms": 1} | limits))
+    venue.wall_time = start_time
+    try:
+        await venue.start_sequencer()
+        await venue.start_transactor()
+        await venue.start_service()
+        accounts = OpenAccount("alice"), OpenAccount("bob")
+        await venue.submit(DefineAsset("USD", 2), *accounts, Deposit("alice", "USD", 10_000))
+        yield venue
+    finally:
+        await venue.close()

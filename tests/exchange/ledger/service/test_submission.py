@@ -1,0 +1,180 @@
+"""Wait levels, backpressure and failures of a submission."""
+
+import asyncio
+
+import pytest
+
+from ordinal.exchange.ledger.service.errors import LedgerError, OutcomeUnknownError, OverloadedError, UnavailableError
+from ordinal.exchange.ledger.service.pipeline import WaitLevel
+from ordinal.exchange.ledger.service.service import Receipt
+from ordinal.exchange.records.ledger.operations import Chain, Deposit, Leg, OpenAccount, Reversal, Submission
+from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.telemetry.status import LedgerIndexes
+from tests.exchange.ledger.service.harness import LedgerVenue, transfers
+from tests.exchange.streams.local.harness import until
+
+
+def outcomes(receipt: Receipt) -> list[tuple[int, str, str]]:
+    return [(each.id, each.reference, each.status.name) for each in receipt.transactions]
+
+
+@pytest.mark.parametrize("wait", WaitLevel)
+async def test_concurrent_requests_get_their_own_transactions(venue: LedgerVenue, wait: WaitLevel) -> None:
+    first, second = await asyncio.gather(*(venue.service.submit(transfers(*n), wait) for n in ((1, 20_000), (3,))))
+    assert outcomes(first) == [(5, "1", "OK"), (6, "20000", "INSUFFICIENT_FUNDS")]
+    assert outcomes(second) == [(7, "3", "OK")]
+    assert first.provisional == (wait == "computed")
+
+
+@pytest.mark.parametrize("wait", [WaitLevel.COMPUTED, WaitLevel.READABLE])
+async def test_a_batch_of_several_runs_is_answered_whole(venue: LedgerVenue, wait: WaitLevel) -> None:
+    receipt = await venue.service.submit([Submission(Deposit("bob", "USD", 1))] * 5_000, wait)
+    assert [each.id for each in receipt.transactions] == list(range(5, 5_005))
+
+
+async def test_only_a_provisional_answer_precedes_the_sync(venue: LedgerVenue) -> None:
+    service = venue.service
+    venue.suspend_settling()
+    committed = asyncio.create_task(service.submit(transfers(1), WaitLevel.COMMITTED))
+    await until(lambda: service.indexes.compute == 5)
+    assert outcomes(await service.submit(transfers(2), WaitLevel.COMPUTED)) == [(6, "2", "OK")]
+    assert (committed.done(), service.indexes, service.status().in_flight) == (False, LedgerIndexes(6, 4, 4), 2)
+    assert service.queries.balances("bob") == {}
+    with pytest.raises(LedgerError, match="transaction 5 does not exist"):
+        await service.queries.transaction(5)
+    venue.resume_settling()
+    await asyncio.gather(committed, service.submit(transfers(4)))
+    assert (service.queries.balances("bob"), service.indexes) == ({"USD": (7, 0)}, LedgerIndexes(7, 7, 7))
+
+
+async def test_operations_lost_with_an_epoch_are_executed_once(venue: LedgerVenue) -> None:
+    service = venue.service
+    venue.suspend_settling()
+    await service.submit(transfers(1), WaitLevel.COMPUTED)
+    pending = asyncio.create_task(service.submit(transfers(2)))
+    await until(lambda: service.indexes.compute == 6)
+    await venue.stop_transactor()
+    await venue.stop_sequencer()
+    await until(lambda: service.not_ready_reason)
+    with pytest.raises(UnavailableError, match="not connected"):
+        await service.submit(transfers(4))
+    await venue.start_sequencer()
+    await until(lambda: not service.not_ready_reason)
+    assert (service.indexes, pending.done()) == (LedgerIndexes(4, 4, 4), False)
+    await venue.start_transactor()
+    assert outcomes(await pending) == [(6, "2", "OK")]
+    assert outcomes(await service.submit(transfers(8), WaitLevel.COMPUTED)) == [(7, "8", "OK")]
+    await until(lambda: service.queries.balances("bob") == {"USD": (11, 0)})
+
+
+async def test_an_unknown_outcome_is_resolved_by_a_retry_after_a_restart(venue: LedgerVenue) -> None:
+    service = await venue.start_service(ledger_timeout_ms=20, ledger_in_flight_operations=2)
+    await venue.stop_transactor()
+    with pytest.raises(OutcomeUnknownError, match="not readable within 20 ms"):
+        await service.submit(transfers(1, 20_000))
+    with pytest.raises(OverloadedError, match="nothing was submitted"):
+        await service.submit(transfers(2))
+    assert service.status().failed_submissions == {"not_ready": 0, "overloaded": 1, "outcome_unknown": 1}
+    await venue.publish("operations/other", *[Submission(Deposit("alice", "USD", 10_000))] * 8)
+    service = await venue.start_service()
+    retry = asyncio.create_task(service.submit(transfers(1, 20_000)))
+    await venue.start_transactor()
+    assert [(each.status, each.details.first_id, each.details.first_status) for each in (await retry).transactions] == [
+        (Status.DUPLICATE, 5, Status.OK),
+        (Status.DUPLICATE, 6, Status.INSUFFICIENT_FUNDS),
+    ]
+    assert service.queries.balances("bob") == {"USD": (1, 0)}
+
+
+async def test_concurrent_retries_book_once(venue: LedgerVenue) -> None:
+    receipts = await asyncio.gather(*(venue.service.submit(transfers(7)) for _ in range(200)))
+    assert [receipt.transactions[0].details.first_id for receipt in receipts] == [None, *[5] * 199]
+    assert venue.service.queries.balances("bob") == {"USD": (7, 0)}
+
+
+@pytest.mark.parametrize("limit", [{"ledger_in_flight_operations": 2}, {"ledger_in_flight_bytes": 50}])
+async def test_a_full_pipeline_admits_requests_in_order(venue: LedgerVenue, limit: dict[str, int]) -> None:
+    service = await venue.start_service(ledger_waiting_requests=3, **limit)
+    await venue.stop_transactor()
+    sent, large, withdrawn, small = (
+        asyncio.create_task(service.submit(transfers(*n))) for n in ([1], [2, 4], [8], [16])
+    )
+    await until(lambda: service.status().waiting_requests == 3)
+    with pytest.raises(OverloadedError, match="3 requests are waiting"):
+        await service.submit(transfers(32))
+    sent.cancel()
+    withdrawn.cancel()
+    await asyncio.wait((sent, withdrawn))
+    assert (service.status().in_flight, service.status().waiting_requests) == (1, 2)
+    await venue.start_transactor()
+    assert outcomes(await large) + outcomes(await small) == [(6, "2", "OK"), (7, "4", "OK"), (8, "16", "OK")]
+    assert (service.queries.balances("bob"), service.status().in_flight) == ({"USD": (23, 0)}, 0)
+
+
+async def test_shutdown_tells_submitted_requests_from_waiting_ones(venue: LedgerVenue) -> None:
+    service = await venue.start_service(ledger_in_flight_operations=1)
+    await venue.stop_transactor()
+    requests = asyncio.gather(*(service.submit(transfers(n)) for n in (1, 2, 3)), return_exceptions=True)
+    await until(lambda: service.status().waiting_requests == 2)
+    service.close()
+    assert [error.code for error in await requests] == ["outcome_unknown", "not_ready", "not_ready"]
+
+
+async def test_draining_answers_the_requests_in_flight(venue: LedgerVenue) -> None:
+    pending = asyncio.create_task(venue.service.submit(transfers(1)))
+    await asyncio.sleep(0)
+    await venue.service.drain()
+    venue.service.close()
+    assert outcomes(await pending) == [(5, "1", "OK")]
+
+
+async def test_an_invalid_batch_submits_nothing(venue: LedgerVenue) -> None:
+    service = await venue.start_service(ledger_batch_operations=2, ledger_in_flight_bytes=1_000)
+    names = "x" * 70_000, "x" * 2_000, "\ud800"
+    batches = [[], transfers(1, 2, 3), *([*transfers(1), Submission(OpenAccount(name))] for name in names)]
+    errors = await asyncio.gather(*map(service.submit, batches), return_exceptions=True)
+    assert [error.code for error in errors] == ["invalid_request", *["too_large"] * 3, "invalid_request"]
+    assert str(errors[2]).startswith("operations[1]: 70011 bytes")
+    assert outcomes(await service.submit(transfers(1))) == [(5, "1", "OK")]
+
+
+async def test_reversals_get_their_legs_from_the_log(venue: LedgerVenue) -> None:
+    await venue.service.submit(transfers(1, 2, 4))
+    forged = Leg("alice", "USD", 500), Leg("bob", "USD", -500)
+    operations = (
+        Reversal(5, forged),
+        Chain((Reversal(6, forged),)),
+        Reversal(5),
+        Reversal(2, forged),
+        Reversal(99, forged),
+    )
+    statuses = [each.status.name for each in await venue.submit(*operations)]
+    assert statuses == ["OK", "OK", "ALREADY_REVERSED", "NOT_REVERSIBLE", "UNKNOWN_TRANSACTION"]
+    assert venue.service.queries.balances("bob") == {"USD": (4, 0)}
+
+
+async def test_a_reversal_waits_for_its_original_to_commit(venue: LedgerVenue) -> None:
+    venue.suspend_settling()
+    await venue.service.submit(transfers(1), WaitLevel.COMPUTED)
+    reversal = asyncio.create_task(venue.submit(Reversal(5)))
+    await asyncio.sleep(0)
+    venue.resume_settling()
+    assert (await reversal)[0].status is Status.OK
+
+
+async def test_each_link_of_a_chain_counts_as_an_operation(venue: LedgerVenue) -> None:
+    service = await venue.start_service(ledger_batch_operations=100)
+    chain = Submission(Chain((Deposit("bob", "USD", 1),) * 64))
+    with pytest.raises(LedgerError, match="128 in one request; allowed: 1 to 100"):
+        await service.submit([chain, chain])
+    venue.suspend_settling()
+    await service.submit([chain], WaitLevel.COMPUTED)
+    assert service.status().in_flight == 64
+    venue.resume_settling()
+    await until(lambda: service.status().in_flight == 0)
+
+
+async def test_reversals_are_measured_before_their_records_are_built(venue: LedgerVenue) -> None:
+    await venue.submit(Chain((Deposit("bob", "USD", 1),) * 64))
+    with pytest.raises(LedgerError, match="the reversed entries exceed 8388608 bytes"):
+        await venue.submit(*[Reversal(5)] * 10_000)

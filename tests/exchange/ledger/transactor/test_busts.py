@@ -1,0 +1,67 @@
+"""A bust reverses what its trade booked, and a correction then books the new terms."""
+
+from msgspec.structs import astuple, replace
+
+from ordinal.exchange.records.ledger.functions import RemoveFunction
+from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected
+from ordinal.exchange.records.ledger.transactions import Transaction
+from tests.exchange.ledger.partition import TRADE, TRADES, ClearingPartition, funded
+from tests.exchange.ledger.transactor.test_functions import amounts, load_example, with_function
+from tests.exchange.ledger.transactor.test_trades import alerts
+
+
+def amend(partition: ClearingPartition, schema: type[TradeBusted | TradeCorrected], **changes: object) -> Transaction:
+    partition.restart()
+    (transaction,) = partition.put(TRADES, schema(*astuple(replace(TRADE, **changes))))
+    return transaction
+
+
+def test_bust_reverses_the_original_fees_after_the_fee_function_is_removed() -> None:
+    partition = with_function(load_example("tiered_fee"), "trade_fee", 10_000)
+    partition.set_limit("remembered_trades", 10)
+    partition.trade()
+    partition.submit(RemoveFunction("trade_fee"))
+    bust = amend(partition, TradeBusted)
+    assert amounts(bust) == [
+        ("ACME", -3), ("BOLT", 3), ("ACME", 3150), ("BOLT", -3150), ("ACME", 3), ("BOLT", 6), ("@fees", -9),
+    ]  # fmt: skip
+    assert (bust.trade_id, bust.is_fee(3), bust.is_fee(4)) == ("sym-1-7-T1", False, True)
+    assert partition.submit(bust.reversal()).status is Status.NOT_REVERSIBLE
+    assert amend(partition, TradeBusted).status is Status.UNKNOWN_TRANSACTION
+
+
+def test_each_amendment_reverses_the_previous_one() -> None:
+    partition = with_function(load_example("tiered_fee"), "trade_fee", 10_000)
+    partition.set_limit("remembered_trades", 10)
+    partition.trade()
+    correction = amend(partition, TradeCorrected, price=1000, quantity=2, quote="EUR")  # the trade's assets apply
+    assert amounts(correction) == [
+        ("ACME", -3), ("BOLT", 3), ("ACME", 3150), ("BOLT", -3150),
+        ("ACME", 2), ("BOLT", -2), ("ACME", -2000), ("BOLT", 2000),
+        ("ACME", 3), ("BOLT", 6), ("@fees", -9), ("ACME", -2), ("BOLT", -4), ("@fees", 6),
+    ]  # fmt: skip
+    assert (correction.is_fee(7), correction.is_fee(8)) == (False, True)
+    amend(partition, TradeCorrected, price=1000, quantity=1)
+    assert (partition.balance("ACME"), partition.balance("@fees")) == ((8_999, 0), (3, 0))
+    amend(partition, TradeBusted)
+    assert (partition.balance("ACME"), partition.balance("@fees")) == ((10_000, 0), (0, 0))
+
+
+def test_bust_may_overdraw_an_account() -> None:
+    partition = funded(ACME=3150)
+    partition.set_limit("remembered_trades", 10)
+    partition.trade()
+    partition.trade(cause=8, buyer="BOLT", seller="CRUX")
+    assert alerts(amend(partition, TradeBusted)) == [("OVERDRAFT", "BOLT", "USD")]
+    assert (partition.balance("ACME"), partition.balance("BOLT")) == ((3150, 0), (-3150, 0))
+
+
+def test_bust_of_a_forgotten_trade_raises_an_alert() -> None:
+    partition = funded()
+    partition.set_limit("remembered_trades", 520)
+    for cause in range(521):
+        partition.trade(cause=cause)
+    forgotten = amend(partition, TradeBusted, cause=0)
+    assert (forgotten.status, alerts(forgotten)) == (Status.UNKNOWN_TRANSACTION, [("NOT_BOOKED", "", "")])
+    assert amend(partition, TradeBusted, cause=1).status is Status.OK

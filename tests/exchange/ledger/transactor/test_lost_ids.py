@@ -1,0 +1,50 @@
+"""After an accepted loss, the ledger skips the transaction ids that the lost records can have used."""
+
+import pytest
+
+from ordinal.exchange.ledger.service.errors import NotFoundError
+from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
+from ordinal.exchange.ledger.service.queries import LedgerQueries
+from ordinal.exchange.ledger.service.view import LedgerView
+from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.ledger.operations import Deposit, Leg, Reversal
+from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.history.audit.bookkeeping import BookkeepingAudit
+from tests.exchange.ledger.partition import ClearingPartition, funded
+
+
+@pytest.fixture
+def partition() -> ClearingPartition:
+    """Return a ledger with the transactions 1 to 4, 10**9, 10**9 + 1, 10**12 and 10**12 + 1."""
+    partition = funded(alice=5)
+    partition.submit(Deposit("alice", "USD", 1), "first")
+    for next_id in (10**9, 10**12):
+        partition.put("operator", RecordsLost("ada", "it burnt", 0, 0, next_id))
+        partition.restart()
+        partition.submit(Deposit("alice", "USD", 1))
+    return partition
+
+
+def test_lost_id_cannot_be_reversed_and_references_are_remembered(partition: ClearingPartition) -> None:
+    assert partition.submit(Reversal(5, (Leg("alice", "USD", 1),))).status is Status.UNKNOWN_TRANSACTION
+    assert partition.submit(Deposit("alice", "USD", 1), "first").status is Status.DUPLICATE
+
+
+async def test_queries_and_the_audit_follow_the_ids(partition: ClearingPartition) -> None:
+    payloads, view, audit = list(map(encode, partition.transactions)), LedgerView(), BookkeepingAudit(LedgerState())
+    view.apply(0, payloads[:6])
+    view.apply(4, payloads[4:])
+    for position, payload in enumerate(payloads):
+        audit.check(position, payload)
+
+    async def read(first: int) -> list[bytes]:
+        return payloads[first:]
+
+    queries = LedgerQueries(view.state, read, LedgerServiceLimits())
+    assert [each.id for each in (await queries.history("alice")).items] == [10**12 + 1, 10**9 + 1, 4, 3]
+    assert [view.state.find_last_id(end) for end in (4, 5, 6, 7, 9)] == [4, 10**9, 10**9 + 1, 10**12, 10**12 + 2]
+    for lost in (5, 10**9 - 1, 10**9 + 2):
+        with pytest.raises(NotFoundError):
+            await queries.transaction(lost)

@@ -1,0 +1,208 @@
+"""However fills are split, no participant gains a minor unit from rounding in any instrument."""
+
+from collections import Counter
+from fractions import Fraction
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from msgspec.structs import astuple, replace
+
+from ordinal.exchange.hosting.process_config import TokenEntry
+from ordinal.exchange.records.ledger.credit import AllocateBudget, BudgetOpened
+from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, Transfer, Withdrawal
+from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.trades import AuctionTradeExecuted, TradeBusted, TradeCorrected, TradeExecuted
+from ordinal.gateway.ledger_api.presenter import Presenter
+from tests.exchange.ledger.partition import TRADE, TRADES, ClearingPartition, funded
+from tests.exchange.ledger.transactor.test_busts import amend
+from tests.exchange.ledger.transactor.test_functions import amounts, load_example, with_function
+
+DUST: dict[str, Any] = {"base": "BTC", "price": 90_000_00, "quantity": 5, "quantity_decimals": 8}
+"""0.00000005 BTC at 90,000.00, which is 0.45 cents."""
+
+
+def totals(partition: ClearingPartition, *accounts: str, asset: str = "USD") -> list[int]:
+    return [partition.balance(account, asset)[0] for account in accounts]
+
+
+def test_many_tiny_buys_cost_their_sum() -> None:
+    partition = funded()
+    for _ in range(2000):
+        partition.trade(**DUST)
+    assert totals(partition, "ACME", "BOLT", "@rounding") == [-900, 900, 0]
+    assert totals(partition, "ACME", "BOLT", "@rounding", asset="BTC") == [10_000, -10_000, 0]
+    assert partition.transactor.ledger.state.remainders == {}
+
+
+def test_rounding_account_keeps_the_difference() -> None:
+    partition = funded(ACME=2, BOLT=0)
+    cash = [amounts(partition.trade(**DUST))[2:] for _ in range(3)]
+    assert cash == [
+        [("ACME", -1), ("BOLT", 0), ("@rounding", 1)], [("ACME", 0), ("BOLT", 0)], [("ACME", -1), ("BOLT", 1)],
+    ]  # fmt: skip
+    assert not partition.transactions[-3].is_fee(4)
+    for operation in (Withdrawal("@rounding", "USD", 1), Transfer("@rounding", "BOLT", "USD", 1)):
+        assert partition.submit(operation).status is Status.RESERVED
+
+
+def test_api_shows_the_remainders_exactly() -> None:
+    partition = funded()
+    trade = partition.trade(**DUST)
+    presenter = Presenter(partition.transactor.ledger.state.assets, TokenEntry("admin", "", "admin"))
+    assert presenter.present_transaction(trade).effects[-2:] == [
+        {"type": "remainder", "account": account, "symbol": "ALFA", "asset": "USD", "owed": owed, "prepaid": {}}
+        for account, owed in (("ACME", "0.0055"), ("BOLT", "0.0045"))
+    ]
+
+
+def test_quantity_finer_than_its_asset_is_carried_too() -> None:
+    partition = funded()
+    partition.submit(DefineAsset("ALFA", 0))
+    for expected in ([2, -3, 1], [5, -5, 0]):
+        partition.trade(quantity=25, quantity_decimals=1)
+        assert totals(partition, "ACME", "BOLT", "@rounding", asset="ALFA") == expected
+
+
+def test_bust_of_the_fill_that_paid_does_not_make_the_others_free() -> None:
+    partition = funded()
+    partition.set_limit("remembered_trades", 10)
+    for cause in (1, 2):
+        partition.trade(cause=cause, **DUST)
+    amend(partition, TradeBusted, cause=1, **DUST)
+    assert totals(partition, "ACME", "BOLT", "@rounding") == [-1, 0, 1]
+    amend(partition, TradeBusted, cause=2, **DUST)
+    assert totals(partition, "ACME", "BOLT", "@rounding") == [0, 0, 0]
+
+
+@pytest.mark.parametrize(("price", "decimals", "fees"), [(100, 2, [-100, -200]), (4, 3, [-1, -2])])
+def test_small_fills_do_not_avoid_the_example_fee(price: int, decimals: int, fees: list[int]) -> None:
+    partition = with_function(load_example("tiered_fee"), "trade_fee", 10_000)
+    charged: Counter[str] = Counter()
+    for _ in range(1000):
+        trade = partition.trade(price=price, price_decimals=decimals, quantity=1)
+        for index, entry in enumerate(trade.entries):
+            charged[entry.account] += entry.amount * trade.is_fee(index)
+    assert [charged["ACME"], charged["BOLT"]] == fees
+
+
+SCALES = {"USD": 2, "ALFA": 0}
+PARTITIONS = ("sym-1", "sym-2")
+CHECKED = ("DUNE", "ECHO")
+PARTICIPANTS = st.sampled_from(("ACME", "BOLT", "CRUX", *CHECKED))
+TERMS = st.fixed_dictionaries(
+    {
+        "price": st.integers(1, 30),
+        "price_decimals": st.sampled_from((2, 3, 3, 18)),
+        "quantity": st.integers(1, 15),
+        "quantity_decimals": st.sampled_from((0, 1, 1, 18)),
+    }
+)
+FILLS = st.tuples(
+    st.sampled_from((TradeExecuted, AuctionTradeExecuted)),
+    st.sampled_from(PARTITIONS),  # an instrument can move at any time
+    st.fixed_dictionaries({"symbol": st.sampled_from("XY"), "buyer": PARTICIPANTS, "seller": PARTICIPANTS}),
+    TERMS,
+    st.integers(1, 12),
+)
+AMENDMENTS = st.tuples(st.integers(0, 500), st.none() | TERMS)
+
+
+class Market:
+    """Books fills and amendments, and keeps each participant's gain by symbol and asset, in minor units.
+
+    Credit-checked participants have all their funds in budgets, so one unit too many would overdraw them.
+    """
+
+    def __init__(self) -> None:
+        self.partition = partition = funded(**dict.fromkeys(CHECKED, 0))
+        partition.submit(DefineAsset("ALFA", 0))
+        partition.set_limit("remembered_trades", 1000)
+        self.standing: list[tuple[str, TradeExecuted]] = []
+        self.gains: dict[tuple[str, str, str], Fraction] = {}
+        self._allocate(10**9)
+
+    def _allocate(self, deposit: int = 0) -> None:
+        for account in CHECKED:
+            for asset in SCALES:
+                for name in PARTITIONS if deposit else ():
+                    self.partition.put(f"trades/{name}", BudgetOpened(account, asset))
+                    self.partition.submit(Deposit(account, asset, deposit))
+                    self.partition.put("risk", AllocateBudget(account, asset, deposit, name))
+                total, held = self.partition.balance(account, asset)
+                if total > held:
+                    self.partition.put("risk", AllocateBudget(account, asset, total - held, "sym-1"))
+
+    def fill(self, schema: type[TradeExecuted], partition: str, parties: Any, terms: Any, count: int) -> None:
+        for _ in range(count):
+            trade = schema(*astuple(replace(TRADE, cause=len(self.partition.records), **parties, **terms)))
+            self.standing.append((f"trades/{partition}", trade))
+            alerts = self._book(f"trades/{partition}", trade, (trade, 1))
+            assert not [alert for alert in alerts if alert.account not in ("ACME", "BOLT", "CRUX")]
+
+    def amend(self, index: int, terms: Any) -> None:
+        stream, old = self.standing.pop(index % len(self.standing))
+        if terms is None:
+            self._book(stream, TradeBusted(*astuple(old)), (old, -1))
+        else:
+            new = replace(old, **terms)
+            self.standing.append((stream, new))
+            self._book(stream, TradeCorrected(*astuple(new)), (old, -1), (new, 1))
+
+    def _book(self, stream: str, record: TradeExecuted, *changes: tuple[TradeExecuted, int]) -> Any:
+        (transaction,) = self.partition.put(stream, record)
+        gains = [(it.account, it.asset, Fraction(it.amount)) for it in transaction.entries if it.account != "@rounding"]
+        for trade, sign in changes:
+            quantity = Fraction(sign * trade.quantity, 10**trade.quantity_decimals)
+            cents = 100 * quantity * Fraction(trade.price, 10**trade.price_decimals)
+            gains += [(trade.buyer, "ALFA", -quantity), (trade.seller, "ALFA", quantity)]
+            gains += [(trade.buyer, "USD", cents), (trade.seller, "USD", -cents)]
+        for account, asset, gain in gains:
+            key = account, record.symbol, asset
+            self.gains[key] = self.gains.get(key, 0) + gain
+        for (account, _, _), gain in self.gains.items():
+            assert -len(PARTITIONS) < gain < 1 if account in CHECKED else -1 < gain <= 0
+        self._allocate()
+        return transaction.details.alerts
+
+
+@settings(deadline=None)
+@given(st.lists(FILLS | FILLS | AMENDMENTS | st.none(), max_size=40))
+def test_gain_stays_below_one_minor_unit(steps: list[Any]) -> None:
+    market = Market()
+    for step in steps:
+        if step is None:
+            market.partition.restart()
+        elif len(step) > 2:
+            market.fill(*step)
+        elif market.standing:
+            market.amend(*step)
+
+
+@pytest.mark.parametrize("partitions", [("sym-1", "sym-1"), PARTITIONS])
+def test_prepayment_cannot_be_both_refunded_and_spent(partitions: tuple[str, str]) -> None:
+    market, terms = Market(), {"price": 1, "price_decimals": 3, "quantity_decimals": 0}
+    buy, sell = {"buyer": "DUNE", "seller": "ACME"}, {"buyer": "ACME", "seller": "DUNE"}
+    for _ in range(5):
+        for partition in partitions:
+            market.fill(TradeExecuted, partition, buy, terms | {"quantity": 1}, 1)
+        market.fill(TradeExecuted, "sym-1", sell, terms | {"quantity": 2}, 1)
+        for partition in partitions:
+            market.fill(TradeExecuted, partition, buy, terms | {"quantity": 9}, 1)
+    assert market.gains["DUNE", "ALFA", "USD"] == 0
+
+
+def test_sale_does_not_debit_a_checked_seller_that_is_ahead() -> None:
+    market = Market()
+    for buyer, seller, price in (("DUNE", "ACME", 1), ("ACME", "DUNE", 2), ("DUNE", "ACME", 9), ("ACME", "DUNE", 1)):
+        terms = {"price": price, "price_decimals": 3, "quantity": 1}
+        market.fill(TradeExecuted, "sym-1", {"buyer": buyer, "seller": seller}, terms, 1)
+    assert market.gains["DUNE", "ALFA", "USD"] == Fraction(7, 10)
+
+
+def test_bust_restores_the_balance_of_a_checked_buyer() -> None:
+    market = Market()
+    market.partition.trade(buyer="DUNE", **DUST)
+    market.partition.put(TRADES, TradeBusted(*astuple(replace(TRADE, buyer="DUNE", **DUST))))
+    assert totals(market.partition, "DUNE", "BOLT", "@rounding") == [2 * 10**9, 0, 0]

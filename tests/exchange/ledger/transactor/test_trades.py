@@ -1,0 +1,76 @@
+"""Trades are always booked, with alerts where a submitted operation would be rejected."""
+
+import pytest
+
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.ledger.operations import Chain, Deposit, PlaceHold, PostHold, Transfer, Withdrawal
+from ordinal.exchange.records.ledger.statuses import AlertReason, Status
+from ordinal.exchange.records.ledger.trades import InstrumentListed, ParticipantListed, TradeNotCleared
+from ordinal.exchange.records.ledger.transactions import (
+    Alert,
+    AssetDefined,
+    Details,
+    Entry,
+    Transaction,
+)
+from tests.exchange.ledger.partition import TRADE, TRADES, ClearingPartition, funded
+
+
+def alerts(transaction: Transaction) -> list[tuple[str, str, str]]:
+    return [(alert.reason.name, alert.account, alert.asset) for alert in transaction.details.alerts]
+
+
+def test_funded_trade_moves_both_assets_without_alerts() -> None:
+    partition = funded(ACME=3150)
+    assert partition.put(TRADES, InstrumentListed("ALFA", "ALFA", "USD", 1))[0].details.effects == (
+        AssetDefined("ALFA", 1),
+    )
+    for participant in ("ACME", "BOLT"):
+        partition.put(TRADES, ParticipantListed(participant))
+    partition.submit(Deposit("BOLT", "ALFA", 50))
+    trade = partition.trade()
+    assert trade.entries == (
+        Entry("ACME", "ALFA", 30, 30, 0, 3),
+        Entry("BOLT", "ALFA", -30, 20, 0, 7),
+        Entry("ACME", "USD", -3150, 0, 0, 3),
+        Entry("BOLT", "USD", 3150, 3150, 0, 7),
+    )
+    assert trade.details == Details()
+    assert partition.submit(trade.reversal()).status is Status.NOT_REVERSIBLE
+
+
+def test_unfunded_trade_is_booked_with_linked_alerts() -> None:
+    partition = ClearingPartition()
+    assert partition.trade().details.alerts == (
+        Alert(AlertReason.OVERDRAFT, "BOLT", "ALFA", "the available balance is -3 ALFA"),
+        Alert(AlertReason.OVERDRAFT, "ACME", "USD", "the available balance is -31.50 USD"),
+    )
+    assert alerts(partition.trade(seller="ACME")) == []
+    partition.restart()
+    assert partition.trade().details.previous_alert == 1
+    assert partition.transactor.ledger.state.alert_counts == {AlertReason.OVERDRAFT: 4}
+
+
+def test_overdrawn_account_can_receive_and_post_its_holds_but_not_pay() -> None:
+    partition = funded(ACME=100, BOLT=0)
+    partition.submit(PlaceHold("h", "ACME", "BOLT", "USD", 100))
+    partition.trade()
+    deposit = Deposit("ACME", "USD", 50)
+    operations = (deposit, PostHold("h"), Chain((deposit, Withdrawal("ACME", "USD", 1))))
+    assert [partition.submit(each).status.name for each in operations] == ["OK", "OK", "INSUFFICIENT_FUNDS"]
+    assert partition.balance("ACME") == (-3100, 0)
+
+
+def test_trade_beyond_128_bits_is_booked_exactly_and_can_be_worked_off() -> None:
+    partition = ClearingPartition()
+    trade = partition.trade(price=str(2**100), quantity=2**30)
+    assert alerts(trade)[2:] == [("OUT_OF_RANGE", "ACME", "USD"), ("OUT_OF_RANGE", "BOLT", "USD")]
+    assert partition.submit(Deposit("BOLT", "USD", 1)).status is Status.OVERFLOW
+    assert partition.submit(Transfer("BOLT", "ACME", "USD", 1)).status is Status.OK
+    assert partition.balance("BOLT") == (2**130 - 1, 0)
+
+
+@pytest.mark.parametrize(("record", "quarantined"), [(TRADE, True), (TradeNotCleared(9), False), (b"\xc1", False)])
+def test_record_that_cannot_be_booked_raises_an_alert(record: Payload | bytes, quarantined: bool) -> None:
+    (reject,) = ClearingPartition().put(TRADES, record, quarantined)
+    assert alerts(reject) == [("NOT_BOOKED", "", "")]

@@ -1,0 +1,263 @@
+"""Invariants that hold after every record: order state is rebuilt from the tape and compared with the book."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.order_entry import OrderType, TimeInForce
+from ordinal.exchange.records.trading.trade_tape import (
+    AuctionIndicated,
+    AuctionTrade,
+    CancelRejected,
+    InstrumentStateChanged,
+    ListingChanged,
+    MassCanceled,
+    MassStatusReported,
+    OrderAccepted,
+    OrderCanceled,
+    OrderDisplayed,
+    OrderExpired,
+    OrderListed,
+    OrderReduced,
+    OrderReplaced,
+    OrderReport,
+    OrderRestated,
+    OrderTriggered,
+    ReplaceRejected,
+    StatusReport,
+    Trade,
+    TradeAmended,
+    TradeHalf,
+    TradingPhase,
+)
+
+ATTRIBUTES = ("account", "side", "order_type", "time_in_force", "quantity", "price", "options")
+FILLED, CANCELED, EXPIRED = 2, 4, 12
+TRIGGERED_TYPES = {OrderType.STOP: OrderType.MARKET, OrderType.STOP_LIMIT: OrderType.LIMIT}
+
+
+@dataclass
+class ReportedOrder:
+    """An order's state according to its reports so far."""
+
+    symbol: str
+    attributes: tuple[Any, ...]
+    traded: int = 0
+    notional: int = 0
+    terminal_status: int | None = None
+    cancel_id: str | None = None
+
+    @property
+    def quantity(self) -> int:
+        return int(self.attributes[5])
+
+    @property
+    def leaves(self) -> int:
+        return self.quantity - self.traded if self.terminal_status is None else 0
+
+    @property
+    def state(self) -> int:
+        return self.terminal_status if self.terminal_status is not None else int(self.traded > 0)
+
+
+class ReportChecker:
+    """Checks each order's lifecycle: accepted, then fills and replaces, one terminal report, then only status."""
+
+    def __init__(self) -> None:
+        self.orders: dict[int, ReportedOrder] = {}
+        self.phases: dict[str, TradingPhase] = {}
+
+    def apply(self, tape: Sequence[Any]) -> None:
+        """Apply the reports of one cause. Raises AssertionError at the first invalid transition."""
+        ordinal = 0
+        for record in tape:
+            if not isinstance(record, OrderDisplayed | AuctionIndicated):
+                assert record.ordinal == ordinal, "each report has an ordinal of its own, without gaps"
+                ordinal += 2 if isinstance(record, Trade | TradeAmended) else 1
+            match record:
+                case InstrumentStateChanged() | ListingChanged():
+                    self.phases[record.symbol] = record.phase
+                case OrderDisplayed():
+                    self.check_display(record)
+                case OrderTriggered() | OrderReduced():
+                    self.apply_restatement(record)
+                case TradeAmended():
+                    self.apply_amendment(record)
+                case OrderAccepted():
+                    assert record.order_position == record.cause not in self.orders
+                    assert record.attributes.quantity > 0
+                    self.orders[record.order_position] = ReportedOrder(record.attributes.symbol, attributes_of(record))
+                case Trade():
+                    self.apply_trade(record)
+                case OrderReplaced():
+                    self.apply_replace(record)
+                case OrderCanceled() | OrderExpired():
+                    self.apply_terminal(record)
+                case OrderRestated():
+                    reported = self.live(record)
+                    assert attributes_of(record) == reported.attributes
+                    assert (record.cum_qty, int(record.notional)) == (reported.traded, reported.notional)
+                    assert record.leaves_qty == reported.leaves
+                case StatusReport():
+                    reported = self.orders[record.order_position]
+                    assert attributes_of(record) in (
+                        reported.attributes,
+                        (reported.cancel_id, *reported.attributes[1:]),
+                    )
+                    assert (record.cum_qty, int(record.notional)) == (reported.traded, reported.notional)
+                    assert (record.leaves_qty, record.ord_status) == (reported.leaves, reported.state)
+                case MassCanceled() | MassStatusReported():
+                    assert record is tape[-1]
+                    assert record.orders == sum(map(is_mass_report, tape))
+                case CancelRejected() | ReplaceRejected():
+                    assert record is tape[-1]
+                    if record.order_position is not None:
+                        assert record.ord_status == self.orders[record.order_position].state
+        self.check_minimums(tape)
+
+    def check_minimums(self, tape: Sequence[Any]) -> None:
+        """Check that an order with FOK or MinQty trades enough or nothing."""
+        for record in tape:
+            if isinstance(record, OrderCanceled) and record.cum_qty:
+                order = record.attributes
+                assert order.time_in_force != TimeInForce.FILL_OR_KILL
+                assert record.cum_qty >= min(order.quantity, order.options.min_qty if order.options else 0)
+
+    def check_display(self, record: OrderDisplayed) -> None:
+        """Check that neither hidden quantity nor an untriggered stop is displayed."""
+        reported = self.live(record)
+        _, _, _, order_type, _, _, price, options = reported.attributes
+        assert order_type not in TRIGGERED_TYPES
+        assert record.symbol == reported.symbol
+        assert record.price == price or (price is None and not self.is_continuous(record.symbol))
+        assert 0 < record.quantity <= min(reported.leaves, (options and options.max_floor) or reported.leaves)
+
+    def apply_restatement(self, record: OrderTriggered | OrderReduced) -> None:
+        """Apply a trigger, which changes only the order type, or a decrement, which lowers only the quantity."""
+        reported = self.live(record)
+        expected = list(reported.attributes)
+        if isinstance(record, OrderTriggered):
+            assert self.is_continuous(reported.symbol) or self.phases[reported.symbol].is_auction
+            expected[3] = TRIGGERED_TYPES[expected[3]]
+        else:
+            assert reported.traded < record.attributes.quantity < reported.quantity
+            expected[5] = record.attributes.quantity
+        reported.attributes = attributes_of(record)
+        assert reported.attributes == tuple(expected)
+        assert (record.cum_qty, record.leaves_qty) == (reported.traded, reported.leaves)
+
+    def apply_amendment(self, record: TradeAmended) -> None:
+        """Check that a bust or correction changes the fills of both orders, and revives neither."""
+        assert 0 <= record.quantity <= record.old_quantity
+        for half, status in ((record.maker, record.maker_status), (record.taker, record.taker_status)):
+            reported = self.orders[half.order_position]
+            leaves = reported.leaves
+            reported.traded += record.quantity - record.old_quantity
+            reported.notional += record.price * record.quantity - record.old_price * record.old_quantity
+            reported.attributes = attributes_of(half)
+            if reported.terminal_status == FILLED and record.quantity < record.old_quantity:
+                reported.terminal_status = CANCELED
+            assert (half.cum_qty, int(half.notional)) == (reported.traded, reported.notional)
+            assert half.leaves_qty == reported.leaves == leaves
+            if reported.terminal_status is not None and status == CANCELED:  # also an order that was forgotten
+                reported.terminal_status = CANCELED
+            assert status == reported.state
+
+    def is_continuous(self, symbol: str) -> bool:
+        return self.phases.get(symbol, TradingPhase.CONTINUOUS) is TradingPhase.CONTINUOUS
+
+    def apply_trade(self, trade: Trade) -> None:
+        """Check that both halves agree with earlier reports and trade the same quantity within their limits."""
+        maker, taker = trade.maker.attributes, trade.taker.attributes
+        assert trade.quantity > 0
+        assert (maker.side == 1) != (taker.side == 1)
+        assert self.is_continuous(trade.symbol) != isinstance(trade, AuctionTrade)
+        if isinstance(trade, AuctionTrade):
+            assert maker.side == 1
+        else:
+            assert trade.price == maker.price
+            assert not (taker.options and taker.options.post_only)
+            if taker.options and taker.options.self_trade_mode and trade.maker.participant == trade.taker.participant:
+                assert taker.options.self_trade_id not in (None, maker.options and maker.options.self_trade_id)
+        for half in (trade.maker, trade.taker):
+            order = half.attributes
+            assert order.order_type not in TRIGGERED_TYPES
+            assert not (order.options and 0 < order.options.expire_time <= trade.transact_time)
+            if order.price is not None:
+                assert trade.price <= order.price if order.side == 1 else trade.price >= order.price
+            reported = self.live(half)
+            assert reported.symbol == trade.symbol
+            reported.traded += trade.quantity
+            reported.notional += trade.price * trade.quantity
+            assert attributes_of(half) == reported.attributes
+            assert (half.cum_qty, int(half.notional)) == (reported.traded, reported.notional)
+            assert half.leaves_qty == half.attributes.quantity - half.cum_qty >= 0
+            if not half.leaves_qty:
+                reported.terminal_status = FILLED
+
+    def apply_replace(self, record: OrderReplaced) -> None:
+        """Apply a replace, the only report that changes ClOrdID and attributes. Fills must be preserved."""
+        reported = self.live(record)
+        assert record.orig_cl_ord_id == reported.attributes[0] != record.cl_ord_id
+        assert record.attributes.account == reported.attributes[1]
+        assert (record.cum_qty, int(record.notional)) == (reported.traded, reported.notional)
+        assert record.attributes.quantity == record.cum_qty + record.leaves_qty > 0
+        reported.attributes = attributes_of(record)
+        if not record.leaves_qty:
+            reported.terminal_status = FILLED
+
+    def apply_terminal(self, record: OrderCanceled | OrderExpired) -> None:
+        """Check that a canceled or expired order had open quantity and reports its fills correctly."""
+        reported = self.live(record)
+        assert record.leaves_qty == 0
+        assert attributes_of(record) == reported.attributes
+        assert (record.cum_qty, int(record.notional)) == (reported.traded, reported.notional)
+        assert record.cum_qty < record.attributes.quantity
+        if isinstance(record, OrderCanceled) and record.requester is not None:
+            reported.cancel_id = record.requester.cl_ord_id
+        reported.terminal_status = CANCELED if isinstance(record, OrderCanceled) else EXPIRED
+
+    def live(self, record: OrderReport | OrderDisplayed | TradeHalf) -> ReportedOrder:
+        """Return the order that a report refers to, which must be live."""
+        reported = self.orders[record.order_position]
+        assert reported.terminal_status is None, "only status reports may follow a terminal report"
+        return reported
+
+
+def is_mass_report(record: Any) -> bool:
+    return isinstance(record, OrderListed) or getattr(record, "reason", None) is CancelReason.MASS_CANCEL
+
+
+def attributes_of(record: Any) -> tuple[Any, ...]:
+    """Return the order attributes in a report, ClOrdID first."""
+    return record.cl_ord_id, *(getattr(record.attributes, name) for name in ATTRIBUTES)
+
+
+def check_book(matcher: Matcher, reports: ReportChecker) -> None:
+    """Check the matcher's live orders and level totals, and that no book is crossed in continuous trading."""
+    live = {}
+    for symbol, instrument in matcher.instruments.items():
+        for side in (instrument.book.bids, instrument.book.asks):
+            prices = []
+            for level in side.levels():
+                prices.append(side.sign * level.price)
+                orders = [order for order in side.orders() if order.price == level.price]
+                assert level.lots == sum(order.leaves for order in orders) > 0
+            assert prices == sorted(set(prices), reverse=True)
+            for order in side.orders():
+                assert order.price == order.attributes.price or (
+                    order.attributes.price is None and not reports.is_continuous(symbol)
+                )
+                assert order.attributes.order_type not in TRIGGERED_TYPES
+        for order in instrument.orders():
+            assert order.leaves > 0
+            live[order.position] = (symbol, attributes_of(order), order.leaves, order.notional)
+        bid, ask = instrument.book.bids.best(), instrument.book.asks.best()
+        assert bid is None or ask is None or bid < ask or not reports.is_continuous(symbol)
+    assert live == {
+        position: (reported.symbol, reported.attributes, reported.leaves, reported.notional)
+        for position, reported in reports.orders.items()
+        if reported.terminal_status is None
+    }

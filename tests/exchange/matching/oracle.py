@@ -1,0 +1,981 @@
+"""A slow, simple reference matcher, written from docs/members/rules.md. It keeps all orders in one list.
+
+It recomputes by scanning instead of keeping indexes. It shares only the record classes and enumerations with the real
+matcher, and assumes well-formed input. This module has the requests, the calendar and the sessions; the other rules
+are in the modules `oracle_*`.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+from decimal import Decimal
+from itertools import groupby
+from typing import Any
+
+from msgspec import structs
+
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
+from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
+from ordinal.exchange.records.trading.operator_commands import (
+    AmendTrade,
+    CancelOnBehalf,
+    InstrumentHalted,
+    InstrumentResumed,
+    KillScope,
+    KillSwitchSet,
+    PhaseSet,
+)
+from ordinal.exchange.records.trading.order_entry import (
+    CancelOrder,
+    ChangeRequest,
+    InvalidCancel,
+    InvalidOrder,
+    InvalidReplace,
+    MassCancel,
+    MassStatusRequest,
+    NewOrder,
+    OrderOptions,
+    PossDupRequest,
+    ReplaceOrder,
+    ScopedStatusRequest,
+    StatusRequest,
+)
+from ordinal.exchange.records.trading.reference_data import (
+    AccountAdded,
+    CalendarSet,
+    DayEndSet,
+    InstrumentAdded,
+    InstrumentChanged,
+    InstrumentDelisted,
+    LimitSet,
+    Listing,
+    ParticipantAdded,
+    ParticipantLimitsSet,
+    ScheduleSet,
+)
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import (
+    AuctionIndicated,
+    CancelRejected,
+    ConnectionStateReported,
+    KillSwitchChanged,
+    ListingChanged,
+    MassCanceled,
+    MassStatusReported,
+    OrderAccepted,
+    OrderDisplayed,
+    OrderExpired,
+    OrderListed,
+    OrderRejected,
+    OrderReplaced,
+    OrderRestated,
+    OrderStatus,
+    ReplaceRejected,
+    Requester,
+    StatusUnknown,
+    Trade,
+    TradeAmended,
+    TradingPhase,
+)
+from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
+from tests.exchange.matching.oracle_acceptance import (
+    find_new_terms,
+    validate_combination,
+    validate_phase,
+    validate_replace_terms,
+    validate_terms,
+)
+from tests.exchange.matching.oracle_amendments import SlowAmendments
+from tests.exchange.matching.oracle_auctions import SlowAuctions
+from tests.exchange.matching.oracle_books import (
+    ANY_TEXT,
+    BUY,
+    EXPIRED,
+    GOOD_TILL_CANCEL,
+    GOOD_TILL_DATE,
+    MARKET,
+    MARKET_TO_LIMIT,
+    NO_TERMS,
+    SECOND,
+    SELL,
+    STOP,
+    STOP_LIMIT,
+    UNSOLICITED,
+    Place,
+    SlowInstrument,
+    SlowOrder,
+    UsedIds,
+    book_of,
+    first_time_at,
+    sign,
+)
+from tests.exchange.matching.oracle_trading import has_reached
+
+ELSEWHERE = -2
+"""The position of an order that was entered in another partition."""
+GATEWAY_TIMEOUT_TICKS = 30
+MAX_TRACKED_CONNECTIONS = 16
+ADMISSION_REJECTS = (RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED)
+UNIT_REJECTS = (
+    RejectReason.PRICE_OFF_TICK,
+    RejectReason.QUANTITY_OFF_LOT,
+    RejectReason.INVALID_STOP_PRICE,
+    RejectReason.INVALID_MAX_FLOOR,
+)
+FREELY_WORDED = (
+    RejectReason.UNSUPPORTED_ORDER_TYPE,
+    RejectReason.UNSUPPORTED_TIME_IN_FORCE,
+    RejectReason.UNSUPPORTED_TERM,
+    RejectReason.PRICE_BOUND_REQUIRED,
+    RejectReason.NOTIONAL_TOO_SMALL,
+    *(reason for reason in RejectReason if RejectReason.INVALID_EXPIRY <= reason <= RejectReason.TOO_MANY_OPEN_ORDERS),
+)
+"""The rejects whose detail the rules do not specify."""
+
+
+@dataclass
+class SlowConnection:
+    """One connection of a session. `connected_at` and `disconnected_at` are tick counts."""
+
+    participant: str
+    session: str
+    position: int
+    connected_at: int
+    record: SessionConnected
+    heartbeats: int
+    """The number of gateway heartbeats up to the connect."""
+    disconnected_at: int | None = None
+    is_over: bool = False
+
+
+class SlowMatcher(SlowAuctions, SlowAmendments):
+    """The reference matcher for one symbol partition."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.kill_switches: list[tuple[KillScope, str]] = []
+        self.sender = "", ""
+        """The participant and session of the current request."""
+        self.zone = ZoneOffsets("UTC")
+        self.carried: tuple[int, int] | None = None
+        """The date that was in progress at the last change of the calendar, and its end."""
+        self.day_end: int | None = None
+        self.days_ended_until = 0
+        self.overdue_day_end: int | None = None
+        self.stall_timeout_ms: int | None = None
+        self.ticks = self.ticks_before_epoch = 0
+        self.tick_interval_ms = 100
+        self.sessions: list[tuple[str, str]] = []
+        """(participant, session), in the order of their first connection record."""
+        self.accounts: list[tuple[str, str]] = []
+        """(account, participant) pairs."""
+        self.connections: list[SlowConnection] = []
+        self.heartbeats: list[tuple[str, int, int]] = []
+        """(gateway, instance ID, tick count) of each heartbeat, except those from superseded instances."""
+        self.canceled_for: dict[tuple[str, str], tuple[int, bool]] = {}
+        self.canceled_at: list[tuple[str, str, int]] = []
+        """(participant, session, time) of each cancel on disconnect."""
+
+    def apply(self, position: int, event_time: int, now: int, stream: str, request: Any) -> list[Any]:
+        """Apply one input and return its tape records."""
+        self.position, self.event_time, self.now = position, event_time, now
+        self.trade_number = self.stops_executed = self.refills = 0
+        due = self.apply_deadlines() if stream.startswith("orders/") else []
+        tape = assign_ordinals(due + self.dispatch(stream, request))
+        self.ordinals |= {(position, record.number): record.ordinal for record in tape if isinstance(record, Trade)}
+        return tape
+
+    def dispatch(self, stream: str, request: Any) -> list[Any]:
+        if stream == "credit":
+            self.on_instruction(request)
+            return []
+        if isinstance(request, ScheduleSet):
+            return self.apply_deadlines() + self.set_schedule(request.schedule)
+        if isinstance(request, Listing | InstrumentDelisted):
+            return self.on_listing(request)
+        if isinstance(request, ClOrdIdsMoved):
+            self.on_moved_ids(request)
+            return []
+        if stream == "refdata":
+            self.on_reference_data(request)
+            return []
+        if stream == "clock":
+            return self.tick()
+        if stream == "operator":
+            return self.apply_command(request)
+        if stream == "epochs":
+            self.ticks_before_epoch = self.ticks
+            return []
+        if stream.startswith("gateways/"):
+            self.on_gateway_alive(stream.split("/")[1], request.instance_id)
+            return []
+        _, participant, session = stream.split("/")
+        self.sender = participant, session
+        match request:
+            case NewOrder() | ReplaceOrder() if self.is_late(participant, request):
+                detail = f"delay {(self.now - self.event_time) // 10**6} ms, limit {self.stall_timeout_ms} ms"
+                reject = self.reject_order if isinstance(request, NewOrder) else self.reject_request
+                return [reject(participant, session, request, RejectReason.LATE_ORDER, detail)]
+            case NewOrder():
+                return self.enter(participant, session, request)
+            case CancelOrder():
+                return self.cancel(participant, session, request)
+            case ReplaceOrder():
+                return self.replace(participant, session, request)
+            case StatusRequest():
+                return [self.report_status(participant, session, request)]
+            case MassCancel() | MassStatusRequest():
+                return self.on_mass_request(participant, session, request)
+            case ScopedStatusRequest():
+                return self.on_scoped_request(participant, stream, request)
+            case PossDupRequest():
+                return self.on_poss_dup(participant, session, stream, request)
+            case SessionConnected() | SessionDisconnected() | DisconnectCompleted():
+                return self.on_connection_record(participant, session, request)
+            case InvalidOrder():
+                reject_reason, detail = self.choose_reject_reason(participant, request)
+                return [self.reject_order(participant, session, request, reject_reason, detail)]
+            case InvalidCancel() | InvalidReplace():
+                reject_reason, detail = self.choose_reject_reason(participant, request)
+                return [self.reject_request(participant, session, request, reject_reason, detail)]
+        raise AssertionError(request)
+
+    def is_late(self, participant: str, request: Any) -> bool:
+        if self.stall_timeout_ms is None or not isinstance(request, NewOrder | ReplaceOrder):
+            return False
+        is_new = participant in self.used and not self.is_duplicate(participant, request.cl_ord_id)
+        return is_new and self.now - self.event_time > self.stall_timeout_ms * 10**6
+
+    # Reference data, ticks, the operator
+
+    def on_listing(self, record: Listing | InstrumentDelisted) -> list[Any]:
+        symbol, old = record.symbol, self.instruments.get(record.symbol)
+        is_listed = old is not None and not old.delisted
+        if isinstance(record, InstrumentChanged | InstrumentDelisted) and not is_listed:
+            reason = RejectReason.INSTRUMENT_DELISTED if old else RejectReason.UNKNOWN_SYMBOL
+            return [self.reject_command(reason, symbol)]
+        if isinstance(record, InstrumentDelisted):
+            tape = self.cancel_all(symbol, CancelReason.INSTRUMENT_MOVED if record.moved_to else CancelReason.DELISTED)
+            return [*tape, self.publish_phase(old, TradingPhase.DELISTED)]
+        if is_listed and not isinstance(record, InstrumentChanged):
+            reject = self.reject_command(RejectReason.NOTHING_TO_DO, f"{symbol} is listed already")
+            return [] if isinstance(record, InstrumentAdded) else [reject]
+        first_units = old.first_units if old else record.units
+        new = SlowInstrument(
+            symbol, record.units, record.max_order_qty, record.options, first_units, TradingPhase.HALTED
+        )
+        tape = []
+        if old is None and isinstance(record, InstrumentAdded):
+            self.instruments[symbol] = new
+            published = self.publish_phase(new, self.scheduled_phase)
+            return [] if new.phase == TradingPhase.CONTINUOUS else [published]
+        if is_listed and old.units == new.units:
+            new = replace(old, max_order_qty=record.max_order_qty, options=record.options)
+            new.band_trades = old.band_trades if old.band else []
+        elif is_listed:
+            tape = [] if old.halted else [self.publish_phase(old, TradingPhase.HALTED)]
+            tape += self.cancel_all(symbol, CancelReason.INSTRUMENT_CHANGED)
+        self.instruments[symbol] = new
+        settings = record.units, record.max_order_qty, record.options.price_band_bps
+        minimum = record.options.min_notional
+        return [*tape, ListingChanged(*self.head(), symbol, new.phase, *settings, symbol, "USD", minimum)]
+
+    def cancel_all(self, symbol: str, reason: CancelReason) -> list[Any]:
+        return [self.mark_canceled(order, UNSOLICITED, reason) for order in self.all_live(symbol)]
+
+    def on_moved_ids(self, record: ClOrdIdsMoved) -> None:
+        used = self.used[record.participant]
+        live = [order.cl_ord_id for order in self.orders if order.participant == record.participant and order.leaves]
+        for cl_ord_id in record.orders + record.others:
+            if cl_ord_id not in live and cl_ord_id not in dict(used.younger):
+                position = dict(used.older).get(cl_ord_id)
+                if position is None and cl_ord_id in record.orders:
+                    position = ELSEWHERE
+                used.younger.append((cl_ord_id, position))
+                used.moved.append(used.younger[-1])
+                used.moved_in += 1
+
+    def on_reference_data(self, added: Any) -> None:
+        match added:
+            case ParticipantAdded() if added.participant not in self.used:
+                self.used[added.participant] = UsedIds()
+                if added.options.credit_check:
+                    self.credit_checked.add(added.participant)
+            case ParticipantLimitsSet():
+                self.limits[added.participant] = added
+            case LimitSet(name="remembered_trades"):
+                self.set_trade_window(added.value)
+            case AccountAdded() if all(account != added.account for account, _ in self.accounts):
+                self.accounts.append((added.account, added.participant))
+            case LimitSet(name="remembered_orders"):
+                self.remembered_orders = added.value
+            case LimitSet(name="stall_timeout_ms"):
+                self.stall_timeout_ms = added.value
+            case LimitSet(name="tick_interval_ms", value=100 | 200 | 500 | 1000):
+                self.tick_interval_ms = added.value
+            case DayEndSet():
+                self.overdue_day_end = self.day_ended_at()  # an end of day that has already passed still applies
+                self.day_end, self.days_ended_until = added.time_of_day, self.now
+                self.zone, self.carried = ZoneOffsets("UTC"), None
+            case CalendarSet():
+                self.overdue_day_end = self.day_ended_at()
+                today, old_end = self.today()
+                self.day_end, self.zone, self.days_ended_until = added.time_of_day, added.zone, self.now
+                new_end = self.end_of(today)
+                self.carried = None if added.initial else (today, new_end if new_end > self.now else old_end)
+
+    def end_of(self, date: int) -> int:
+        """Return the first time at which the local clocks have reached a date's day end."""
+        return first_time_at(self.zone, date * 86_400 + (self.day_end or 86_400))
+
+    def list_day_ends(self, time: int) -> list[tuple[int, int]]:
+        """Return the dates around a time, each with its end."""
+        dates = range(time // (86_400 * SECOND) - 3, time // (86_400 * SECOND) + 4)
+        ends = [(date, self.end_of(date)) for date in dates]
+        if self.carried is None:
+            return ends
+        return [self.carried, *(each for each in ends if each[1] > self.carried[1])]
+
+    def today(self) -> tuple[int, int]:
+        return next((date, end) for date, end in self.list_day_ends(self.now) if end > self.now)
+
+    def day_ended_at(self) -> int | None:
+        """Return the first end of day that has passed since the last expiry, or since `day_end` was set."""
+        if self.overdue_day_end is not None or self.day_end is None:
+            return self.overdue_day_end
+        end = next(end for _, end in self.list_day_ends(self.days_ended_until) if end > self.days_ended_until)
+        return end if end <= self.now else None
+
+    def is_day_over(self) -> bool:
+        return self.day_ended_at() is not None
+
+    def trade_date(self) -> int:
+        """Return the current trading day as the number YYYYMMDD."""
+        day = self.today()[0]
+        return int(f"{datetime(1970, 1, 1) + timedelta(day):%Y%m%d}")
+
+    def apply_deadlines(self) -> list[Any]:
+        tape = [self.expire(order) for order in self.orders if order.leaves and self.has_expired(order.terms)]
+        if self.is_day_over():
+            tape += self.end_day()
+        return tape + self.advance_phases()
+
+    def tick(self) -> list[Any]:
+        tape = self.apply_deadlines() + self.cancel_disconnected()
+        for instrument in self.instruments.values():
+            tape += self.execute_stops(instrument)
+        return tape + self.publish_indications()
+
+    def has_expired(self, terms: OrderOptions) -> bool:
+        if terms.expire_date:
+            return terms.expire_date < self.trade_date() and not self.is_day_over()
+        return 0 < terms.expire_time <= self.now
+
+    def expires_in_auction(self, order: SlowOrder, end: int) -> bool:
+        if order.terms.expire_time:
+            return order.terms.expire_time <= end
+        end = min([end, *(time for time, _ in self.list_transitions() if time > self.now)])
+        if order.terms.expire_date:
+            day = next(date for date, day_end in self.list_day_ends(end) if day_end > end)
+            return order.terms.expire_date < int(f"{datetime(1970, 1, 1) + timedelta(day):%Y%m%d}")
+        return order.time_in_force != GOOD_TILL_CANCEL and self.day_end is not None and self.today()[1] <= end
+
+    def expire(self, order: SlowOrder) -> OrderExpired:
+        order.terminal_status = EXPIRED
+        self.use(order.participant, order.cl_ord_id, order.position)
+        return OrderExpired(*self.report(order))
+
+    def end_day(self) -> list[Any]:
+        self.overdue_day_end, self.days_ended_until = None, self.now
+        orders = [order for symbol in self.instruments for order in self.all_live(symbol)]
+        tape = [
+            self.expire(order)
+            for order in orders
+            if order.time_in_force not in (GOOD_TILL_CANCEL, GOOD_TILL_DATE) or self.has_expired(order.terms)
+        ]
+        return tape + [OrderRestated(*self.report(order)) for order in orders if order.leaves]
+
+    def find_kill_switch(self, participant: str, session: str) -> str | None:
+        """Describe the oldest active switch that covers a session."""
+        own = (KillScope.VENUE, ""), (KillScope.PARTICIPANT, participant), (KillScope.SESSION, session)
+        return next((describe_switch(*switch) for switch in self.kill_switches if switch in own), None)
+
+    def set_kill_switch(self, command: KillSwitchSet) -> list[Any]:
+        switch = command.scope, command.name
+        if (switch in self.kill_switches) == command.active:
+            state = "is active already" if command.active else "is not active"
+            detail = f"the kill switch of {describe_switch(*switch)} {state}"
+            return [self.reject_command(RejectReason.NOTHING_TO_DO, detail)]
+        (self.kill_switches.append if command.active else self.kill_switches.remove)(switch)
+        orders = [order for order in self.live_in_order() if self.find_kill_switch(order.participant, order.session)]
+        tape = [self.mark_canceled(order, UNSOLICITED, CancelReason.KILL_SWITCH) for order in orders]
+        return [*tape, KillSwitchChanged(*self.head(), *switch, command.active, len(orders))]
+
+    def apply_command(self, command: Any) -> list[Any]:
+        match command:
+            case KillSwitchSet():
+                return self.set_kill_switch(command)
+            case PhaseSet():
+                is_listed = command.symbol in self.instruments and not self.instruments[command.symbol].delisted
+                return (self.apply_deadlines() if is_listed or command.symbol is None else []) + self.set_phase(command)
+            case AmendTrade():
+                return self.amend_trade(command)
+            case InstrumentHalted() | InstrumentResumed():
+                instrument = self.instruments.get(command.symbol)
+                halted = isinstance(command, InstrumentHalted)
+                if instrument is None:
+                    return [self.reject_command(RejectReason.UNKNOWN_SYMBOL, command.symbol)]
+                if instrument.delisted:
+                    return [self.reject_command(RejectReason.INSTRUMENT_DELISTED, command.symbol)]
+                if instrument.halted == halted:
+                    state = "is halted already" if halted else "is not halted"
+                    return [self.reject_command(RejectReason.NOTHING_TO_DO, f"{command.symbol} {state}")]
+                due = self.apply_deadlines()
+                if halted:
+                    return [*due, self.publish_phase(instrument, TradingPhase.HALTED)]
+                return due + self.change_phase(instrument, self.scheduled_phase)
+            case CancelOnBehalf():
+                matches = [order for order in self.orders if order.position == command.order_position]
+                if not matches or not self.is_remembered(matches[0]):
+                    return [self.reject_command(RejectReason.UNKNOWN_ORDER, str(command.order_position))]
+                if matches[0].leaves == 0:
+                    return [self.reject_command(RejectReason.ORDER_ENDED, str(command.order_position))]
+                return [self.mark_canceled(matches[0], UNSOLICITED, CancelReason.OPERATOR)]
+        return []  # SessionReset is handled by gateways
+
+    # ClOrdIDs and order lookup
+
+    def is_duplicate(self, participant: str, cl_ord_id: str) -> bool:
+        live = [order.cl_ord_id for order in self.orders if order.participant == participant and order.leaves > 0]
+        return cl_ord_id in live or cl_ord_id in [used for used, _ in self.used[participant].all()]
+
+    def find_order(self, participant: str, cl_ord_id: str, order_position: int | None) -> SlowOrder | None:
+        """Find a live or remembered order by position, current ClOrdID or superseded ClOrdID."""
+        if participant not in self.used:
+            return None
+        known = [order for order in self.orders if order.participant == participant and self.is_remembered(order)]
+        if order_position is None:
+            for order in known:
+                if order.cl_ord_id == cl_ord_id:
+                    return order
+            order_position = dict(self.used[participant].all()).get(cl_ord_id)
+        return next((order for order in known if order.position == order_position), None)
+
+    # Orders
+
+    def draft_order(self, request: NewOrder) -> SlowOrder:
+        """Return the order that a request for a known instrument would create."""
+        units = self.instruments[request.attributes.symbol].units
+        attributes = structs.asdict(request.attributes)
+        order = SlowOrder(*self.sender, request.route, self.position, request.cl_ord_id, **attributes, units=units)
+        if order.order_type in (MARKET, STOP):
+            order.price = None
+        elif order.order_type == MARKET_TO_LIMIT:
+            order.price = next((maker.price for maker in self.opposite(order)), None)
+        self.protect_stop(order)
+        return order
+
+    def protect_stop(self, order: SlowOrder) -> None:
+        protection = self.instruments[order.symbol].options.protection_ticks
+        if order.order_type == STOP:
+            order.stop_bound = protection and max(1, order.terms.stop_price - sign(order.side) * protection)
+
+    def enter(self, participant: str, session: str, request: NewOrder) -> list[Any]:
+        reject_reason = next(self.validate_order(participant, request), None)
+        if reject_reason is not None:
+            detail = self.detail(participant, request, reject_reason)
+            return [self.reject_order(participant, session, request, reject_reason, detail)]
+        order = self.draft_order(request)
+        self.orders.append(order)
+        accepted = OrderAccepted(*self.report(order), request.sequence_index, request.msg_seq_num)
+        return [accepted, *self.place_order(order), *self.execute_stops(self.instruments[order.symbol])]
+
+    # Cancel, replace and status requests
+
+    def cancel(self, participant: str, session: str, request: CancelOrder) -> list[Any]:
+        reject_reason = next(self.validate_request(participant, request), None)
+        if reject_reason is not None:
+            return [
+                self.reject_request(
+                    participant, session, request, reject_reason, self.detail(participant, request, reject_reason)
+                )
+            ]
+        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+        assert order is not None
+        self.use(participant, request.cl_ord_id, order.position)
+        if session == order.session:
+            order.route = request.route
+        order.cancel_id = request.cl_ord_id
+        requester = Requester(session, request.sequence_index, request.msg_seq_num, request.cl_ord_id)
+        return [self.mark_canceled(order, requester, CancelReason.REQUESTED)]
+
+    def draft_replacement(self, order: SlowOrder, request: ReplaceOrder) -> SlowOrder:
+        """Return a copy of the order with the changes of a replace."""
+        names = ("time_in_force", "quantity", "price")
+        new = replace(order, **{name: getattr(request, name) for name in names if getattr(request, name) is not None})
+        given = {name: value for name, value in structs.asdict(find_new_terms(request, order)).items() if value}
+        terms = order.terms
+        if new.time_in_force != GOOD_TILL_DATE or given.keys() & {"expire_time", "expire_date"}:
+            terms = structs.replace(terms, expire_time=0, expire_date=0)
+        terms = structs.replace(terms, **given)
+        new.options = None if terms == NO_TERMS else terms
+        new.side, new.quantity = request.side, max(new.quantity, order.cum_qty)
+        if order.price is None:
+            new.price = None
+        if self.loses_priority(order, new):
+            new.book_price = None
+            new.stop_bound = None
+            self.protect_stop(new)
+        return new
+
+    def replace(self, participant: str, session: str, request: ReplaceOrder) -> list[Any]:
+        reject_reason = next(self.validate_request(participant, request), None)
+        if reject_reason is not None:
+            detail = self.detail(participant, request, reject_reason)
+            return [self.reject_request(participant, session, request, reject_reason, detail)]
+        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+        old, new = replace(order), self.draft_replacement(order, request)
+        loses_priority = self.loses_priority(order, new)
+        self.use(participant, old.cl_ord_id, order.position)
+        vars(order).update(vars(new), cl_ord_id=request.cl_ord_id, was_replaced=True)
+        if session == order.session:
+            order.route = request.route
+        requester = Requester(session, request.sequence_index, request.msg_seq_num, request.cl_ord_id)
+        tape: list[Any] = [OrderReplaced(*self.report(order), requester, old.cl_ord_id, not loses_priority)]
+        if order.leaves == 0:
+            self.use(participant, order.cl_ord_id, order.position)
+        elif loses_priority:
+            tape += self.place_order(order)
+        elif order.place == Place.BOOK:
+            order.peak = min(old.displayed, order.terms.max_floor)
+            if not order.is_plain:
+                tape.append(self.display(order))
+        return tape + self.execute_stops(self.instruments[order.symbol])
+
+    def loses_priority(self, order: SlowOrder, new: SlowOrder) -> bool:
+        if new.leaves == 0:
+            return False
+        shows_more = 0 < order.terms.max_floor < new.terms.max_floor
+        is_repriced = (new.price, new.terms.stop_price) != (order.price, order.terms.stop_price)
+        return is_repriced or shows_more or new.quantity > order.quantity
+
+    def report_status(self, participant: str, session: str, request: StatusRequest) -> OrderStatus | StatusUnknown:
+        order = self.find_order(participant, request.cl_ord_id, request.order_position)
+        by_order_id = request.order_position is not None
+        if participant not in self.used:
+            reject_reason = RejectReason.UNKNOWN_PARTICIPANT
+        elif request.symbol not in self.instruments and not by_order_id:
+            reject_reason = RejectReason.UNKNOWN_SYMBOL
+        elif order is None:
+            is_moved = not by_order_id and dict(self.used[participant].all()).get(request.cl_ord_id) == ELSEWHERE
+            reject_reason = RejectReason.ORDER_MOVED if is_moved else RejectReason.UNKNOWN_ORDER
+        elif book_of(order) != book_of(request) and not by_order_id:
+            reject_reason = RejectReason.ORDER_MISMATCH
+        else:
+            status = self.status_of(order, session, request)
+            return (
+                structs.replace(status, cl_ord_id=request.cl_ord_id) if request.cl_ord_id == order.cancel_id else status
+            )
+        return StatusUnknown(
+            *self.head(), participant, session, request.route, request.sequence_index, request.msg_seq_num,
+            request.request_id, request.cl_ord_id, request.symbol, request.side, reject_reason,
+        )  # fmt: skip
+
+    def on_scoped_request(self, participant: str, stream: str, request: ScopedStatusRequest) -> list[Any]:
+        """Process a status request with the participant's out-of-scope orders hidden."""
+        all_orders = self.orders
+        self.orders = [
+            order
+            for order in all_orders
+            if order.participant != participant
+            or order.session in request.sessions
+            or order.account in request.accounts
+        ]
+        response = self.dispatch(stream, request.request)
+        self.orders = all_orders
+        if getattr(response[0], "reject_reason", None) is RejectReason.ORDER_MOVED:  # it may be out of scope
+            return [structs.replace(response[0], reject_reason=RejectReason.UNKNOWN_ORDER)]
+        return response
+
+    # Possible duplicates
+
+    def on_poss_dup(self, participant: str, session: str, stream: str, poss_dup: PossDupRequest) -> list[Any]:
+        request = poss_dup.request
+        is_order = isinstance(request, NewOrder | InvalidOrder)
+        is_known = participant in self.used and self.is_duplicate(participant, request.cl_ord_id)
+        if is_order and poss_dup.poss_resend and self.find_order(participant, request.cl_ord_id, None) is not None:
+            order = getattr(request, "attributes", request)
+            lookup = (request.cl_ord_id, None, order.symbol, order.side)
+            query = StatusRequest(request.sequence_index, request.msg_seq_num, request.route, None, *lookup)
+            return [self.report_status(participant, session, query)]
+        is_admission_reject = getattr(request, "reject_reason", None) in ADMISSION_REJECTS
+        if is_admission_reject or participant not in self.used or is_known or self.is_late(participant, request):
+            return self.dispatch(stream, request)
+        if self.is_stale(participant, session, poss_dup):
+            if is_order:
+                return [self.reject_order(participant, session, request, RejectReason.STALE_ORDER, "")]
+            return [self.reject_request(participant, session, request, RejectReason.STALE_ORDER, "")]
+        return self.dispatch(stream, request)
+
+    def is_stale(self, participant: str, session: str, poss_dup: PossDupRequest) -> bool:
+        if poss_dup.orig_sending_time is None:
+            return False
+        age = poss_dup.sending_time - poss_dup.orig_sending_time
+        by_our_clock = poss_dup.orig_sending_time if poss_dup.sending_time <= self.now else self.now - age
+        canceled = [at for *of, at in self.canceled_at if of == [participant, session]]
+        return 0 < poss_dup.stale_after < age or any(by_our_clock <= at for at in canceled[-1:])
+
+    def status_of(self, order: SlowOrder, session: str, request: StatusRequest | MassStatusRequest) -> OrderStatus:
+        status = OrderStatus(
+            *self.report(order), request.sequence_index, request.msg_seq_num, request.request_id, order.state
+        )
+        return structs.replace(status, session=session, route=request.route)
+
+    # Mass requests
+
+    def live_in_order(self) -> list[SlowOrder]:
+        """Return the live orders by instrument, bids before asks, best price first, then by order position."""
+        orders = []
+        for symbol in self.instruments:
+            for side in (BUY, SELL):
+                orders += sorted(self.queue(symbol, side), key=lambda order: (sign(side) * order.limit, order.position))
+            orders += self.outside_book(symbol)
+        return orders
+
+    def on_mass_request(self, participant: str, session: str, request: MassCancel | MassStatusRequest) -> list[Any]:
+        reject_reason, detail = next(self.validate_mass_request(participant, request), (None, ""))
+        cancels = isinstance(request, MassCancel)
+        if cancels:
+            self.use_for_rejected(participant, request.request_id, reject_reason)
+        requester = Requester(session, request.sequence_index, request.msg_seq_num, request.request_id)
+        tape: list[Any] = []
+        for order in self.live_in_order() if reject_reason is None else []:
+            if (
+                order.participant == participant
+                and (request.whole_participant or order.session == session)
+                and request.symbol in (None, order.symbol)
+                and (request.side in (None, order.side) or (request.side == SELL and order.side != BUY))
+            ):
+                if cancels:
+                    tape.append(self.mark_canceled(order, requester, CancelReason.MASS_CANCEL))
+                else:
+                    status = self.status_of(order, session, request)
+                    tape.append(OrderListed(*structs.astuple(status)))
+        response = (
+            participant, session, request.route, request.sequence_index, request.msg_seq_num, request.request_id,
+            request.scope, request.symbol, request.side, request.whole_participant, request.targets, len(tape),
+            reject_reason, detail,
+        )  # fmt: skip
+        if cancels:
+            return [*tape, MassCanceled(*self.head(), *response)]
+        return [*tape, MassStatusReported(*self.head(), *response)]
+
+    def validate_mass_request(
+        self, participant: str, request: MassCancel | MassStatusRequest
+    ) -> Iterator[tuple[RejectReason, str]]:
+        found = None if request.reject_reason is None else RejectReason(request.reject_reason)
+        if participant not in self.used:
+            yield RejectReason.UNKNOWN_PARTICIPANT, ""
+        if isinstance(request, MassCancel) and self.is_duplicate(participant, request.request_id):
+            yield RejectReason.DUPLICATE_CL_ORD_ID, ""
+        if found is not None:
+            yield found, request.detail
+        if request.symbol is not None and request.symbol not in self.instruments:
+            yield RejectReason.UNKNOWN_SYMBOL, request.symbol
+
+    # Cancel on disconnect
+
+    def on_gateway_alive(self, gateway: str, instance_id: int) -> None:
+        instances = [each for each, _ in groupby(each for name, each, _ in self.heartbeats if name == gateway)]
+        if instances[-2:-1] != [instance_id]:
+            self.heartbeats.append((gateway, instance_id, self.ticks))
+
+    def latest(self, participant: str, session: str) -> SlowConnection | None:
+        own = [
+            connection
+            for connection in self.connections
+            if (connection.participant, connection.session) == (participant, session)
+        ]
+        return own[-1] if own else None
+
+    def on_connection_record(
+        self, participant: str, session: str, record: SessionConnected | SessionDisconnected | DisconnectCompleted
+    ) -> list[Any]:
+        if (participant, session) not in self.sessions:
+            self.sessions.append((participant, session))
+        latest = self.latest(participant, session)
+        fencing_token = 0 if latest is None else latest.record.fencing_token
+        canceled_for = self.canceled_for.get((participant, session), (0, False))[0]
+        match record:
+            case SessionConnected():
+                self.on_gateway_alive(record.gateway, record.instance_id)
+                if record.fencing_token > max(fencing_token, canceled_for):
+                    self.connections.append(
+                        SlowConnection(participant, session, self.position, self.ticks, record, len(self.heartbeats))
+                    )
+            case SessionDisconnected() if latest is not None and record.fencing_token == fencing_token:
+                if not record.cancels:
+                    latest.is_over = True
+                elif latest.disconnected_at is None:
+                    latest.disconnected_at = self.ticks
+            case DisconnectCompleted() if record.fencing_token > canceled_for:
+                disconnect = participant, session, record.fencing_token, record.good_till_cancel
+                return self.cancel_for([disconnect], min(self.event_time, self.now))
+        return [self.report_connection_state(participant, session)]
+
+    def disconnected_since(self, connection: SlowConnection) -> int | None:
+        """Return the tick count at which the session disconnected or its gateway failed, or None."""
+        gateway, instance_id = connection.record.gateway, connection.record.instance_id
+        before = [each for each in self.heartbeats[: connection.heartbeats] if each[0] == gateway]
+        since = [
+            max(ticks, connection.connected_at)
+            for name, other, ticks in [before[-1], *self.heartbeats[connection.heartbeats :]]
+            if name == gateway and other != instance_id
+        ]
+        since += [] if connection.disconnected_at is None else [connection.disconnected_at]
+        if since:
+            return min(since)
+        last_heartbeat = max(ticks for name, _, ticks in self.heartbeats if name == gateway)
+        deadline = max(last_heartbeat, self.ticks_before_epoch) + GATEWAY_TIMEOUT_TICKS
+        return deadline if self.ticks > deadline else None
+
+    def cancel_disconnected(self) -> list[Any]:
+        self.ticks += self.tick_interval_ms // 100
+        due = []
+        for participant, session in self.sessions:
+            connection = self.latest(participant, session)
+            if connection is None:
+                continue
+            _, _, fencing_token, _, _, cancels, grace, good_till_cancel = structs.astuple(connection.record)
+            since = self.disconnected_since(connection)
+            if not cancels or connection.is_over or since is None:
+                continue
+            if self.ticks - max(since, self.ticks_before_epoch) > grace:
+                due.append((participant, session, fencing_token, good_till_cancel))
+        return self.cancel_for(due, self.now)
+
+    def cancel_for(self, disconnects: list[tuple[str, str, int, bool]], requested_at: int) -> list[Any]:
+        """Cancel the orders entered on connections up to each fencing token, and report each connection state."""
+        tape: list[Any] = []
+        for order in self.live_in_order():
+            for participant, session, fencing_token, good_till_cancel in disconnects:
+                later = [
+                    connection.position
+                    for connection in self.connections
+                    if (connection.participant, connection.session) == (participant, session)
+                    and connection.record.fencing_token > fencing_token
+                ]
+                if (
+                    (order.participant, order.session) == (participant, session)
+                    and len(later) <= MAX_TRACKED_CONNECTIONS
+                    and all(order.position < position for position in later)
+                    and (good_till_cancel or order.time_in_force not in (GOOD_TILL_CANCEL, GOOD_TILL_DATE))
+                ):
+                    tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.CANCEL_ON_DISCONNECT))
+        for participant, session, fencing_token, good_till_cancel in disconnects:
+            self.canceled_at.append((participant, session, requested_at))
+            self.canceled_for[participant, session] = fencing_token, good_till_cancel
+            latest = self.latest(participant, session)
+            if latest is not None and latest.record.fencing_token <= fencing_token:
+                latest.is_over = True
+            tape.append(self.report_connection_state(participant, session))
+        return tape
+
+    def report_connection_state(self, participant: str, session: str) -> ConnectionStateReported:
+        latest = self.latest(participant, session)
+        return ConnectionStateReported(
+            *self.head(), participant, session, b"",
+            latest.record.fencing_token if latest else 0, *self.canceled_for.get((participant, session), (0, False)),
+        )  # fmt: skip
+
+    # Reject reasons, in the order of precedence given in docs/members/rules.md
+
+    def validate_ids(self, participant: str, cl_ord_id: str) -> Iterator[RejectReason]:
+        if participant not in self.used:
+            yield RejectReason.UNKNOWN_PARTICIPANT
+        if self.is_duplicate(participant, cl_ord_id):
+            yield RejectReason.DUPLICATE_CL_ORD_ID
+
+    def validate_listing(self, request: NewOrder | ReplaceOrder, symbol: str) -> Iterator[RejectReason]:
+        instrument = self.instruments[symbol]
+        if instrument.delisted:
+            yield RejectReason.INSTRUMENT_DELISTED
+        if getattr(request, "units", instrument.first_units) != instrument.units:
+            yield RejectReason.UNITS_CHANGED
+
+    def validate_order(self, participant: str, request: NewOrder) -> Iterator[RejectReason]:
+        yield from self.validate_ids(participant, request.cl_ord_id)
+        if self.find_kill_switch(*self.sender):
+            yield RejectReason.KILL_SWITCH
+        order = request.attributes
+        if order.symbol not in self.instruments:
+            yield RejectReason.UNKNOWN_SYMBOL
+        yield from self.validate_listing(request, order.symbol)
+        instrument = self.instruments[order.symbol]
+        yield from validate_terms(order, instrument.max_order_qty)
+        draft = self.draft_order(request)
+        yield from validate_combination(draft, draft.terms, self.now, self.trade_date)
+        if self.is_account_unknown(participant, order.account):
+            yield RejectReason.UNKNOWN_ACCOUNT
+        yield from validate_phase(draft, instrument.phase)
+        yield from self.validate_prices(draft)
+        yield from self.validate_minimum(draft)
+        yield from self.validate_limits(draft)
+        yield from self.validate_credit(draft)
+
+    def validate_prices(self, order: SlowOrder) -> Iterator[RejectReason]:
+        """Check an order that enters the market against the band, the last trade and the opposite side."""
+        instrument = self.instruments[order.symbol]
+        if instrument.phase != TradingPhase.CONTINUOUS:
+            return
+        if order.order_type in (STOP, STOP_LIMIT):
+            if instrument.last_price and has_reached(instrument.last_price, order.side, order.terms.stop_price):
+                yield RejectReason.STOP_PRICE_REACHED
+        elif order.price is not None:
+            took_its_price = order.order_type == MARKET_TO_LIMIT and order.place == Place.INCOMING
+            if instrument.rejects_price(order.price) and not took_its_price:
+                yield RejectReason.PRICE_OUTSIDE_BAND
+            makers = self.opposite(order)
+            if instrument.options.volatility_auction_s:
+                makers = [maker for maker in makers if not self.is_through_band(maker)]
+            if order.terms.post_only and any(order.accepts_price(maker.price) for maker in makers):
+                yield RejectReason.POST_ONLY_WOULD_TRADE
+        elif order.order_type == MARKET_TO_LIMIT:
+            yield RejectReason.NO_OPPOSITE_ORDERS
+
+    def is_account_unknown(self, participant: str, account: str | None) -> bool:
+        owners = [owner for name, owner in self.accounts if name == account]
+        if account is None or participant in owners:
+            return False
+        return bool(owners) or participant in [owner for _, owner in self.accounts]
+
+    def validate_request(self, participant: str, request: CancelOrder | ReplaceOrder) -> Iterator[RejectReason]:
+        yield from self.validate_ids(participant, request.cl_ord_id)
+        if isinstance(request, ReplaceOrder) and self.find_kill_switch(*self.sender):
+            yield RejectReason.KILL_SWITCH
+        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+        if isinstance(request, ReplaceOrder) and request.symbol in self.instruments:
+            instrument = self.instruments[request.symbol]
+            yield from self.validate_listing(request, request.symbol)
+            yield from validate_replace_terms(request, order, instrument.max_order_qty)
+        if order is None:
+            yield RejectReason.UNKNOWN_ORDER
+            return
+        instrument = self.instruments[order.symbol]
+        if book_of(order) != book_of(request):
+            yield RejectReason.ORDER_MISMATCH
+        if isinstance(request, ReplaceOrder) and request.account not in (None, order.account):
+            yield RejectReason.ORDER_MISMATCH
+        if order.leaves == 0:
+            yield RejectReason.ORDER_ENDED
+        if request.order_position is None and request.orig_cl_ord_id != order.cl_ord_id:
+            yield RejectReason.SUPERSEDED_CL_ORD_ID
+        if isinstance(request, ReplaceOrder):
+            new = self.draft_replacement(order, request)
+            named = find_new_terms(request, order)
+            if named.min_qty and order.order_type not in (STOP, STOP_LIMIT):
+                yield RejectReason.UNSUPPORTED_TERM
+            yield from validate_combination(new, named, self.now, self.trade_date)
+            if self.loses_priority(order, new):
+                yield from validate_phase(new, instrument.phase)
+                yield from self.validate_prices(new)
+                yield from self.validate_minimum(new)
+                yield from self.validate_limits(new, order)
+            elif new.leaves > 0 and new.quantity < order.quantity:
+                yield from self.validate_minimum(new)
+            yield from self.validate_credit(new, order)
+
+    def choose_reject_reason(
+        self, participant: str, request: InvalidOrder | InvalidCancel | InvalidReplace
+    ) -> tuple[RejectReason, str]:
+        if request.reject_reason in ADMISSION_REJECTS:
+            return RejectReason(request.reject_reason), request.detail
+        if participant not in self.used:
+            return RejectReason.UNKNOWN_PARTICIPANT, ""
+        if self.is_duplicate(participant, request.cl_ord_id):
+            return RejectReason.DUPLICATE_CL_ORD_ID, ""
+        if not isinstance(request, InvalidCancel) and (switch := self.find_kill_switch(*self.sender)):
+            return RejectReason.KILL_SWITCH, switch
+        is_off_unit = request.reject_reason in UNIT_REJECTS
+        if is_off_unit and request.symbol in self.instruments and self.instruments[request.symbol].delisted:
+            return RejectReason.INSTRUMENT_DELISTED, ""
+        return RejectReason(request.reject_reason), request.detail
+
+    def detail(self, participant: str, request: Any, reject_reason: RejectReason) -> str:
+        request = getattr(request, "attributes", request)
+        if reject_reason in FREELY_WORDED:
+            return ANY_TEXT
+        if reject_reason == RejectReason.INSUFFICIENT_CREDIT:
+            return self.describe_shortfall()
+        if reject_reason == RejectReason.UNITS_CHANGED:
+            tick, tick_decimals, lot, lot_decimals = self.instruments[request.symbol].units
+            return f"tick size {Decimal(tick).scaleb(-tick_decimals)}, lot size {Decimal(lot).scaleb(-lot_decimals)}"
+        if reject_reason == RejectReason.KILL_SWITCH:
+            return str(self.find_kill_switch(*self.sender))
+        if reject_reason == RejectReason.UNKNOWN_ACCOUNT:
+            return str(request.account)
+        if reject_reason in (RejectReason.ORDER_MISMATCH, RejectReason.SUPERSEDED_CL_ORD_ID):
+            order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+            assert order is not None
+            if reject_reason == RejectReason.SUPERSEDED_CL_ORD_ID:
+                return f"use {order.cl_ord_id}"
+            account = "no account" if order.account is None else f"account {order.account}"
+            return f"the order has symbol {order.symbol}, side {order.side}, {account}"
+        if reject_reason not in (RejectReason.QUANTITY_TOO_LARGE, RejectReason.PRICE_OUTSIDE_BAND):
+            return ""
+        instrument = self.instruments[request.symbol]
+        value, low, high, unit = request.price, 1, 2**63 - 1, instrument.units[:2]
+        if reject_reason == RejectReason.QUANTITY_TOO_LARGE:
+            value, high, unit = request.quantity, instrument.max_order_qty, instrument.units[2:]
+        else:
+            low, high = instrument.band[0], instrument.band[-1]
+        texts = ["unchanged" if n is None else f"{Decimal(f'{n * unit[0]}e-{unit[1]}'):f}" for n in (value, low, high)]
+        return "{}; allowed: {} to {}".format(*texts)
+
+    def use_for_rejected(self, participant: str, cl_ord_id: str, reject_reason: RejectReason | None) -> None:
+        if reject_reason not in (
+            RejectReason.UNKNOWN_PARTICIPANT,
+            RejectReason.DUPLICATE_CL_ORD_ID,
+            *ADMISSION_REJECTS,
+        ):
+            self.use(participant, cl_ord_id)
+
+    def reject_order(
+        self, participant: str, session: str, request: NewOrder | InvalidOrder, reject_reason: RejectReason, detail: str
+    ) -> OrderRejected:
+        self.use_for_rejected(participant, request.cl_ord_id, reject_reason)
+        order = getattr(request, "attributes", request)
+        units = attributes = None
+        if isinstance(request, NewOrder) and order.symbol in self.instruments:
+            units, attributes = getattr(request, "units", self.instruments[order.symbol].first_units), order
+        return OrderRejected(
+            *self.head(), participant, session, request.route, request.sequence_index, request.msg_seq_num,
+            request.cl_ord_id, order.account, order.symbol, order.side, attributes, units, reject_reason, detail,
+            getattr(request, "amounts", b""),
+        )  # fmt: skip
+
+    def reject_request(
+        self, participant: str, session: str, request: ChangeRequest, reject_reason: RejectReason, detail: str
+    ) -> CancelRejected | ReplaceRejected:
+        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+        response = (
+            participant, session, request.route, request.sequence_index, request.msg_seq_num, request.cl_ord_id,
+            request.orig_cl_ord_id, order.position if order else None, order.state if order else None,
+            order.account if order else None, reject_reason, detail,
+        )  # fmt: skip
+        self.use_for_rejected(participant, request.cl_ord_id, reject_reason)
+        if isinstance(request, CancelOrder | InvalidCancel):
+            return CancelRejected(*self.head(), *response)
+        return ReplaceRejected(*self.head(), *response)
+
+
+def describe_switch(scope: KillScope, name: str) -> str:
+    return {KillScope.SESSION: f"session {name}", KillScope.PARTICIPANT: f"participant {name}"}.get(scope, "the venue")
+
+
+def assign_ordinals(tape: list[Any]) -> list[Any]:
+    """Number the reports of one cause. A trade counts as two reports."""
+    counts = (Trade | TradeAmended, 2), (OrderDisplayed | AuctionIndicated, 0), (object, 1)
+    reports = [next(count for kind, count in counts if isinstance(record, kind)) for record in tape]
+    return [structs.replace(record, ordinal=sum(reports[:at])) for at, record in enumerate(tape)]

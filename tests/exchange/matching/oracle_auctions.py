@@ -1,0 +1,202 @@
+"""The reference matcher's trading phases, schedule and auctions. It tries every candidate price against every order."""
+
+from datetime import date, timedelta
+from typing import Any
+
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.operator_commands import PhaseSet
+from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import AuctionIndicated, AuctionTrade
+from tests.exchange.matching.oracle_books import (
+    AT_THE_CLOSE,
+    AT_THE_OPENING,
+    AUCTIONS,
+    BUY,
+    MARKET,
+    NO_INDICATION,
+    SECOND,
+    SELL,
+    UNSOLICITED,
+    Place,
+    SlowInstrument,
+    SlowOrder,
+    book_of,
+    first_time_at,
+)
+from tests.exchange.matching.oracle_trading import SlowTrading
+
+CLOSED, CONTINUOUS, HALTED = TradingPhase.CLOSED, TradingPhase.CONTINUOUS, TradingPhase.HALTED
+CLOSING_AUCTION = TradingPhase.CLOSING_AUCTION
+
+
+class SlowAuctions(SlowTrading):
+    """Adds phases and auctions to continuous trading."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.schedule: Schedule | None = None
+        self.scheduled_phase = CONTINUOUS
+        self.scheduled_until = 0
+        """The time up to which transitions have been applied."""
+
+    # The schedule
+
+    def list_transitions(self) -> list[tuple[int, TradingPhase]]:
+        """Return the scheduled transitions of the weeks around the current time."""
+        schedule, today = self.schedule, self.now // (86_400 * SECOND)
+        if schedule is None:
+            return []
+        times = schedule.opening_auction, schedule.continuous, schedule.closing_auction, schedule.close
+        phases = TradingPhase.OPENING_AUCTION, CONTINUOUS, CLOSING_AUCTION, CLOSED
+        days = {number: date(1970, 1, 1) + timedelta(number) for number in range(today - 9, today + 9)}
+        return [
+            (first_time_at(schedule.zone, number * 86_400 + time), phase)
+            for number, day in days.items()
+            if day.weekday() in schedule.weekdays and int(f"{day:%Y%m%d}") not in schedule.holidays
+            for time, phase in zip(times, phases, strict=True)
+            if time is not None
+        ]
+
+    def set_schedule(self, schedule: Schedule | None) -> list[Any]:
+        self.schedule, self.scheduled_until = schedule, self.now
+        passed = [phase for time, phase in self.list_transitions() if time <= self.now]
+        phase = [CLOSED, *passed][-1] if schedule else CONTINUOUS
+        return [] if phase == self.scheduled_phase else self.apply_transition(phase)
+
+    def due_transition(self) -> tuple[int, TradingPhase] | None:
+        due = [each for each in self.list_transitions() if self.scheduled_until < each[0] <= self.now]
+        return due[-1] if due else None
+
+    def apply_transition(self, phase: TradingPhase) -> list[Any]:
+        self.scheduled_phase, self.scheduled_until = phase, self.now
+        tape = []
+        for instrument in self.instruments.values():
+            if instrument.phase == phase:
+                instrument.ends_at = None
+            elif not instrument.halted and not instrument.delisted:
+                tape += self.change_phase(instrument, phase)
+        return tape
+
+    def timed_out(self) -> list[SlowInstrument]:
+        return [each for each in self.instruments.values() if each.ends_at is not None and each.ends_at <= self.now]
+
+    def advance_phases(self) -> list[Any]:
+        if transition := self.due_transition():
+            return self.apply_transition(transition[1])
+        tape = []
+        for instrument in self.timed_out():
+            tape += self.change_phase(instrument, CLOSED if instrument.phase == CLOSING_AUCTION else CONTINUOUS)
+        return tape
+
+    # Changes of phase
+
+    def set_phase(self, command: PhaseSet) -> list[Any]:
+        if command.symbol is None:
+            instruments = [each for each in self.instruments.values() if not each.halted and not each.delisted]
+        elif command.symbol not in self.instruments:
+            return [self.reject_command(RejectReason.UNKNOWN_SYMBOL, command.symbol)]
+        elif self.instruments[command.symbol].delisted:
+            return [self.reject_command(RejectReason.INSTRUMENT_DELISTED, command.symbol)]
+        else:
+            instruments = [self.instruments[command.symbol]]
+        tape = []
+        for instrument in instruments:
+            if instrument.phase != command.phase or command.duration_s or instrument.ends_at is not None:
+                tape += self.change_phase(instrument, command.phase, command.duration_s)
+        return tape or [self.reject_command(RejectReason.NOTHING_TO_DO)]
+
+    def change_phase(self, instrument: SlowInstrument, phase: TradingPhase, duration_s: int = 0) -> list[Any]:
+        tape: list[Any] = []
+        price = None
+        if instrument.halted:
+            instrument.band_trades = []
+        if phase == CONTINUOUS or (phase == CLOSED and instrument.phase in AUCTIONS):
+            price = self.indicate(instrument)[0]
+            tape += self.uncross(instrument)
+            tape += self.cancel_remainders(instrument, (AT_THE_OPENING, AT_THE_CLOSE), MARKET)
+        elif phase in AUCTIONS:
+            tape += self.cancel_remainders(instrument, (AT_THE_OPENING if phase == CLOSING_AUCTION else AT_THE_CLOSE,))
+        tape.append(self.publish_phase(instrument, phase, duration_s))
+        if phase == CLOSING_AUCTION:
+            for order in sorted(self.live(instrument.symbol, Place.AWAITING_CLOSE), key=lambda order: order.priority):
+                tape += self.rest(order)
+        if price is not None:
+            self.trigger_stops(instrument, price)
+        return tape + self.execute_stops(instrument)
+
+    def cancel_remainders(
+        self, instrument: SlowInstrument, times_in_force: tuple[int, ...], order_type: int | None = None
+    ) -> list[Any]:
+        symbol = instrument.symbol
+        return [
+            self.mark_canceled(order, UNSOLICITED, CancelReason.AUCTION_REMAINDER)
+            for order in self.queue(symbol, BUY) + self.queue(symbol, SELL) + self.live(symbol, Place.AUCTION_QUEUE)
+            if order.time_in_force in times_in_force or order.order_type == order_type
+        ]
+
+    # The auction
+
+    def ranked(self, symbol: str, side: int) -> list[SlowOrder]:
+        market = [order for order in self.live(symbol, Place.AUCTION_QUEUE) if book_of(order) == (symbol, side)]
+        return sorted(market, key=lambda order: order.priority) + self.queue(symbol, side)
+
+    def indicate(self, instrument: SlowInstrument) -> tuple[int | None, int, int]:
+        """Return the auction price, the volume, and the demand less the supply."""
+        buys, sells = self.ranked(instrument.symbol, BUY), self.ranked(instrument.symbol, SELL)
+
+        def at(price: int) -> tuple[int, int, int]:
+            demand, supply = (sum(o.leaves for o in side if o.accepts_price(price)) for side in (buys, sells))
+            return price, min(demand, supply), demand - supply
+
+        reference = instrument.reference_price
+        limits = {order.limit for order in buys + sells} - {None}
+        candidates = [at(price) for price in sorted(limits or {reference} - {None})]
+        most = max((volume for _, volume, _ in candidates), default=0)
+        if most == 0:
+            return NO_INDICATION
+        least = min(abs(surplus) for _, volume, surplus in candidates if volume == most)
+        kept = [(price, surplus) for price, volume, surplus in candidates if (volume, abs(surplus)) == (most, least)]
+        buyers_left = [price for price, surplus in kept if surplus > 0]
+        sellers_left = [price for price, surplus in kept if surplus < 0]
+        if buyers_left and not sellers_left:
+            return at(max(buyers_left))
+        if sellers_left and not buyers_left:
+            return at(min(sellers_left))
+        low, high = (max(buyers_left), min(sellers_left)) if least else (kept[0][0], kept[-1][0])
+        return at((low + high) // 2 if reference is None else sorted((low, reference, high))[1])
+
+    def uncross(self, instrument: SlowInstrument) -> list[Any]:
+        price, volume, _ = self.indicate(instrument)
+        tape: list[Any] = []
+        traded: list[SlowOrder] = []
+        while volume:
+            buy, sell = (self.ranked(instrument.symbol, side)[0] for side in (BUY, SELL))
+            lots = min(buy.leaves, sell.leaves)
+            tape.append(self.fill(AuctionTrade, buy, sell, price, lots))
+            for order in (buy, sell):
+                if order.leaves == 0:
+                    self.use(order.participant, order.cl_ord_id, order.position)
+            traded += buy, sell
+            volume -= lots
+        for order in traded[-2:]:
+            if order.leaves and order.terms.max_floor:
+                order.peak = order.terms.max_floor
+                tape.append(self.display(order))
+        if any(buy.participant != sell.participant for buy, sell in zip(traded[::2], traded[1::2], strict=True)):
+            self.bars = {bar: day for bar, day in self.bars.items() if bar[0] != instrument.symbol}
+            return tape
+        if instrument.starter is not None:
+            order, met, day = instrument.starter
+            if met.participant == order.participant or not order.leaves or order.was_replaced:
+                self.bars[instrument.symbol, order.participant] = day
+        return tape
+
+    def publish_indications(self) -> list[Any]:
+        tape = []
+        for instrument in self.instruments.values():
+            if instrument.phase in AUCTIONS and instrument.indication != self.indicate(instrument):
+                price, volume, surplus = instrument.indication = self.indicate(instrument)
+                side = None if surplus == 0 else BUY if surplus > 0 else SELL
+                tape.append(AuctionIndicated(*self.head(), instrument.symbol, price, volume, abs(surplus), side))
+        return tape

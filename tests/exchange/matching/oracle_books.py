@@ -1,0 +1,341 @@
+"""The reference matcher's state: instruments, one list of all orders, trades and ClOrdIDs."""
+
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Any
+from unittest.mock import ANY
+
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.reference_data import InstrumentOptions, Units
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import (
+    CommandRejected,
+    InstrumentStateChanged,
+    OrderCanceled,
+    OrderDisplayed,
+    Requester,
+    Trade,
+    TradeHalf,
+)
+from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
+
+BUY, SELL = 1, 2
+MARKET, LIMIT, STOP, STOP_LIMIT, MARKET_TO_LIMIT = 1, 2, 3, 4, 20
+DAY, GOOD_TILL_CANCEL, AT_THE_OPENING, IMMEDIATE_OR_CANCEL, FILL_OR_KILL = range(5)
+GOOD_TILL_DATE, AT_THE_CLOSE = 6, 7
+NEW, PARTLY_FILLED, FILLED, CANCELED, EXPIRED = 0, 1, 2, 4, 12
+SECOND = 1_000_000_000
+UNSOLICITED = None
+NO_TERMS = OrderOptions()
+NO_INDICATION = None, 0, 0
+AUCTIONS = (
+    TradingPhase.OPENING_AUCTION,
+    TradingPhase.REOPENING_AUCTION,
+    TradingPhase.CLOSING_AUCTION,
+    TradingPhase.VOLATILITY_AUCTION,
+)
+ANY_TEXT: Any = ANY
+"""The detail of a reject whose wording is not compared."""
+
+
+class Place(Enum):
+    """Where a live order is."""
+
+    INCOMING = 1
+    BOOK = 2
+    AUCTION_QUEUE = 3
+    AWAITING_CLOSE = 4
+    AWAITING_TRIGGER = 5
+    TRIGGERED = 6
+
+
+@dataclass
+class SlowInstrument:
+    symbol: str
+    units: Units
+    max_order_qty: int
+    options: InstrumentOptions
+    first_units: Units
+    phase: TradingPhase
+    trades: list["SlowTrade"] = field(default_factory=list)
+    band_trades: list["SlowTrade"] = field(default_factory=list)
+    """The trades since the band was last lifted."""
+    ends_at: int | None = None
+    indication: tuple[int | None, int, int] = NO_INDICATION
+    starter: "tuple[SlowOrder, SlowOrder, int] | None" = None
+    """The order that caused the volatility auction, the order that it met, and the trading day."""
+
+    @property
+    def halted(self) -> bool:
+        return self.phase == TradingPhase.HALTED
+
+    @property
+    def delisted(self) -> bool:
+        return self.phase == TradingPhase.DELISTED
+
+    @property
+    def last_price(self) -> int | None:
+        return next((trade.price for trade in reversed(self.trades) if trade.lots), None)
+
+    @property
+    def band_center(self) -> int | None:
+        return next((trade.price for trade in reversed(self.band_trades) if trade.lots), None)
+
+    @property
+    def reference_price(self) -> int | None:
+        return self.last_price or self.options.reference_price
+
+    @property
+    def band(self) -> range | None:
+        if self.options.price_band_bps is None or self.band_center is None:
+            return None
+        width = max(1, self.band_center * self.options.price_band_bps // 10_000)
+        return range(max(1, self.band_center - width), min(2**63 - 1, self.band_center + width) + 1)
+
+    def rejects_price(self, price: int) -> bool:
+        """Return whether the price band excludes a limit price."""
+        applies = self.phase == TradingPhase.CONTINUOUS and not self.options.volatility_auction_s
+        return applies and self.band is not None and price not in self.band
+
+
+@dataclass(eq=False)
+class SlowOrder:
+    """An order and its fills. A lower `priority` is earlier. `peak` is what is left of an iceberg's peak."""
+
+    participant: str
+    session: str
+    route: bytes
+    position: int
+    cl_ord_id: str
+    account: str | None
+    symbol: str
+    side: int
+    order_type: int
+    time_in_force: int
+    quantity: int
+    price: int | None
+    options: OrderOptions | None
+    units: Units
+    priority: int = 0
+    place: Place = Place.INCOMING
+    peak: int = 0
+    book_price: int | None = None
+    """The price bound with which a market order has joined an auction."""
+    stop_bound: int | None = None
+    """The bound that price protection gave to a stop order when it was entered or replaced."""
+    fills: list[tuple[int, int]] = field(default_factory=list)
+    terminal_status: int | None = None
+    cancel_id: str | None = None
+    was_replaced: bool = False
+    """Whether it was replaced since it last caused a volatility auction."""
+    last_report: tuple[TradeHalf, int] | None = None
+    """The order and its status in its last fill, bust or correction."""
+
+    @property
+    def terms(self) -> OrderOptions:
+        return self.options or NO_TERMS
+
+    @property
+    def limit(self) -> int | None:
+        return self.price or self.book_price
+
+    @property
+    def cum_qty(self) -> int:
+        return sum(lots for _, lots in self.fills)
+
+    @property
+    def notional(self) -> int | str:
+        total = sum(price * lots for price, lots in self.fills)
+        return total if total < 2**64 else str(total)
+
+    @property
+    def leaves(self) -> int:
+        return self.quantity - self.cum_qty if self.terminal_status is None else 0
+
+    @property
+    def displayed(self) -> int:
+        return min(self.peak, self.leaves) if self.terms.max_floor else self.leaves
+
+    @property
+    def state(self) -> int:
+        if self.terminal_status is not None:
+            return self.terminal_status
+        if self.leaves == 0:
+            return FILLED
+        return PARTLY_FILLED if self.cum_qty else NEW
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether market data can infer the order's place in the book from its reports."""
+        is_simple = self.order_type == LIMIT and self.time_in_force in (DAY, GOOD_TILL_CANCEL)
+        return is_simple and self.terms == OrderOptions(min_qty=self.terms.min_qty)
+
+    def accepts_price(self, price: int, limit: int | None = None) -> bool:
+        """Return whether `price` is within the order's limit price or, if it has none, within `limit`."""
+        limit = self.limit or limit
+        return limit is None or (price <= limit if self.side == BUY else price >= limit)
+
+    def identity(self) -> tuple[Any, ...]:
+        """Return the fields from participant to attributes, which all reports on an order share."""
+        attributes = OrderAttributes(*(getattr(self, name) for name in OrderAttributes.__struct_fields__))
+        return self.participant, self.session, self.route, self.position, self.cl_ord_id, attributes
+
+    def half(self) -> TradeHalf:
+        return TradeHalf(*self.identity(), self.cum_qty, self.leaves, self.notional)
+
+
+@dataclass
+class SlowTrade:
+    """A trade with its current price and quantity. `amended_by` is the position of its last correction."""
+
+    record: Trade
+    orders: tuple[SlowOrder, SlowOrder]
+    price: int
+    lots: int
+    amended_by: int | None = None
+    has_left: bool = False
+    """Whether the trade has left the window."""
+
+    @property
+    def key(self) -> tuple[int, int]:
+        return self.record.cause, self.record.number
+
+
+@dataclass
+class UsedIds:
+    """A participant's remembered ids, each with the position of the order that had it, if any."""
+
+    older: list[tuple[str, int | None]] = field(default_factory=list)
+    younger: list[tuple[str, int | None]] = field(default_factory=list)
+
+    moved: list[tuple[str, int | None]] = field(default_factory=list)
+    """The entries that came from another partition. They keep no order in memory."""
+    moved_in: int = 0
+    """The number of those in `younger`."""
+
+    def all(self) -> list[tuple[str, int | None]]:
+        return self.older + self.younger
+
+
+class SlowBooks:
+    """The state that all rules share, and the changes to it that they have in common."""
+
+    def __init__(self) -> None:
+        self.instruments: dict[str, SlowInstrument] = {}
+        self.used: dict[str, UsedIds] = {}
+        self.orders: list[SlowOrder] = []
+        self.remembered_orders = 100_000
+        self.position = self.event_time = self.now = 0
+        self.last_priority = 0
+        self.trade_number = 0
+        self.trades: list[SlowTrade] = []
+        self.remembered_trades = 100_000
+        self.ordinals: dict[tuple[int, int], int] = {}
+        """The ordinal of each trade."""
+        self.all_fills: list[tuple[SlowOrder, int, int]] = []
+        """The order, price and quantity of every fill as it first happened."""
+
+    def head(self) -> tuple[int, int, int]:
+        """Return the leading fields of a tape record. `assign_ordinals` sets the ordinal later."""
+        return self.position, 0, self.now
+
+    def report(self, order: SlowOrder) -> tuple[Any, ...]:
+        """Return the leading fields of an OrderReport."""
+        return *self.head(), *order.identity(), order.units, order.cum_qty, order.leaves, order.notional
+
+    def reject_command(self, reject_reason: RejectReason, detail: str = ANY_TEXT) -> CommandRejected:
+        return CommandRejected(*self.head(), reject_reason, detail)
+
+    def use(self, participant: str, cl_ord_id: str, order_position: int | None = None) -> None:
+        """Remember a ClOrdID. Each full generation of N evicts the previous one."""
+        used = self.used[participant]
+        used.younger.append((cl_ord_id, order_position))
+        if len(used.younger) - used.moved_in >= self.remembered_orders:
+            used.older, used.younger, used.moved_in = used.younger, [], 0
+
+    def is_remembered(self, order: SlowOrder) -> bool:
+        used = self.used[order.participant]
+        return order.leaves > 0 or any(
+            entry == (order.cl_ord_id, order.position) and not any(entry is moved for moved in used.moved)
+            for entry in used.all()
+        )
+
+    def live(self, symbol: str, *places: Place) -> list[SlowOrder]:
+        """Return an instrument's live orders in some places, by OrderID."""
+        return [order for order in self.orders if order.place in places and order.symbol == symbol and order.leaves]
+
+    def queue(self, symbol: str, side: int) -> list[SlowOrder]:
+        """Return one side of the book in price-time priority."""
+        resting = [order for order in self.live(symbol, Place.BOOK) if book_of(order) == (symbol, side)]
+        return sorted(resting, key=lambda order: (sign(side) * order.limit, order.priority))
+
+    def opposite(self, order: SlowOrder) -> list[SlowOrder]:
+        return self.queue(order.symbol, SELL if order.side == BUY else BUY)
+
+    def outside_book(self, symbol: str) -> list[SlowOrder]:
+        return self.live(symbol, *(place for place in Place if place != Place.BOOK))
+
+    def all_live(self, symbol: str) -> list[SlowOrder]:
+        return self.queue(symbol, BUY) + self.queue(symbol, SELL) + self.outside_book(symbol)
+
+    def move(self, order: SlowOrder, place: Place) -> None:
+        """Put an order behind all others in a place."""
+        self.last_priority += 1
+        order.place, order.priority = place, self.last_priority
+
+    def display(self, order: SlowOrder) -> OrderDisplayed:
+        return OrderDisplayed(*self.head(), order.position, order.symbol, order.side, order.limit, order.displayed)
+
+    def mark_canceled(self, order: SlowOrder, requester: Requester | None, reason: CancelReason) -> OrderCanceled:
+        order.terminal_status = CANCELED
+        self.use(order.participant, order.cl_ord_id, order.position)
+        return OrderCanceled(*self.report(order), requester, reason)
+
+    def fill(self, kind: type[Trade], maker: SlowOrder, taker: SlowOrder, price: int, lots: int) -> Trade:
+        instrument = self.instruments[maker.symbol]
+        for order in (maker, taker):
+            order.fills.append((price, lots))
+            order.last_report = order.half(), order.state
+            self.all_fills.append((order, price, lots))
+        self.trade_number += 1
+        record = kind(*self.head(), self.trade_number, instrument.units, price, lots, maker.half(), taker.half())
+        trade = SlowTrade(record, (maker, taker), price, lots)
+        for trades in (self.trades, instrument.trades, instrument.band_trades):
+            trades.append(trade)
+        self.set_trade_window(self.remembered_trades)
+        return record
+
+    def set_trade_window(self, length: int) -> None:
+        self.remembered_trades = length
+        for trade in self.trades[:-length]:
+            trade.has_left = True
+
+    def publish_phase(
+        self, instrument: SlowInstrument, phase: TradingPhase, duration_s: int = 0
+    ) -> InstrumentStateChanged:
+        instrument.phase, instrument.indication, instrument.starter = phase, NO_INDICATION, None
+        instrument.ends_at = self.now + duration_s * SECOND if duration_s else None
+        return InstrumentStateChanged(*self.head(), instrument.symbol, phase)
+
+
+def book_of(order: Any) -> tuple[str, int]:
+    """Return the symbol and the book side of an order or request: short sales (5 and 6) are sells."""
+    return order.symbol, SELL if order.side in (5, 6) else order.side
+
+
+def sign(side: int) -> int:
+    """Return the multiplier that sorts better prices first."""
+    return -1 if side == BUY else 1
+
+
+def first_time_at(zone: ZoneOffsets, local: int) -> int:
+    """Return the first time, in nanoseconds UTC, at which a zone's clocks have reached `local` seconds."""
+    periods = [(0, zone.first_offset), *zone.transitions]
+
+    def clock(time: int) -> int:
+        return time + [offset for since, offset in periods if since <= time][-1]
+
+    candidates = [time for since, offset in periods for time in (since, local - offset)]
+    return min(time for time in candidates if clock(time) >= local) * SECOND

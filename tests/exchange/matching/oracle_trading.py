@@ -1,0 +1,265 @@
+"""The reference matcher's continuous trading: order types, self-trade prevention, icebergs and stops."""
+
+from collections import Counter
+from itertools import takewhile
+from typing import Any
+
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.order_entry import SelfTradeMode
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.trade_tape import OrderReduced, OrderTriggered, Trade
+from tests.exchange.matching.oracle_books import (
+    AT_THE_CLOSE,
+    AUCTIONS,
+    BUY,
+    FILL_OR_KILL,
+    IMMEDIATE_OR_CANCEL,
+    LIMIT,
+    MARKET,
+    SECOND,
+    STOP,
+    STOP_LIMIT,
+    UNSOLICITED,
+    Place,
+    SlowInstrument,
+    SlowOrder,
+    sign,
+)
+from tests.exchange.matching.oracle_limits import SlowLimits
+
+FILL_OR_KILL_LEVELS = 1_000
+FILL_OR_KILL_ORDERS = 10_000
+MAX_REFILLS = 100
+MAX_STOPS_PER_RECORD = 1_000
+
+
+class SlowTrading(SlowLimits):
+    """Adds matching to the books."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.stops_executed = 0
+        """The number of stops that the current input has executed."""
+        self.refills = 0
+        """The number of refills that the current input has caused."""
+        self.bars: dict[tuple[str, str], int] = {}
+        """By symbol and participant, the trading day on which it may start no volatility auction."""
+        self.reached: Counter[str] = Counter()
+        """How often each rule applied that leaves no record of its own on the tape."""
+
+    def trade_date(self) -> int:
+        """Return the current trading day as the number YYYYMMDD."""
+        raise NotImplementedError
+
+    def place_order(self, order: SlowOrder) -> list[Any]:
+        """Process an accepted order, or one that a replace has cost its priority."""
+        instrument = self.instruments[order.symbol]
+        if order.order_type in (STOP, STOP_LIMIT):
+            self.move(order, Place.AWAITING_TRIGGER)
+            return []
+        if order.time_in_force == AT_THE_CLOSE and instrument.phase != TradingPhase.CLOSING_AUCTION:
+            self.move(order, Place.AWAITING_CLOSE)
+            return []
+        if instrument.phase != TradingPhase.CONTINUOUS:
+            return self.rest(order)
+        return self.execute(order)
+
+    def rest(self, order: SlowOrder, traded: int = 0) -> list[Any]:
+        """Put an order at the back of its queue. `traded` is the quantity that it has just traded on entry."""
+        if order.limit is None:
+            self.move(order, Place.AUCTION_QUEUE)
+            return []
+        self.move(order, Place.BOOK)
+        if peak := order.terms.max_floor:
+            order.peak = peak - traded % peak
+        is_continuous = self.instruments[order.symbol].phase == TradingPhase.CONTINUOUS
+        return [] if order.is_plain and is_continuous else [self.display(order)]
+
+    def execute(self, order: SlowOrder) -> list[Any]:
+        """Cancel the orders through the band that are in an incoming order's way, and then trade it."""
+        instrument, bound, canceled = self.instruments[order.symbol], self.price_bound(order), []
+        if instrument.options.volatility_auction_s and instrument.phase == TradingPhase.CONTINUOUS:
+            makers = takewhile(lambda maker: self.gives_way(maker, order), self.reachable(order, bound, None))
+            canceled = [self.mark_canceled(maker, UNSOLICITED, CancelReason.THROUGH_BAND) for maker in makers]
+        tape = canceled + self.trade(order, bound)
+        if canceled and order.leaves and order.is_plain and instrument.phase == TradingPhase.CONTINUOUS:
+            tape.append(self.display(order))
+        return tape
+
+    def gives_way(self, maker: SlowOrder, taker: SlowOrder) -> bool:
+        """Return whether a resting order is canceled when `taker` reaches it."""
+        if not self.is_through_band(maker):
+            return False
+        if taker.terms.post_only:
+            return True
+        if prevention_of(taker) and is_own(taker, maker):
+            return False
+        end = self.now + self.instruments[taker.symbol].options.volatility_auction_s * SECOND
+        is_immediate = taker.time_in_force in (IMMEDIATE_OR_CANCEL, FILL_OR_KILL) or taker.terms.min_qty > 0
+        return is_immediate or self.expires_in_auction(taker, end) or self.is_barred(taker) or self.is_barred(maker)
+
+    def trade(self, order: SlowOrder, bound: int | None) -> list[Any]:
+        """Match an incoming order, and rest or cancel its remainder."""
+        instrument = self.instruments[order.symbol]
+        band = instrument.band if instrument.options.volatility_auction_s else None
+        order.place, filled_before = Place.INCOMING, order.cum_qty
+        is_fill_or_kill = order.time_in_force == FILL_OR_KILL
+        minimum = order.leaves if is_fill_or_kill else min(order.terms.min_qty, order.leaves)
+        in_auction = instrument.phase != TradingPhase.CONTINUOUS
+        if minimum and (in_auction or self.count_tradable(order, bound, band) < minimum):
+            reason = CancelReason.FILL_OR_KILL if is_fill_or_kill else CancelReason.MIN_QTY_NOT_MET
+            return [self.mark_canceled(order, UNSOLICITED, reason)]
+        can_join = not minimum and order.time_in_force != IMMEDIATE_OR_CANCEL
+        if in_auction and not can_join:
+            return [self.mark_canceled(order, UNSOLICITED, CancelReason.IMMEDIATE_REMAINDER)]
+        tape = [] if in_auction else self.match(order, bound, band)
+        if order.leaves and can_join and not in_auction and self.reachable(order, bound, None):
+            tape += self.interrupt(order, bound)
+        if order.leaves == 0:
+            if order.terminal_status is None:
+                self.use(order.participant, order.cl_ord_id, order.position)
+            return tape
+        if order.order_type == MARKET and instrument.phase != TradingPhase.CONTINUOUS:
+            order.book_price = bound
+            self.reached["market order joins" if bound is None else "bounded order joins"] += 1
+        elif order.order_type == MARKET:
+            self.reached["price bound"] += bool(self.opposite(order))
+            return [*tape, self.mark_canceled(order, UNSOLICITED, CancelReason.MARKET_REMAINDER)]
+        if order.time_in_force == IMMEDIATE_OR_CANCEL:
+            return [*tape, self.mark_canceled(order, UNSOLICITED, CancelReason.IMMEDIATE_REMAINDER)]
+        return tape + self.rest(order, order.cum_qty - filled_before)
+
+    def expires_in_auction(self, order: SlowOrder, end: int) -> bool:
+        """Return whether an order would expire in an auction with a time limit of `end`."""
+        raise NotImplementedError
+
+    def interrupt(self, order: SlowOrder, bound: int | None) -> list[Any]:
+        """Start a volatility auction for an order that the band has stopped, or cancel the order."""
+        instrument, makers = self.instruments[order.symbol], self.reachable(order, bound, None)
+        duration_s = instrument.options.volatility_auction_s
+        if self.is_barred(order) or self.expires_in_auction(order, self.now + duration_s * SECOND):
+            return [self.mark_canceled(order, UNSOLICITED, CancelReason.AUCTION_NOT_STARTED)]
+        tape, ahead = [], 0
+        for maker in makers[:FILL_OR_KILL_ORDERS] if prevention_of(order) else []:
+            if not is_own(order, maker):
+                ahead += maker.leaves
+            elif ahead < order.leaves:
+                tape += self.prevent(order, maker)
+        if order.leaves:
+            tape.append(self.publish_phase(instrument, TradingPhase.VOLATILITY_AUCTION, duration_s))
+            cause, met = (makers[0], order) if self.is_through_band(makers[0]) else (order, makers[0])
+            instrument.starter, cause.was_replaced = (cause, met, self.trade_date()), False
+        return tape
+
+    def is_barred(self, order: SlowOrder) -> bool:
+        return self.bars.get((order.symbol, order.participant)) == self.trade_date()
+
+    def is_through_band(self, order: SlowOrder) -> bool:
+        band = self.instruments[order.symbol].band
+        return bool(band and order.price) and (order.price > band[-1] if order.side == BUY else order.price < band[0])
+
+    def reachable(self, order: SlowOrder, bound: int | None, band: range | None) -> list[SlowOrder]:
+        """Return the opposite orders up to the first whose price the order may not trade at."""
+        makers = []
+        for maker in self.opposite(order):
+            if not order.accepts_price(maker.price, bound) or (band is not None and maker.price not in band):
+                break
+            makers.append(maker)
+        return makers
+
+    def count_tradable(self, order: SlowOrder, bound: int | None, band: range | None) -> int:
+        """Return the quantity that counts for FOK and MinQty."""
+        makers = self.reachable(order, bound, band)
+        prices = list(dict.fromkeys(maker.price for maker in makers))
+        self.reached["level bound"] += len(prices) > FILL_OR_KILL_LEVELS
+        makers = [maker for maker in makers if maker.price in prices[:FILL_OR_KILL_LEVELS]]
+        mode = prevention_of(order)
+        if mode is None:
+            return sum(maker.leaves for maker in makers)
+        own = [maker for maker in makers if is_own(order, maker)]
+        self.reached["minimum with prevention"] += bool(own)
+        self.reached["order bound"] += len(makers) > FILL_OR_KILL_ORDERS
+        obstacles = makers[FILL_OR_KILL_ORDERS:] + ([] if mode == SelfTradeMode.CANCEL_OLDEST else own)
+        end = min(map(makers.index, obstacles), default=len(makers))
+        last_price = makers[end].price if obstacles else None
+        ahead = [maker for maker in makers[:end] if maker not in own]
+        return sum(maker.displayed if maker.price == last_price else maker.leaves for maker in ahead)
+
+    def match(self, taker: SlowOrder, bound: int | None, band: range | None) -> list[Any]:
+        tape: list[Any] = []
+        while taker.leaves and (makers := self.reachable(taker, bound, None)):
+            maker = makers[0]
+            if prevention_of(taker) and is_own(taker, maker):
+                tape += self.prevent(taker, maker)
+                continue
+            if band is not None and maker.price not in band:
+                break
+            lots = min(taker.leaves, maker.displayed if self.refills < MAX_REFILLS else maker.leaves)
+            self.reached["refill bound"] += lots > maker.displayed
+            tape.append(self.fill(Trade, maker, taker, maker.price, lots))
+            self.trigger_stops(self.instruments[maker.symbol], maker.price)
+            maker.peak -= lots
+            if maker.leaves == 0:
+                self.use(maker.participant, maker.cl_ord_id, maker.position)
+            elif maker.terms.max_floor and maker.peak <= 0:
+                self.refills += 1
+                self.reached["refill"] += 1
+                tape += self.rest(maker)
+        return tape
+
+    def prevent(self, taker: SlowOrder, maker: SlowOrder) -> list[Any]:
+        mode, lots = prevention_of(taker), min(taker.leaves, maker.leaves)
+        self.reached[mode.name] += 1
+        affected = {SelfTradeMode.CANCEL_NEWEST: [taker], SelfTradeMode.CANCEL_OLDEST: [maker]}
+        tape: list[Any] = []
+        for order in affected.get(mode, [maker, taker]):
+            if mode != SelfTradeMode.DECREMENT or order.leaves == lots:
+                tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.SELF_TRADE))
+                continue
+            order.quantity -= lots
+            tape.append(OrderReduced(*self.report(order)))
+            if order is maker and not order.is_plain:
+                tape.append(self.display(order))
+        return tape
+
+    def trigger_stops(self, instrument: SlowInstrument, price: int) -> None:
+        stops = [
+            order
+            for order in self.live(instrument.symbol, Place.AWAITING_TRIGGER)
+            if has_reached(price, order.side, order.terms.stop_price)
+        ]
+        stops.sort(key=lambda order: (order.side != BUY, -sign(order.side) * order.terms.stop_price, order.priority))
+        for order in stops:
+            self.move(order, Place.TRIGGERED)
+
+    def execute_stops(self, instrument: SlowInstrument) -> list[Any]:
+        tape: list[Any] = []
+        is_open = instrument.phase in (TradingPhase.CONTINUOUS, *AUCTIONS)
+        while is_open and (queued := self.live(instrument.symbol, Place.TRIGGERED)):
+            if self.stops_executed >= MAX_STOPS_PER_RECORD:
+                self.reached["stop bound"] += 1
+                break
+            order = min(queued, key=lambda order: order.priority)
+            has_minimum = order.time_in_force == FILL_OR_KILL or order.terms.min_qty
+            may_interrupt = instrument.options.volatility_auction_s and instrument.phase == TradingPhase.CONTINUOUS
+            self.stops_executed += 20 if (has_minimum or may_interrupt) and prevention_of(order) else 1
+            order.order_type = MARKET if order.order_type == STOP else LIMIT
+            tape.append(OrderTriggered(*self.report(order)))
+            if order.price is not None and instrument.rejects_price(order.price):
+                tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.STOP_OUTSIDE_BAND))
+            else:
+                tape += self.execute(order)
+        return tape
+
+
+def has_reached(price: int, side: int, stop_price: int) -> bool:
+    return price >= stop_price if side == BUY else price <= stop_price
+
+
+def prevention_of(order: SlowOrder) -> SelfTradeMode | None:
+    has_id = order.terms.self_trade_id is not None
+    return order.terms.self_trade_mode or (SelfTradeMode.CANCEL_NEWEST if has_id else None)
+
+
+def is_own(taker: SlowOrder, maker: SlowOrder) -> bool:
+    return maker.participant == taker.participant and taker.terms.self_trade_id in (None, maker.terms.self_trade_id)

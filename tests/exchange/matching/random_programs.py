@@ -1,0 +1,599 @@
+"""Generates state-aware random inputs: most requests refer to an existing order, with boundary prices and quantities.
+
+The same code generates long programs from a seed, and short shrinkable ones under Hypothesis.
+"""
+
+import random
+from datetime import date, timedelta
+from decimal import Decimal
+from typing import Any
+
+from msgspec import structs
+
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.ledger.credit import GrantBudget, RecallBudget
+from ordinal.exchange.records.platform.epochs import EpochBegan
+from ordinal.exchange.records.trading.connection_state import (
+    DisconnectCompleted,
+    GatewayAlive,
+    SessionConnected,
+    SessionDisconnected,
+    gateway_stream,
+)
+from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
+from ordinal.exchange.records.trading.operator_commands import (
+    OPERATOR_PHASES,
+    AmendTrade,
+    CancelOnBehalf,
+    InstrumentHalted,
+    InstrumentResumed,
+    KillScope,
+    KillSwitchSet,
+    PhaseSet,
+    SessionReset,
+)
+from ordinal.exchange.records.trading.order_entry import (
+    NO_ORDER,
+    CancelOrder,
+    InvalidCancel,
+    InvalidOrder,
+    InvalidReplace,
+    MassCancel,
+    MassStatusRequest,
+    NewOrder,
+    OrderAttributes,
+    OrderOptions,
+    PossDupRequest,
+    ReplaceOrder,
+    Request,
+    ScopedStatusRequest,
+    SelfTradeMode,
+    StatusRequest,
+    order_stream,
+)
+from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
+from ordinal.exchange.records.trading.reference_data import (
+    AccountAdded,
+    CalendarSet,
+    DayEndSet,
+    InstrumentAdded,
+    InstrumentChanged,
+    InstrumentDelisted,
+    InstrumentOptions,
+    InstrumentRelisted,
+    LimitSet,
+    ParticipantAdded,
+    ParticipantLimitsSet,
+    ParticipantOptions,
+    ScheduleSet,
+)
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
+from tests.exchange.matching.oracle import SlowMatcher
+from tests.exchange.matching.oracle_books import (
+    AT_THE_CLOSE,
+    AT_THE_OPENING,
+    GOOD_TILL_DATE,
+    MARKET_TO_LIMIT,
+    NO_TERMS,
+    SECOND,
+    STOP,
+    STOP_LIMIT,
+    SlowOrder,
+)
+from tests.exchange.matching.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SEQ_INDEX, UNITS
+from tests.records import in_units
+
+LARGEST_ORDER = 30
+SESSIONS = ("ACME-1", "ACME-2", "BOLT-1") * 8 + ("CRUX-1", "CRUX-1", "NOBODY-1")
+SELLS = (SELL, 5, 6)
+SIDES = (BUY, BUY, BUY, *SELLS)
+ROUTES = (b"", b"57=DESK\x01", b"128=FIRM\x01")
+BANDS = (None, None, 150, 333, 500, 20_000)
+ALL_UNITS = (UNITS, (5, 1, 1, 0), (1, 2, 25, 2))
+SCALES = {"USD": 4, "ALFA": 2, "BETA": 2}
+"""The decimals of each asset: enough for exact amounts in all of ALL_UNITS."""
+TIMES_IN_FORCE = (DAY, DAY, DAY, GTC, GTC, GTC, IOC, FOK)
+FEATURES = ("stop", "iceberg", "prevention", "post-only", "market-to-limit", "expiry", "auction only", "minimum")
+A_DAY = 86_400 * SECOND
+
+Step = tuple[int, str, Any]
+"""Nanoseconds that pass before an input, its stream, and its record (None for a tick)."""
+
+
+class RandomProgram:
+    """Generates one program. The weights of the input kinds are drawn at the start, so that programs differ."""
+
+    def __init__(self, choice: random.Random, slow: SlowMatcher) -> None:
+        self.choice = choice
+        self.slow = slow
+        self.steps = {
+            self.enter: 50,
+            self.cancel: choice.choice((2, 10, 25)),
+            self.replace: choice.choice((5, 25, 60)),
+            self.request_status: 8,
+            self.request_scoped_status: 4,
+            self.send_invalid: 2,
+            self.resend: choice.choice((0, 3, 10)),
+            self.command: choice.choice((0, 2, 8)),
+            self.tick: choice.choice((0, 0, 1, 6)),
+            self.publish_reference_data: 2,
+            self.change_listing: choice.choice((0, 2, 6)),
+            self.set_kill_switch: choice.choice((0, 0, 2)),
+            self.set_calendar: choice.choice((0, 2)),
+            self.send_mass_request: choice.choice((0, 1, 4)),
+            self.connect_or_disconnect: choice.choice((0, 0, 10, 30)),
+            self.set_phase: choice.choice((0, 0, 3, 6)),
+            self.set_schedule: choice.choice((0, 0, 1)),
+            self.tick_at_deadline: choice.choice((2, 6)),
+            self.amend_trade: choice.choice((0, 2, 10)),
+            self.set_limits: choice.choice((0, 0, 1)),
+            self.change_budget: choice.choice((0, 0, 4)),
+        }
+        self.features = {feature: choice.choice((0, 0.1, 0.2, 0.4)) for feature in FEATURES}
+        """The share of the orders that use each feature."""
+        self.features["prevention"] *= 2
+        if choice.randrange(3) == 0:  # deep books, and long cascades of stops and refills
+            self.steps[self.enter] = 400
+        if self.steps[self.connect_or_disconnect]:
+            self.steps[self.tick] = 20
+        self.is_volatile = self.one_in(3)
+        """Whether the band is so narrow that orders often meet it."""
+        self.fencing_token = self.instance_id = 1
+        self.spread = choice.choice((2, 4, 8))
+        self.first_price = choice.choice((100, 100, 10, 2**62))  # four lots at 2**62 exceed 64 bits
+
+    def initial_steps(self) -> list[Step]:
+        """Return the reference data needed for the first order. The rest is published later, or never."""
+        records = [
+            InstrumentAdded("ALFA", UNITS, LARGEST_ORDER, options=self.draw_instrument_options()),
+            ParticipantAdded("ACME", "user-1"),
+            ParticipantAdded("BOLT", "user-2", options=ParticipantOptions(bool(self.steps[self.change_budget]))),
+            LimitSet("remembered_orders", self.choice.choice((1, 2, 5, 30, 1000))),
+            DayEndSet(self.choice.choice((0, 54_500, 86_399))),
+        ]
+        records += [ParticipantAdded("CRUX", "user-1")] * self.choice.randrange(2)
+        records += [LimitSet("remembered_trades", 20)] * self.choice.randrange(2)
+        grants = [GrantBudget("BOLT", asset, 60 * 10 ** SCALES[asset], SCALES[asset]) for asset in ("USD", "ALFA")]
+        steps = [(0, "credit", grant) for grant in grants if self.steps[self.change_budget]]
+        return [(0, "refdata", record) for record in records] + steps
+
+    def step(self, position: int, now: int) -> Step:
+        """Return the next input, to be sequenced at `position` and at `now` plus the step's delay."""
+        self.position, self.now = position, now
+        if self.slow.instruments["ALFA"].halted and self.one_in(8):
+            return 0, "operator", InstrumentResumed("ALFA", "jane", "")
+        if self.slow.instruments["ALFA"].delisted and self.one_in(6):
+            return 0, "refdata", self.draw_listing(self.choice.choice((InstrumentAdded, InstrumentRelisted)), "ALFA")
+        if self.slow.instruments["ALFA"].phase != TradingPhase.CONTINUOUS and self.one_in(12):
+            return self.leave_phase()
+        if self.slow.kill_switches and self.one_in(8):
+            return 0, "operator", KillSwitchSet(*self.choice.choice(self.slow.kill_switches), False, "jane", "")
+        make = self.choice.choices(list(self.steps), list(self.steps.values()))[0]
+        step = make()
+        if make != self.tick_at_deadline and self.one_in(40):  # a deadline passes without a clock tick
+            return max(step[0], self.choice.choice((self.tick, self.tick_at_deadline))()[0]), *step[1:]
+        return step
+
+    # Members
+
+    def one_in(self, number: int) -> bool:
+        return self.choice.randrange(number) == 0
+
+    def request_step(self, session: str, request: Any) -> Step:
+        if isinstance(request, NewOrder | ReplaceOrder):
+            request = self.convert(request)
+        if isinstance(request, Request):
+            request = structs.replace(request, route=ROUTES[self.position % len(ROUTES)])
+        return 0, order_stream(session.split("-")[0], session), request
+
+    def convert(self, request: NewOrder | ReplaceOrder) -> NewOrder | ReplaceOrder:
+        """Name the request's units as a gateway would, or occasionally as one that lags."""
+        instrument = self.slow.instruments.get(getattr(request, "attributes", request).symbol)
+        if instrument is None:
+            return request
+        units = self.choice.choice(ALL_UNITS) if self.one_in(30) else instrument.units
+        return request if units == instrument.first_units else in_units(request, units)
+
+    def cl_ord_id(self, session: str) -> str:
+        """Return a new ClOrdID, or occasionally a duplicate."""
+        used = self.slow.used.get(session.split("-")[0])
+        if used is not None and self.one_in(20):
+            live = [order.cl_ord_id for order in self.slow.orders if order.leaves]
+            ids = live + [cl_ord_id for cl_ord_id, _ in used.all()]
+            if ids:
+                return self.choice.choice(ids)
+        return f"N{self.choice.randrange(self.position) if self.one_in(30) else self.position}"
+
+    def price(self, side: int) -> int:
+        """Return a price near the last trade, with bids usually below asks."""
+        alfa = self.slow.instruments["ALFA"]
+        middle = (
+            max(self.spread, alfa.last_price or self.first_price) + (-self.spread if side == BUY else self.spread) // 2
+        )
+        return max(1, middle + self.choice.randrange(-self.spread, self.spread + 1))
+
+    def enter(self) -> Step:
+        session = self.choice.choice(SESSIONS)
+        side = self.choice.choice(SIDES)
+        symbol = self.choice.choice(("ALFA",) * 30 + ("BETA", "BETA", "NONE"))
+        order_type, time_in_force, quantity, price, options = self.draw_terms(side)
+        if self.one_in(15):
+            order_type = self.choice.choice((*range(6), MARKET_TO_LIMIT))
+            time_in_force = self.choice.randrange(9)
+            if self.one_in(2):
+                quantity = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
+                price = self.choice.choice((None, -1, 0, 1, 100, 2**63 - 1, 2**63))
+        is_immediate = order_type in (MARKET, STOP) or time_in_force in (IOC, FOK)
+        if quantity > 0 and is_immediate and (self.one_in(5) or self.uses("minimum")):
+            options = structs.replace(options, min_qty=self.choice.randrange(1, quantity + 1))
+        account = self.choice.choice((None, "HOUSE"))
+        terms = order_type, time_in_force, quantity, price, None if options == NO_TERMS else options
+        attributes = OrderAttributes(account, symbol, side, *terms)
+        return self.request_step(session, NewOrder(SEQ_INDEX, self.position, b"", self.cl_ord_id(session), attributes))
+
+    def uses(self, feature: str) -> bool:
+        return self.choice.randrange(10) < 10 * self.features[feature]
+
+    def draw_terms(self, side: int) -> tuple[int, int, int, int | None, OrderOptions]:
+        """Return an order type, time in force, quantity, price and options that mostly go together."""
+        order_type = MARKET if self.one_in(8) else LIMIT
+        time_in_force = self.choice.choice(TIMES_IN_FORCE)
+        price: int | None = self.price(side)
+        options: dict[str, Any] = {}
+        if self.uses("stop"):
+            order_type, options["stop_price"] = self.choice.choice((STOP, STOP_LIMIT)), self.stop_price(side)
+            price = self.price(self.choice.choice((BUY, SELL))) if order_type == STOP_LIMIT else None
+            if price is not None and self.one_in(3):  # outside most bands
+                price += price // 8 if side == BUY else -(price // 8)
+        elif self.uses("market-to-limit"):
+            order_type, price = MARKET_TO_LIMIT, None
+        if self.uses("expiry"):
+            time_in_force = GOOD_TILL_DATE
+            options |= self.draw_expiry()
+        elif self.uses("auction only"):
+            is_opening = self.slow.instruments["ALFA"].phase == TradingPhase.OPENING_AUCTION
+            time_in_force = AT_THE_OPENING if self.one_in(2 if is_opening else 10) else AT_THE_CLOSE
+        can_rest = order_type not in (MARKET, STOP) and time_in_force not in (IOC, FOK)
+        if self.uses("iceberg") and (can_rest or self.one_in(10)):
+            options["max_floor"] = self.choice.randrange(1, 5)
+        if self.uses("post-only") and ((can_rest and order_type == LIMIT) or self.one_in(10)):
+            options["post_only"] = True
+        if self.uses("prevention"):
+            options |= self.draw_prevention()
+        return order_type, time_in_force, self.choice.randrange(1, 16), price, OrderOptions(**options)
+
+    def stop_price(self, side: int) -> int:
+        """Return a stop price just beyond the last trade, or occasionally at it."""
+        distance = self.choice.choice((0, 1, 1, 1, 2, 3))
+        last_price = self.slow.instruments["ALFA"].last_price or self.first_price
+        return min(2**63 - 1, max(1, last_price + (distance if side == BUY else -distance)))
+
+    def draw_expiry(self) -> dict[str, int]:
+        day = date(1970, 1, 1) + timedelta(self.slow.today()[0] + self.choice.choice((-1, 0, 0, 1, 2)))
+        time = self.now + self.choice.choice((0, 1, SECOND, SECOND, A_DAY, 3 * A_DAY))
+        by_time = {"expire_time": time - self.choice.choice((0, time % SECOND))}
+        by_date = {"expire_date": int(f"{day:%Y%m%d}")}
+        return self.choice.choices((by_time, by_date, by_time | by_date, {}), (12, 8, 1, 1))[0]
+
+    def draw_prevention(self) -> dict[str, Any]:
+        mode = self.choice.choice((None, *SelfTradeMode, SelfTradeMode.DECREMENT))
+        return {"self_trade_mode": mode, "self_trade_id": self.choice.choice((None, None, None, "RED", "RED", "BLUE"))}
+
+    def draw_changed_options(self, order: SlowOrder) -> OrderOptions | None:
+        """Return the options of a replace: none, those that the order has, or new values for them."""
+        options: dict[str, Any] = structs.asdict(order.terms) if self.one_in(3) else {}
+        if self.one_in(2 if order.terms.stop_price else 60):
+            options["stop_price"] = self.choice.choice((order.terms.stop_price, self.stop_price(order.side)))
+        if self.one_in(2 if order.terms.max_floor else 25):
+            options["max_floor"] = self.choice.randrange(1, 5)
+        if self.one_in(3 if order.time_in_force == GOOD_TILL_DATE else 40):
+            options |= self.draw_expiry()
+        if self.one_in(4) and self.uses("prevention"):
+            options |= self.draw_prevention()
+        if order.order_type == STOP and self.uses("minimum"):
+            options["min_qty"] = self.choice.randrange(1, 5)
+        if self.one_in(4) and self.uses("post-only"):
+            options["post_only"] = True
+        return None if OrderOptions(**options) == NO_TERMS else OrderOptions(**options)
+
+    def pick_order(self, session: str) -> SlowOrder | None:
+        """Pick one of the participant's orders, usually a live one."""
+        own = [order for order in self.slow.orders if order.participant == session.split("-")[0]]
+        live = [order for order in own if order.leaves]
+        orders = own if not live or self.one_in(5) else live
+        return self.choice.choice(orders[-20:]) if orders else None
+
+    def pick_order_ids(self, session: str, order: SlowOrder) -> tuple[str, int | None]:
+        """Pick a ClOrdID and an order position to refer to the order by: current, superseded or wrong."""
+        draw = self.choice.randrange(12)
+        if draw < 6:
+            return order.cl_ord_id, None
+        if draw < 8:
+            return self.choice.choice(("", order.cl_ord_id, "ELSE")), order.position
+        if draw < 11:
+            used = self.slow.used[order.participant].all()
+            former = [cl_ord_id for cl_ord_id, position in used if position == order.position]
+            return self.choice.choice(former) if former else order.cl_ord_id, None
+        return self.cl_ord_id(session), self.choice.choice((None, NO_ORDER, self.choice.randrange(self.position)))
+
+    def target(self) -> tuple[str, SlowOrder | None, tuple[str, str, int | None], tuple[str, int]]:
+        """Pick a request's session, order, IDs, and symbol and side."""
+        session = self.choice.choice(SESSIONS)
+        order = self.pick_order(session)
+        cl_ord_id = self.cl_ord_id(session)
+        if order is None:
+            return session, None, (cl_ord_id, "N9", None), ("ALFA", BUY)
+        symbol, side = order.symbol, order.side
+        if side != BUY and self.one_in(3):
+            side = self.choice.choice(SELLS)
+        if self.one_in(15):
+            symbol, side = self.choice.choice(("ALFA", "BETA", "NONE")), self.choice.choice(SIDES)
+        return session, order, (cl_ord_id, *self.pick_order_ids(session, order)), (symbol, side)
+
+    def cancel(self) -> Step:
+        session, _, ids, instrument = self.target()
+        return self.request_step(session, CancelOrder(SEQ_INDEX, self.position, b"", *ids, *instrument))
+
+    def replace(self) -> Step:
+        session, order, ids, (symbol, side) = self.target()
+        traded, quantity, price = (0, 9, 100) if order is None else (order.cum_qty, order.quantity, order.price)
+        totals = (traded - 1, traded, traded + 1, quantity - 1, quantity, quantity + 1, self.choice.randrange(1, 20))
+        total = None if self.one_in(5) else max(1, self.choice.choice(totals))
+        new_price = self.choice.choice((price, price, None, self.price(side), self.price(side)))
+        order_type, time_in_force = LIMIT, self.choice.choice((None, None, DAY, GTC))
+        options = None if order is None else self.draw_changed_options(order)
+        if order is not None and not self.one_in(8):
+            order_type, new_price = order.order_type, None if order.price is None else new_price
+            if order.terms.stop_price and self.one_in(2):
+                order_type = STOP if order.price is None else STOP_LIMIT
+        if options and (options.expire_time or options.expire_date) and not self.one_in(4):
+            time_in_force = GOOD_TILL_DATE
+        elif order is not None and order.time_in_force not in (DAY, GTC) and not self.one_in(4):
+            time_in_force = self.choice.choice((None, order.time_in_force))
+        account = None if order is None or self.one_in(2) else order.account
+        if self.one_in(15):
+            account = self.choice.choice(("HOUSE", ""))
+        if self.one_in(15):
+            order_type, time_in_force = self.choice.choice((MARKET, LIMIT, STOP, 5)), self.choice.randrange(9)
+            new_price = self.choice.choice((None, 0, 100))
+            total = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
+        return self.request_step(
+            session,
+            ReplaceOrder(
+                SEQ_INDEX, self.position, b"", *ids, symbol, account, side, order_type, time_in_force, total, new_price,
+                options,
+            ),
+        )  # fmt: skip
+
+    def request_status(self) -> Step:
+        session, _, (_, cl_ord_id, order_position), instrument = self.target()
+        request_id = self.choice.choice((None, "Q1"))
+        return self.request_step(
+            session, StatusRequest(SEQ_INDEX, self.position, b"", request_id, cl_ord_id, order_position, *instrument)
+        )
+
+    def request_scoped_status(self) -> Step:
+        """Return a scoped status request, for orders inside or outside the scope."""
+        _, stream, inner = self.request_status() if self.one_in(2) else self.send_mass_request()
+        if isinstance(inner, MassCancel):
+            inner = MassStatusRequest(*structs.astuple(inner))
+        accounts, sessions = self.choice.choice(((), ("HOUSE",))), self.choice.choice(((), ("ACME-1",), ("BOLT-1",)))
+        return 0, stream, ScopedStatusRequest(accounts, sessions, inner)
+
+    def send_invalid(self) -> Step:
+        session, _, (cl_ord_id, orig_cl_ord_id, order_position), _ = self.target()
+        reject_reason = self.choice.choice(
+            (RejectReason.PRICE_OFF_TICK, RejectReason.PRICE_OFF_TICK, RejectReason.THROTTLED)
+        )
+        rejected = (self.choice.choice(("?", "ALFA")), BUY, reject_reason, "Price(44) 1.005")
+        requests = (
+            InvalidOrder(SEQ_INDEX, self.position, b"", cl_ord_id, None, *rejected, b"38=1\x0144=1.005\x01"),
+            InvalidCancel(SEQ_INDEX, self.position, b"", cl_ord_id, orig_cl_ord_id, order_position, *rejected),
+            InvalidReplace(SEQ_INDEX, self.position, b"", cl_ord_id, orig_cl_ord_id, order_position, *rejected),
+        )
+        return self.request_step(session, self.choice.choice(requests))
+
+    def resend(self) -> Step:
+        """Return a resent order or replace, timed near the staleness limit or a cancel on disconnect."""
+        make = self.choice.choice((self.enter, self.enter, self.replace, self.send_invalid))
+        _, stream, request = make()
+        if request.kind == Kind.INVALID_CANCEL:
+            return 0, stream, request
+        sent_at = self.now + self.choice.choice((0, 0, -SECOND, 1, SECOND))
+        ages = [0, 1, SECOND, SECOND + 1]
+        if self.slow.canceled_at and self.one_in(2):
+            participant, session, canceled_at = self.choice.choice(self.slow.canceled_at[-3:])
+            stream = order_stream(participant, session)
+            ages = [min(sent_at, self.now) - canceled_at + more for more in (-1, 0, 1)]
+        orig_sending_time = None if self.one_in(4) else sent_at - max(0, self.choice.choice(ages))
+        poss_resend, stale_after = self.one_in(2), self.choice.choice((0, SECOND))
+        return 0, stream, PossDupRequest(orig_sending_time, sent_at, stale_after, poss_resend, request)
+
+    def send_mass_request(self) -> Step:
+        session = self.choice.choice(SESSIONS)
+        make = self.choice.choice((MassCancel, MassStatusRequest))
+        symbol = self.choice.choice((None, "ALFA", "ALFA", "BETA", "NONE"))
+        rejections = (RejectReason.UNKNOWN_SYMBOL, RejectReason.UNSUPPORTED_SCOPE)
+        rejected = (self.choice.choice(rejections), "why") if self.one_in(6) else (None, "")
+        return self.request_step(
+            session,
+            make(
+                SEQ_INDEX, self.position, b"", self.cl_ord_id(session), 7 if symbol is None else 1, symbol,
+                self.choice.choice((None, None, None, BUY, *SELLS)), self.one_in(3), ("sym-1", "sym-2"), *rejected,
+            ),
+        )  # fmt: skip
+
+    def connect_or_disconnect(self) -> Step:
+        """Return a connection record, gateway heartbeat, gateway restart or new epoch, in any order."""
+        session = self.choice.choice(SESSIONS)
+        gateway = self.choice.choice(("gateway-1", "gateway-1", "gateway-2"))
+        near = max(1, self.fencing_token - self.choice.choice((0, 0, 0, 1, 3, 30)))
+        latest = self.slow.latest(session.split("-")[0], session)
+        own = near if latest is None or self.one_in(4) else latest.record.fencing_token
+        draw = self.choice.randrange(16)
+        if draw < 2:
+            return 0, "epochs", EpochBegan("sym-1", 2, 0, ())
+        if draw < 5:
+            self.instance_id += self.one_in(4)
+            return 0, gateway_stream(gateway), GatewayAlive(max(1, self.instance_id - self.one_in(6)))
+        if draw < 8:
+            return self.request_step(session, SessionDisconnected(SEQ_INDEX, self.position, own, not self.one_in(4)))
+        if draw < 10:
+            return self.request_step(session, DisconnectCompleted(SEQ_INDEX, self.position, near, self.one_in(2)))
+        self.fencing_token += not self.one_in(10)
+        connected = SessionConnected(
+            SEQ_INDEX, self.position, self.fencing_token, gateway, max(1, self.instance_id - self.one_in(8)),
+            not self.one_in(5), self.choice.choice((0, 1, 4)), self.one_in(3),
+        )  # fmt: skip
+        return self.request_step(session, connected)
+
+    # The venue
+
+    def command(self) -> Step:
+        symbol = self.choice.choice(("ALFA", "ALFA", "ALFA", "BETA"))
+        positions = [order.position for order in self.slow.orders[-20:]] or [NO_ORDER]
+        halted = symbol in self.slow.instruments and self.slow.instruments[symbol].halted
+        toggle = InstrumentResumed if halted != self.one_in(6) else InstrumentHalted
+        commands = (
+            toggle(symbol, "jane", ""),
+            CancelOnBehalf(self.choice.choice(positions), "jane", ""),
+            CancelOnBehalf(self.choice.randrange(self.position), "jane", ""),
+            SessionReset("ACME-1", "jane", ""),
+        )
+        return 0, "operator", self.choice.choices(commands, (6, 4, 1, 1))[0]
+
+    def set_phase(self) -> Step:
+        symbol = self.choice.choice(("ALFA",) * 6 + (None, None, "BETA", "NONE"))
+        phase = self.choice.choice(OPERATOR_PHASES)
+        duration_s = self.choice.choice((0, 1, 3600)) if phase.is_auction else 0
+        return 0, "operator", PhaseSet(symbol, phase, duration_s, "jane", "")
+
+    def leave_phase(self) -> Step:
+        """Return an input that is likely to end ALFA's auction or closed phase."""
+        if (self.slow.instruments["ALFA"].ends_at or self.slow.schedule) and not self.one_in(3):
+            return self.tick_at_deadline()
+        return 0, "operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", "")
+
+    def set_schedule(self) -> Step:
+        """Set a schedule with a holiday and a clock change in the next days, and a close that may be the day end."""
+        if self.one_in(5):
+            return 0, "refdata", ScheduleSet(None)
+        today, offset = self.now // A_DAY, self.choice.choice((0, 0, -5, 14)) * 3600
+        change = (today + self.choice.randrange(3)) * 86_400 + self.choice.choice((7200, 9000)) - offset
+        zone = ZoneOffsets("Zone", offset, ((change, offset + self.choice.choice((-3600, 0, 3600))),))
+        holiday = date(1970, 1, 1) + timedelta(today + self.choice.randrange(3))
+        schedule = Schedule(
+            self.choice.choice((None, 0, 7200, 7200)), self.choice.choice((9000, 30_000)),
+            self.choice.choice((None, 50_000, 50_000)), self.choice.choice((54_400, 54_500, 86_399)), zone,
+            self.choice.choice((tuple(range(5)), tuple(range(7)), (2, 6))), (int(f"{holiday:%Y%m%d}"),),
+        )  # fmt: skip
+        return 0, "refdata", ScheduleSet(schedule)
+
+    def tick_at_deadline(self) -> Step:
+        """Return a clock tick within a nanosecond of a transition, the end of an auction, or an ExpireTime."""
+        deadlines = [time for time, _ in self.slow.list_transitions() if time >= self.now][:1]
+        deadlines += [instrument.ends_at for instrument in self.slow.instruments.values() if instrument.ends_at]
+        deadlines += [order.terms.expire_time for order in self.slow.orders[-9:] if order.terms.expire_time][:1]
+        if not deadlines or self.one_in(3):
+            return 0, "clock", None
+        return max(0, self.choice.choice(deadlines) - self.now + self.choice.choice((-1, 0, 0, 1))), "clock", None
+
+    def amend_trade(self) -> Step:
+        """Return a bust or a correction, usually of a recent trade, or change the window."""
+        if self.one_in(15):
+            return 0, "refdata", LimitSet("remembered_trades", self.choice.choice((1, 3, 20, 1000)))
+        if not self.slow.trades or self.one_in(10):
+            return 0, "operator", AmendTrade(self.choice.randrange(self.position), 1, None, "0", "jane", "")
+        trade = self.choice.choice(self.slow.trades[-self.choice.choice((3, 25)) :])
+        tick, tick_decimals, lot, lot_decimals = trade.record.units
+        half = Decimal("0.5")
+        ticks = self.choice.choice((None,) * 6 + (trade.price, trade.price + 1, trade.price + 2, 1, 0, half, 2**63))
+        lots = self.choice.choice((None, None, None, 0, 0, 1, trade.lots // 2, trade.lots, trade.lots + 1, half))
+        price = None if ticks is None else f"{Decimal(ticks * tick).scaleb(-tick_decimals):f}"
+        quantity = None if lots is None else f"{Decimal(lots * lot).scaleb(-lot_decimals):f}"
+        return 0, "operator", AmendTrade(*trade.key, price, quantity, "jane", "")
+
+    def set_limits(self) -> Step:
+        max_notional = self.choice.choice((None, (10, 0), (1005, 2), (9, 1), (500, 0)))
+        participant = self.choice.choice(("ACME", "BOLT"))
+        return 0, "refdata", ParticipantLimitsSet(participant, max_notional, self.choice.choice((None, 1, 4, 10)))
+
+    def change_budget(self) -> Step:
+        asset = self.choice.choice(("USD", *self.slow.instruments))
+        amount = self.choice.choice((1, 20, 100)) * 10 ** SCALES[asset]
+        if self.one_in(4):
+            return 0, "credit", RecallBudget("BOLT", asset, amount, self.one_in(2))
+        return 0, "credit", GrantBudget("BOLT", asset, amount, SCALES[asset])
+
+    def draw_instrument_options(self) -> InstrumentOptions:
+        if self.is_volatile:
+            protection, duration_s = self.choice.choice((None, 15)), self.choice.choice((None, 2, 2))
+            return InstrumentOptions(100, protection_ticks=protection, volatility_auction_s=duration_s)
+        return InstrumentOptions(
+            self.choice.choice(BANDS),
+            protection_ticks=self.choice.choice((None, None, 1, 3, 15)),
+            reference_price=self.choice.choice((None, self.first_price, self.first_price + 3)),
+            volatility_auction_s=self.choice.choice((None, None, 2)),
+            min_notional=self.choice.choice((None, None, None, None, (2, 0), (305, 2))),
+        )
+
+    def draw_listing(self, kind: Any, symbol: str) -> Any:
+        units = self.choice.choice(ALL_UNITS)
+        if symbol in self.slow.instruments and self.one_in(2):
+            units = self.slow.instruments[symbol].units
+        options = self.draw_instrument_options()
+        return kind(symbol, units, self.choice.choice((12, LARGEST_ORDER)), options=options)
+
+    def change_listing(self) -> Step:
+        """Return a change, a delisting, a relisting, or used and unused ClOrdIDs from another partition."""
+        symbol, draw = self.choice.choice(("ALFA", "ALFA", "ALFA", "BETA")), self.choice.randrange(8)
+        if draw < 3:
+            known = [cl_ord_id for cl_ord_id, _ in self.slow.used["ACME"].all()[-60:]]
+            ids = sorted({*known, *(f"N{self.position + offset}" for offset in range(-10, 10))})
+            ids = self.choice.sample(ids, 8)
+            return 0, "moved-orders", ClOrdIdsMoved(symbol, "sym-2", "ACME", tuple(ids[:5]), tuple(ids[5:]))
+        if draw < 5:
+            return 0, "refdata", InstrumentDelisted(symbol, moved_to="sym-2" if draw == 3 else None)
+        return 0, "refdata", self.draw_listing(InstrumentRelisted if self.one_in(5) else InstrumentChanged, symbol)
+
+    def set_kill_switch(self) -> Step:
+        session = self.choice.choice(SESSIONS)
+        switches = (KillScope.SESSION, session), (KillScope.PARTICIPANT, session.split("-")[0]), (KillScope.VENUE, "")
+        return 0, "operator", KillSwitchSet(*self.choice.choice(switches), not self.one_in(6), "jane", "")
+
+    def set_calendar(self) -> Step:
+        """Change the day end, to a zone whose clocks change by an hour at, or shortly before, a coming day end."""
+        time_of_day = self.choice.choice((None, 0, 9_000, 54_400, 86_399))
+        offset = self.choice.choice((-11, -5, 0, 14)) * 3600
+        day_end = (self.now // A_DAY + self.choice.randrange(3)) * 86_400 + (time_of_day or 0) - offset
+        transition = day_end + self.choice.choice((-1800, 0, 1800)), offset + self.choice.choice((-3600, 3600))
+        return 0, "refdata", CalendarSet(time_of_day, ZoneOffsets("Zone", offset, (transition,)), self.one_in(10))
+
+    def tick(self) -> Step:
+        """Return a clock tick, often within a nanosecond of the end of day."""
+        if self.slow.day_end is None or self.one_in(3):
+            return self.choice.choice((0, 0, SECOND, A_DAY, 5 * A_DAY)), "clock", None
+        until_day_end = self.until_day_end()
+        return max(0, until_day_end + self.choice.choice((-1, 0, 1))), "clock", None
+
+    def until_day_end(self) -> int:
+        return next(end for _, end in self.slow.list_day_ends(self.now) if end >= self.now) - self.now
+
+    def publish_reference_data(self) -> Step:
+        records = (
+            InstrumentAdded("BETA", (5, 1, 1, 0), 12, options=self.draw_instrument_options()),
+            InstrumentAdded("ALFA", (5, 1, 1, 0), 12),
+            ParticipantAdded("CRUX", "user-1"),
+            ParticipantAdded("ACME", "user-9"),
+            AccountAdded("HOUSE", self.choice.choice(("ACME", "BOLT"))),
+            AccountAdded("DESK", "BOLT"),
+            LimitSet("remembered_orders", self.choice.choice((1, 3, 50))),
+            LimitSet("in_flight_orders", 1) if self.slow.ticks % 2 else LimitSet("tick_interval_ms", 200),
+            LimitSet("stall_timeout_ms", self.choice.choice((999, 1000, 3000))),
+            DayEndSet(self.choice.choice((0, 54_400, 54_401, 54_402, 86_399))),
+        )
+        delay = 0
+        if self.slow.day_end is not None and self.one_in(3):
+            delay = self.until_day_end() + self.choice.choice((0, 1))
+        return delay, "refdata", self.choice.choice(records)

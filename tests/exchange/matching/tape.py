@@ -1,0 +1,211 @@
+"""A test harness that feeds requests to a matcher one at a time and returns the decoded tape records."""
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any
+
+from ordinal.exchange.matching.book.order_book import Order
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.record import Outputs, Record
+from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
+from ordinal.exchange.records.trading.order_entry import (
+    CancelOrder,
+    NewOrder,
+    OrderAttributes,
+    ReplaceOrder,
+    StatusRequest,
+    order_stream,
+)
+from ordinal.exchange.records.trading.reference_data import (
+    InstrumentAdded,
+    InstrumentOptions,
+    LimitSet,
+    ParticipantAdded,
+)
+from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
+from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
+
+BUY, SELL = 1, 2
+MARKET, LIMIT = 1, 2
+DAY, GTC, IOC, FOK = 0, 1, 3, 4
+UNITS = (1, 2, 1, 0)
+SEQ_INDEX = 7
+
+
+def time_of(position: int) -> int:
+    """Return the sequencing time that tests assign to a position."""
+    return 1_750_000_000_000_000_000 + 1_000 * position
+
+
+class EmptyPartition:
+    """A matcher with no reference data. Time advances by 1 µs per record, plus `time_offset`."""
+
+    def __init__(self) -> None:
+        self.matcher = Matcher("sym-1")
+        self.next_position = 0
+        self.time_offset = 0
+        """Nanoseconds added to `time_of`."""
+        self.delay = 0
+        """Nanoseconds from the event time of a record to its sequencing."""
+        self._stream_ends: Counter[str] = Counter()
+
+    @property
+    def now(self) -> int:
+        """The sequencing time of the next record."""
+        return time_of(self.next_position) + self.time_offset
+
+    def put_bytes(self, stream: str, payload: bytes) -> Outputs:
+        """Sequence one payload and return the raw outputs."""
+        record = Record(self.next_position, stream, self._stream_ends[stream], self.now - self.delay, self.now, payload)
+        self.next_position += 1
+        self._stream_ends[stream] += 1
+        return self.matcher.apply(*record)
+
+    def put(self, stream: str, request: Sequence[Any] | None) -> list[Any]:
+        """Sequence one record (None for a clock tick) and return its decoded tape records."""
+        outputs = self.put_bytes(stream, b"" if request is None else encode(request))
+        outputs = [output for output in outputs if output[0] not in (("sym-1", "heartbeat"), ("sym-1", "budgets"))]
+        records = [decode_tape(payload) for _, payload in outputs]
+        assert outputs == [(("sym-1", "tape"), encode(record)) for record in records]
+        return records
+
+    def restart(self) -> None:
+        """Replace the matcher with one restored from a snapshot."""
+        snapshot = encode_snapshot(self.matcher.snapshot())
+        self.matcher = Matcher("sym-1")
+        self.matcher.restore(decode_snapshot(snapshot))
+        assert encode_snapshot(self.matcher.snapshot()) == snapshot
+
+
+class SymbolPartition(EmptyPartition):
+    """ALFA and BETA trade; ACME, BOLT and CRUX are participants."""
+
+    def __init__(
+        self, max_order_qty: int = 1_000_000, remembered_orders: int | None = None, price_band: int | None = None
+    ) -> None:
+        super().__init__()
+        for symbol in ("ALFA", "BETA"):
+            self.put("refdata", InstrumentAdded(symbol, UNITS, max_order_qty, options=InstrumentOptions(price_band)))
+        for participant in ("ACME", "BOLT", "CRUX"):
+            self.put("refdata", ParticipantAdded(participant, "user-1"))
+        if remembered_orders is not None:
+            self.put("refdata", LimitSet("remembered_orders", remembered_orders))
+
+    def order(
+        self,
+        session: str,
+        cl_ord_id: str,
+        side: int,
+        quantity: int,
+        price: int | None,
+        *,
+        symbol: str = "ALFA",
+        order_type: int = LIMIT,
+        time_in_force: int = DAY,
+        account: str | None = None,
+    ) -> list[Any]:
+        """Send a NewOrder from a session such as ACME-1; its MsgSeqNum is its position."""
+        request = NewOrder(
+            SEQ_INDEX,
+            self.next_position,
+            b"",
+            cl_ord_id,
+            OrderAttributes(account, symbol, side, order_type, time_in_force, quantity, price),
+        )
+        return self.put(order_stream(session.split("-")[0], session), request)
+
+    def cancel(
+        self,
+        session: str,
+        cl_ord_id: str,
+        orig_cl_ord_id: str,
+        side: int,
+        *,
+        order_position: int | None = None,
+        symbol: str = "ALFA",
+    ) -> list[Any]:
+        """Send a CancelOrder from a session such as ACME-1."""
+        request = CancelOrder(
+            SEQ_INDEX, self.next_position, b"", cl_ord_id, orig_cl_ord_id, order_position, symbol, side
+        )
+        return self.put(order_stream(session.split("-")[0], session), request)
+
+    def replace(
+        self,
+        session: str,
+        cl_ord_id: str,
+        orig_cl_ord_id: str,
+        side: int,
+        quantity: int,
+        price: int | None,
+        *,
+        order_position: int | None = None,
+        symbol: str = "ALFA",
+        order_type: int = LIMIT,
+        time_in_force: int | None = None,
+        account: str | None = None,
+    ) -> list[Any]:
+        """Send a ReplaceOrder from a session such as ACME-1."""
+        request = ReplaceOrder(
+            SEQ_INDEX, self.next_position, b"", cl_ord_id, orig_cl_ord_id, order_position, symbol, account, side,
+            order_type, time_in_force, quantity, price,
+        )  # fmt: skip
+        return self.put(order_stream(session.split("-")[0], session), request)
+
+    def status(self, session: str, cl_ord_id: str, side: int, *, order_position: int | None = None) -> Any:
+        """Send a StatusRequest from a session such as ACME-1 and return the response."""
+        request = StatusRequest(SEQ_INDEX, self.next_position, b"", "Q", cl_ord_id, order_position, "ALFA", side)
+        (response,) = self.put(order_stream(session.split("-")[0], session), request)
+        return response
+
+    def halt(self, symbol: str = "ALFA") -> Any:
+        """Halt an instrument and return the tape record."""
+        return self.put("operator", InstrumentHalted(symbol, "jane", "news"))[0]
+
+    def resume(self, symbol: str = "ALFA") -> Any:
+        """Resume an instrument and return the tape record."""
+        return self.put("operator", InstrumentResumed(symbol, "jane", "news"))[0]
+
+    def cancel_on_behalf(self, order_position: int) -> Any:
+        """Cancel an order as the operator and return the tape record."""
+        return self.put("operator", CancelOnBehalf(order_position, "jane", "by phone"))[0]
+
+    def tick(self) -> list[Any]:
+        """Sequence a clock tick."""
+        return self.put("clock", None)
+
+    def book(self, symbol: str = "ALFA") -> tuple[list[tuple[str, int, int]], list[tuple[str, int, int]]]:
+        """Return the bids and asks in priority order, as (ClOrdID, price, leaves)."""
+        sides = self.matcher.instruments[symbol].book
+        bids, asks = (
+            [(order.cl_ord_id, order.price, order.leaves) for order in side.orders()]
+            for side in (sides.bids, sides.asks)
+        )
+        return bids, asks
+
+
+def trades(records: Sequence[Any]) -> list[tuple[str, str, int, int]]:
+    """Return (maker ClOrdID, taker ClOrdID, price, quantity) for each trade."""
+    return [
+        (record.maker.cl_ord_id, record.taker.cl_ord_id, record.price, record.quantity)
+        for record in records
+        if isinstance(record, Trade)
+    ]
+
+
+def outcomes(records: Sequence[Any]) -> list[str]:
+    """Return the class name of each record."""
+    return [type(record).__name__ for record in records]
+
+
+def reject_of(record: Any) -> tuple[int, str]:
+    """Return the reason and detail of a reject."""
+    return record.reject_reason, record.detail
+
+
+def make_order(cl_ord_id: str, price: int, quantity: int, position: int = 0) -> Order:
+    """Build an order for tests of the book and the ClOrdID history, which ignore its other attributes."""
+    return Order(
+        "ACME", "ACME-1", b"", position, cl_ord_id, OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, quantity, price)
+    )

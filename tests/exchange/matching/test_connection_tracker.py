@@ -1,0 +1,181 @@
+"""Cancel on disconnect: detection, grace periods and reconnects. Time is measured in clock ticks."""
+
+from typing import Any
+
+import pytest
+from msgspec import structs
+
+from ordinal.exchange.matching.connection_tracker import MAX_TRACKED_CONNECTIONS
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.platform.epochs import EpochBegan
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.connection_state import (
+    GATEWAY_TIMEOUT_TICKS,
+    DisconnectCompleted,
+    GatewayAlive,
+    SessionConnected,
+    SessionDisconnected,
+)
+from ordinal.exchange.records.trading.order_entry import OrderAttributes
+from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, InputRejected, OrderCanceled
+from tests.exchange.matching.tape import BUY, DAY, GTC, LIMIT, SEQ_INDEX, UNITS, SymbolPartition, time_of
+
+GRACE = 3
+
+
+class ConnectedPartition(SymbolPartition):
+    """ACME-1 is connected to gateway-1 with fencing token 1, and has entered A1 (Day) and A2 (GTC)."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__()
+        self.connect(1, **options)
+        self.order("ACME-1", "A1", BUY, 10, 990)
+        self.order("ACME-1", "A2", BUY, 10, 980, time_in_force=GTC)
+        self.order("ACME-2", "A3", BUY, 10, 970)
+
+    def send(self, record: Any) -> list[Any]:
+        return self.put("orders/ACME/ACME-1", record)
+
+    def connect(
+        self, fencing_token: int, instance_id: int = 1, cancels: bool = True, good_till_cancel: bool = False
+    ) -> list[Any]:
+        return self.send(
+            SessionConnected(SEQ_INDEX, 4, fencing_token, "gateway-1", instance_id, cancels, GRACE, good_till_cancel)
+        )
+
+    def disconnect(self, fencing_token: int = 1, cancels: bool = True) -> list[Any]:
+        return self.send(SessionDisconnected(SEQ_INDEX, 4, fencing_token, cancels))
+
+    def send_heartbeat(self, instance_id: int = 1) -> None:
+        assert self.put("gateways/gateway-1", GatewayAlive(instance_id)) == []
+
+    def ticks_until_canceled(self, max_ticks: int = 100) -> int | None:
+        """Return the number of ticks until cancel on disconnect runs, or None if it exceeds `max_ticks`."""
+        for ticks in range(1, max_ticks + 1):
+            if self.tick():
+                return ticks
+        return None
+
+    def live(self) -> list[str]:
+        return [cl_ord_id for cl_ord_id, _, _ in self.book()[0]]
+
+
+def test_day_orders_are_canceled_and_reported_after_the_grace_period() -> None:
+    partition = ConnectedPartition()
+    report = ConnectionStateReported(9, 0, time_of(9), "ACME", "ACME-1", b"", 1, 0, False)
+    assert partition.disconnect() == [report]
+    assert [partition.tick() for _ in range(GRACE)] == [[]] * GRACE
+    assert partition.tick() == [
+        OrderCanceled(
+            13, 0, time_of(13), "ACME", "ACME-1", b"", 6, "A1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990),
+            UNITS, 0, 0, 0, None, CancelReason.CANCEL_ON_DISCONNECT,
+        ),
+        ConnectionStateReported(13, 1, time_of(13), "ACME", "ACME-1", b"", 1, 1, False),
+    ]  # fmt: skip
+    assert partition.live() == ["A2", "A3"]
+    assert partition.ticks_until_canceled() is None
+
+
+def test_gtc_orders_are_canceled_if_configured() -> None:
+    partition = ConnectedPartition(good_till_cancel=True)
+    partition.disconnect()
+    assert partition.ticks_until_canceled() == GRACE + 1
+    assert partition.live() == ["A3"]
+
+
+@pytest.mark.parametrize("cancels", [False, True])
+def test_orders_survive_if_disabled_or_after_a_clean_logout(cancels: bool) -> None:
+    partition = ConnectedPartition(cancels=cancels)
+    partition.disconnect(cancels=not cancels)
+    assert partition.ticks_until_canceled() is None
+
+
+def test_reconnect_voids_the_cancel_unless_its_token_is_stale() -> None:
+    partition = ConnectedPartition()
+    partition.disconnect()
+    partition.connect(1)
+    assert partition.ticks_until_canceled(GRACE) is None
+    partition.connect(2)
+    partition.disconnect(1)
+    partition.send_heartbeat()
+    assert partition.ticks_until_canceled(GATEWAY_TIMEOUT_TICKS) is None
+    assert partition.live() == ["A1", "A2", "A3"]
+
+
+def test_gateway_heartbeat_restarts_the_timeout() -> None:
+    partition = ConnectedPartition()
+    assert partition.ticks_until_canceled(GATEWAY_TIMEOUT_TICKS + GRACE) is None
+    partition.send_heartbeat()
+    assert partition.ticks_until_canceled() == GATEWAY_TIMEOUT_TICKS + GRACE + 1
+
+
+@pytest.mark.parametrize(("interval_ms", "ticks"), [(100, 34), (200, 17), (1000, 4), (300, 34)])
+def test_timeouts_are_independent_of_the_tick_interval(interval_ms: int, ticks: int) -> None:
+    partition = ConnectedPartition()
+    partition.put("refdata", LimitSet("tick_interval_ms", interval_ms))  # 300 is invalid, and ignored
+    assert partition.ticks_until_canceled() == ticks  # the first tick after 3.3 s
+
+
+def test_gateway_restart_disconnects_its_sessions() -> None:
+    partition = ConnectedPartition()
+    partition.send_heartbeat(2)
+    assert partition.ticks_until_canceled() == GRACE + 1
+    partition = ConnectedPartition()
+    partition.send_heartbeat(2)
+    partition.connect(2, instance_id=2)
+    assert partition.ticks_until_canceled(GATEWAY_TIMEOUT_TICKS) is None
+
+
+def test_gateway_that_restarts_with_an_earlier_clock_keeps_its_new_sessions() -> None:
+    partition = ConnectedPartition(instance_id=9)
+    partition.connect(2, instance_id=5)
+    for _ in range(3):
+        partition.send_heartbeat(9)  # the replaced instance
+        partition.send_heartbeat(5)
+        assert partition.ticks_until_canceled(GATEWAY_TIMEOUT_TICKS) is None
+
+
+def test_new_epoch_restarts_timeout_and_grace_period() -> None:
+    partition = ConnectedPartition()
+    partition.ticks_until_canceled(GATEWAY_TIMEOUT_TICKS + GRACE)
+    assert partition.put("epochs", EpochBegan("sym-1", 2, 0, ())) == []
+    assert partition.ticks_until_canceled() == GATEWAY_TIMEOUT_TICKS + GRACE + 1
+    partition = ConnectedPartition()
+    partition.disconnect()
+    partition.ticks_until_canceled(GRACE)
+    partition.put("epochs", EpochBegan("sym-1", 2, 0, ()))
+    assert partition.ticks_until_canceled() == GRACE + 1
+
+
+def test_completing_a_disconnect_spares_orders_of_later_connections() -> None:
+    partition = ConnectedPartition()
+    partition.disconnect()
+    partition.connect(2)
+    partition.order("ACME-1", "A4", BUY, 10, 960)
+    partition.replace("ACME-1", "A5", "A1", BUY, 9, 990)
+    completed = DisconnectCompleted(SEQ_INDEX, 4, 1, True)
+    *canceled, report = partition.send(completed)
+    assert [order.cl_ord_id for order in canceled] == ["A5", "A2"]
+    assert structs.astuple(report)[3:] == ("ACME", "ACME-1", b"", 2, 1, True)
+    assert partition.live() == ["A3", "A4"]
+    (again,) = partition.send(completed)
+    assert structs.astuple(again)[3:] == structs.astuple(report)[3:]
+
+
+def test_completing_an_evicted_disconnect_cancels_nothing() -> None:
+    for connections, live in (
+        (MAX_TRACKED_CONNECTIONS, ["A2", "A3"]),
+        (MAX_TRACKED_CONNECTIONS + 1, ["A1", "A2", "A3"]),
+    ):
+        partition = ConnectedPartition()
+        for fencing_token in range(2, 2 + connections):
+            partition.connect(fencing_token)
+        assert partition.send(DisconnectCompleted(SEQ_INDEX, 4, 1, False))[-1].canceled_for == 1
+        assert partition.live() == live
+
+
+def test_malformed_gateway_heartbeat_is_rejected() -> None:
+    partition = SymbolPartition()
+    (rejected,) = partition.put("gateways/gateway-1", (int(Kind.GATEWAY_ALIVE), -1))
+    assert rejected == InputRejected(5, 0, time_of(5), "gateways/gateway-1", "not a valid record for this stream")

@@ -1,0 +1,656 @@
+"""Matching rules, checked against literal tape records."""
+
+import msgspec
+import pytest
+from msgspec import structs
+
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.operator_commands import SessionReset
+from ordinal.exchange.records.trading.order_entry import (
+    CancelOrder,
+    InvalidCancel,
+    InvalidOrder,
+    NewOrder,
+    OrderAttributes,
+)
+from ordinal.exchange.records.trading.reference_data import (
+    AccountAdded,
+    DayEndSet,
+    InstrumentAdded,
+    LimitSet,
+    ParticipantAdded,
+)
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import (
+    CancelRejected,
+    CommandRejected,
+    InputRejected,
+    InstrumentStateChanged,
+    OrderAccepted,
+    OrderCanceled,
+    OrderExpired,
+    OrderRejected,
+    OrderReplaced,
+    OrderRestated,
+    OrderStatus,
+    ReplaceRejected,
+    Requester,
+    StatusUnknown,
+    Trade,
+    TradeHalf,
+    TradingPhase,
+    decode_tape,
+)
+from tests.exchange.decoding.snapshot_bytes import encode_snapshot
+from tests.exchange.matching.tape import (
+    BUY,
+    DAY,
+    FOK,
+    GTC,
+    IOC,
+    LIMIT,
+    MARKET,
+    SELL,
+    SEQ_INDEX,
+    UNITS,
+    SymbolPartition,
+    outcomes,
+    reject_of,
+    time_of,
+    trades,
+)
+
+
+def test_resting_order_produces_only_an_acceptance() -> None:
+    partition = SymbolPartition()
+    assert partition.order("ACME-1", "A1", BUY, 10, 990, time_in_force=GTC, account="HOUSE") == [
+        OrderAccepted(
+            5, 0, time_of(5), "ACME", "ACME-1", b"", 5, "A1",
+            OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 10, 990), UNITS, 0, 10, 0, SEQ_INDEX, 5,
+        )
+    ]  # fmt: skip
+    assert partition.book() == ([("A1", 990, 10)], [])
+
+
+def test_ioc_is_accepted_then_trades_at_maker_prices_then_is_canceled() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", SELL, 4, 1000, account="HOUSE")
+    partition.order("BOLT-1", "B1", SELL, 3, 1002, time_in_force=GTC)
+    a1 = TradeHalf(
+        "ACME", "ACME-1", b"", 5, "A1", OrderAttributes("HOUSE", "ALFA", SELL, LIMIT, DAY, 4, 1000), 4, 0, 4000
+    )
+    b1 = TradeHalf("BOLT", "BOLT-1", b"", 6, "B1", OrderAttributes(None, "ALFA", SELL, LIMIT, GTC, 3, 1002), 3, 0, 3006)
+    c1 = TradeHalf("CRUX", "CRUX-2", b"", 7, "C1", OrderAttributes(None, "ALFA", BUY, LIMIT, IOC, 10, 1005), 4, 6, 4000)
+    assert partition.order("CRUX-2", "C1", BUY, 10, 1005, time_in_force=IOC) == [
+        OrderAccepted(
+            7, 0, time_of(7), "CRUX", "CRUX-2", b"", 7, "C1", OrderAttributes(None, "ALFA", BUY, LIMIT, IOC, 10, 1005),
+            UNITS, 0, 10, 0, SEQ_INDEX, 7,
+        ),
+        Trade(7, 1, time_of(7), 1, UNITS, 1000, 4, a1, c1),
+        Trade(
+            7, 3, time_of(7), 2, UNITS, 1002, 3, b1, structs.replace(c1, cum_qty=7, leaves_qty=3, notional=7006)
+        ),
+        OrderCanceled(
+            7, 5, time_of(7), "CRUX", "CRUX-2", b"", 7, "C1", OrderAttributes(None, "ALFA", BUY, LIMIT, IOC, 10, 1005),
+            UNITS, 7, 0, 7006, None, CancelReason.IMMEDIATE_REMAINDER,
+        ),
+    ]  # fmt: skip
+    assert partition.book() == ([], [])
+
+
+def test_a_market_order_has_no_price_and_never_rests() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 4, 1)
+    for time_in_force in (DAY, GTC, IOC):
+        name = f"M{time_in_force}"
+        position = partition.next_position
+        outputs = partition.order("BOLT-1", name, SELL, 6, 5000, order_type=MARKET, time_in_force=time_in_force)
+        assert outputs[0].attributes.price is None
+        traded = 4 if time_in_force == DAY else 0
+        assert trades(outputs) == ([("A1", name, 1, 4)] if traded else [])
+        assert outputs[-1] == OrderCanceled(
+            position, 1 + 2 * (traded > 0), time_of(position), "BOLT", "BOLT-1", b"", position, name,
+            OrderAttributes(None, "ALFA", SELL, MARKET, time_in_force, 6, None), UNITS, traded, 0, traded, None,
+            CancelReason.MARKET_REMAINDER,
+        )  # fmt: skip
+    assert partition.book() == ([], [])
+
+
+def test_filled_ioc_or_market_order_is_not_canceled() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", SELL, 10, 1000)
+    for name, order_type, price in (("I1", LIMIT, 1000), ("M1", MARKET, None)):
+        outputs = partition.order("BOLT-1", name, BUY, 5, price, order_type=order_type, time_in_force=IOC)
+        assert outcomes(outputs) == ["OrderAccepted", "Trade"]
+
+
+@pytest.mark.parametrize(("side", "worst"), [(BUY, 2001), (SELL, 1001)])
+def test_fok_order_sweeps_at_most_1000_levels(side: int, worst: int) -> None:
+    partition = SymbolPartition()
+    for price in range(1001, 2002):
+        partition.order("ACME-1", f"A{price}", BUY + SELL - side, 1, price)
+    assert partition.order("BOLT-1", "B1", side, 1001, worst, time_in_force=FOK) == [
+        OrderAccepted(
+            1006, 0, time_of(1006), "BOLT", "BOLT-1", b"", 1006, "B1",
+            OrderAttributes(None, "ALFA", side, LIMIT, FOK, 1001, worst), UNITS, 0, 1001, 0, SEQ_INDEX, 1006,
+        ),
+        OrderCanceled(
+            1006, 1, time_of(1006), "BOLT", "BOLT-1", b"", 1006, "B1",
+            OrderAttributes(None, "ALFA", side, LIMIT, FOK, 1001, worst), UNITS, 0, 0, 0, None,
+            CancelReason.FILL_OR_KILL,
+        ),
+    ]  # fmt: skip
+    filled = partition.order("BOLT-1", "B2", side, 1000, worst, time_in_force=FOK)
+    assert outcomes(filled) == ["OrderAccepted"] + ["Trade"] * 1000
+    left = [(f"A{worst}", worst, 1)]
+    assert partition.book() == (([], left) if side == BUY else (left, []))
+
+
+def test_remainder_rests_at_its_limit_price() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", SELL, 4, 1000)
+    outputs = partition.order("BOLT-1", "B1", BUY, 10, 1001)
+    assert outcomes(outputs) == ["OrderAccepted", "Trade"]
+    assert partition.book() == ([("B1", 1001, 6)], [])
+    half = partition.order("CRUX-1", "C1", SELL, 1, 900)[1].maker
+    assert (half.cum_qty, half.leaves_qty, half.notional) == (5, 5, 4 * 1000 + 1001)
+
+
+def test_orders_for_different_instruments_do_not_match() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", SELL, 4, 1000)
+    assert outcomes(partition.order("BOLT-1", "B1", BUY, 4, 1000, symbol="BETA")) == ["OrderAccepted"]
+
+
+def test_cancel_report_identifies_order_and_request() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990, account="HOUSE")
+    partition.order("BOLT-1", "B1", SELL, 4, 990)
+    assert partition.cancel("ACME-2", "K1", "A1", BUY) == [
+        OrderCanceled(
+            7, 0, time_of(7), "ACME", "ACME-1", b"", 5, "A1",
+            OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, DAY, 10, 990), UNITS, 4, 0, 3960,
+            Requester("ACME-2", SEQ_INDEX, 7, "K1"), CancelReason.REQUESTED,
+        )
+    ]  # fmt: skip
+    assert partition.book() == ([], [])
+
+
+def test_replace_report_has_new_attributes_requester_and_priority() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990, account="HOUSE")
+    partition.order("BOLT-1", "B1", SELL, 4, 990)
+    assert partition.replace("ACME-2", "A2", "A1", BUY, 8, 990, time_in_force=GTC, account="HOUSE") == [
+        OrderReplaced(
+            7, 0, time_of(7), "ACME", "ACME-1", b"", 5, "A2", OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 8, 990),
+            UNITS, 4, 4, 3960, Requester("ACME-2", SEQ_INDEX, 7, "A2"), "A1", True,
+        )
+    ]  # fmt: skip
+    partition.order("BOLT-1", "B2", SELL, 3, 1000)
+    b2 = TradeHalf("BOLT", "BOLT-1", b"", 8, "B2", OrderAttributes(None, "ALFA", SELL, LIMIT, DAY, 3, 1000), 3, 0, 3000)
+    a3 = TradeHalf(
+        "ACME", "ACME-1", b"", 5, "A3", OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 9, 1001), 7, 2, 6960
+    )
+    assert partition.replace("ACME-1", "A3", "wrong", BUY, 9, 1001, order_position=5) == [
+        OrderReplaced(
+            9, 0, time_of(9), "ACME", "ACME-1", b"", 5, "A3",
+            OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 9, 1001), UNITS, 4, 5, 3960,
+            Requester("ACME-1", SEQ_INDEX, 9, "A3"), "A2", False,
+        ),
+        Trade(9, 1, time_of(9), 1, UNITS, 1000, 3, b2, a3),
+    ]  # fmt: skip
+    assert partition.book() == ([("A3", 1001, 2)], [])
+
+
+def test_replace_reject_identifies_the_order_and_its_status() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    assert partition.replace("ACME-2", "A2", "A1", BUY, 10, 0) == [
+        ReplaceRejected(
+            6, 0, time_of(6), "ACME", "ACME-2", b"", SEQ_INDEX, 6, "A2", "A1", 5, 0, None, RejectReason.PRICE_MALFORMED,
+            "",
+        )
+    ]  # fmt: skip
+
+
+def test_status_reports_the_full_order_to_the_requester() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990, account="HOUSE")
+    partition.order("BOLT-1", "B1", SELL, 4, 990)
+    partition.replace("ACME-1", "A2", "A1", BUY, 8, 990)
+    for name in ("A1", "A2"):
+        position = partition.next_position
+        assert partition.status("ACME-2", name, BUY) == OrderStatus(
+            position, 0, time_of(position), "ACME", "ACME-2", b"", 5, "A2",
+            OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, DAY, 8, 990), UNITS, 4, 4, 3960, SEQ_INDEX, position, "Q", 1,
+        )  # fmt: skip
+    for name, side, reject_reason in (
+        ("A1", SELL, RejectReason.ORDER_MISMATCH),
+        ("A9", BUY, RejectReason.UNKNOWN_ORDER),
+    ):
+        position = partition.next_position
+        assert partition.status("ACME-2", name, side) == StatusUnknown(
+            position, 0, time_of(position), "ACME", "ACME-2", b"", SEQ_INDEX, position, "Q", name, "ALFA", side,
+            reject_reason,
+        )  # fmt: skip
+
+
+def test_day_orders_expire_in_priority_order_at_the_first_tick_from_day_end() -> None:
+    partition = SymbolPartition()
+    until = 55_800 * 1_000_000_000 - time_of(0) % 86_400_000_000_000
+    partition.put("refdata", DayEndSet(55_800))
+    for symbol, name, side, price, time_in_force in (
+        ("BETA", "E", BUY, 990, DAY), ("ALFA", "D", SELL, 1001, DAY), ("ALFA", "C", SELL, 1000, DAY),
+        ("ALFA", "B", BUY, 990, DAY), ("ALFA", "A", BUY, 991, DAY),
+    ):  # fmt: skip
+        partition.order("ACME-1", name, side, 10, price, symbol=symbol, time_in_force=time_in_force, account="HOUSE")
+    partition.order("BOLT-1", "S", SELL, 4, 991)
+    partition.time_offset = until - 1_000 * partition.next_position - 1
+    assert partition.tick() == []
+    partition.time_offset = until - 1_000 * partition.next_position
+    now, position = time_of(0) + until, partition.next_position
+    expired = partition.tick()
+    assert [record.cl_ord_id for record in expired] == ["A", "B", "C", "D", "E"]
+    assert expired[0] == OrderExpired(
+        position, 0, now, "ACME", "ACME-1", b"", 10, "A", OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, DAY, 10, 991),
+        UNITS, 4, 0, 3964,
+    )  # fmt: skip
+    assert [record.ordinal for record in expired] == [0, 1, 2, 3, 4]
+    partition.order("ACME-1", "NEXT", BUY, 1, 990)
+    assert partition.tick() == []
+    partition.time_offset += 5 * 86_400 * 1_000_000_000
+    assert [record.cl_ord_id for record in partition.tick()] == ["NEXT"]
+    partition.order("ACME-1", "LATER", BUY, 1, 980)
+    assert partition.tick() == [], "one tick covers all missed days"
+    assert partition.book() == ([("LATER", 980, 1)], [])
+
+
+def test_gtc_orders_are_restated_after_expiries() -> None:
+    partition = SymbolPartition()
+    partition.put("refdata", DayEndSet(55_800))
+    for symbol, name, side, price, time_in_force in (
+        ("BETA", "E", BUY, 990, GTC), ("ALFA", "D", SELL, 1001, GTC), ("ALFA", "C", SELL, 1000, GTC),
+        ("ALFA", "B", BUY, 990, GTC), ("ALFA", "A", BUY, 991, GTC), ("BETA", "DAY", SELL, 1000, DAY),
+    ):  # fmt: skip
+        partition.order("ACME-1", name, side, 10, price, symbol=symbol, time_in_force=time_in_force, account="HOUSE")
+    partition.order("BOLT-1", "S", SELL, 4, 991)
+    partition.replace("ACME-2", "A2", "A", BUY, 9, 991)
+    partition.time_offset += 3_600 * 1_000_000_000
+    now, position, book = partition.now, partition.next_position, partition.book()
+    expired, *restated = partition.tick()
+    assert (expired.cl_ord_id, expired.ordinal) == ("DAY", 0)
+    assert [(record.cl_ord_id, record.ordinal) for record in restated] == [
+        ("A2", 1), ("B", 2), ("C", 3), ("D", 4), ("E", 5)
+    ]  # fmt: skip
+    assert restated[0] == OrderRestated(
+        position, 1, now, "ACME", "ACME-1", b"", 10, "A2", OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 9, 991),
+        UNITS, 4, 5, 3964,
+    )  # fmt: skip
+    assert partition.book() == book
+    assert partition.tick() == []
+    partition.time_offset += 86_400 * 1_000_000_000
+    assert outcomes(partition.tick()) == ["OrderRestated"] * 5, "every day"
+
+
+def test_changing_day_end_keeps_a_pending_expiry() -> None:
+    partition = SymbolPartition()
+    partition.put("refdata", DayEndSet(55_800))
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    partition.time_offset += 3_600 * 1_000_000_000
+    partition.put("refdata", DayEndSet(86_399))
+    partition.restart()
+    assert outcomes(partition.tick()) == ["OrderExpired"]
+
+
+def test_operator_command_outcomes_are_written_to_the_tape() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    state = InstrumentStateChanged(6, 0, time_of(6), "ALFA", TradingPhase.HALTED)
+    rejected = CommandRejected(7, 0, time_of(7), RejectReason.NOTHING_TO_DO, "ALFA is halted already")
+    assert partition.halt() == state
+    partition.restart()
+    assert partition.halt() == rejected
+    assert partition.cancel_on_behalf(5) == OrderCanceled(
+        8, 0, time_of(8), "ACME", "ACME-1", b"", 5, "A1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990),
+        UNITS, 0, 0, 0, None, CancelReason.OPERATOR,
+    )  # fmt: skip
+    assert partition.book() == ([], [])
+    assert partition.cancel_on_behalf(5) == structs.replace(
+        rejected, cause=9, transact_time=time_of(9), reject_reason=RejectReason.ORDER_ENDED, detail="5"
+    )
+    assert partition.cancel_on_behalf(6).reject_reason == RejectReason.UNKNOWN_ORDER, "no order at this position"
+    assert partition.resume() == structs.replace(
+        state, cause=11, transact_time=time_of(11), phase=TradingPhase.CONTINUOUS
+    )
+    assert reject_of(partition.resume()) == (RejectReason.NOTHING_TO_DO, "ALFA is not halted")
+    assert partition.halt("NONE").reject_reason == RejectReason.UNKNOWN_SYMBOL
+    assert partition.put("operator", SessionReset("ACME-1", "jane", "")) == []
+    assert outcomes(partition.put("operator", (99, "x"))) == ["InputRejected"]
+
+
+def test_price_band_follows_the_last_trade_and_rounds_down() -> None:
+    """1.5 % of 1,050 ticks is 15.75: 15 ticks."""
+    partition = SymbolPartition(price_band=150)
+    partition.order("ACME-1", "FAR", BUY, 1, 5)
+    partition.order("ACME-1", "A1", BUY, 1, 1050)
+    partition.order("BOLT-1", "B1", SELL, 1, 1050)
+    for side, outside, inside in ((BUY, 1034, 1035), (SELL, 1066, 1065)):
+        assert (
+            partition.order("ACME-1", f"O{side}", side, 1, outside)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND
+        )
+        assert outcomes(partition.order("ACME-1", f"I{side}", side, 2, inside)) == ["OrderAccepted"]
+        (rejected,) = partition.replace("ACME-1", f"P{side}", f"I{side}", side, 2, outside)
+        assert rejected.reject_reason == RejectReason.PRICE_OUTSIDE_BAND
+    partition.restart()
+    assert partition.order("ACME-1", "O3", BUY, 1, 1034)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND
+    assert outcomes(partition.order("BOLT-1", "M", SELL, 3, None, order_type=MARKET)) == [
+        "OrderAccepted", "Trade", "Trade",
+    ]  # fmt: skip
+    # The last trade was at 5 ticks, and the band is at least one tick wide. In-place amendments are exempt.
+    for price in (3, 7):
+        assert (
+            partition.order("ACME-1", f"FAR{price}", BUY, 1, price)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND
+        )
+    assert partition.replace("ACME-1", "K", f"I{SELL}", SELL, 1, 1065)[0].keeps_priority
+    for price in (4, 6):
+        assert outcomes(partition.order("ACME-1", f"NEAR{price}", BUY, 1, price)) == ["OrderAccepted"]
+
+
+def test_a_resumed_instrument_has_no_band_until_its_next_trade() -> None:
+    partition = SymbolPartition(price_band=150)
+    partition.order("ACME-1", "A1", BUY, 1, 5)
+    partition.order("BOLT-1", "B1", SELL, 1, 5)
+    assert partition.order("ACME-1", "A2", BUY, 1, 1000)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND
+    partition.halt()
+    partition.restart()
+    partition.resume()
+    partition.restart()
+    assert outcomes(partition.order("ACME-1", "A3", BUY, 2, 1000)) == ["OrderAccepted"]
+    assert outcomes(partition.order("BOLT-1", "B2", SELL, 1, 1000)) == ["OrderAccepted", "Trade"]
+    assert partition.order("ACME-1", "A4", BUY, 1, 5)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND
+
+
+@pytest.mark.parametrize(
+    ("filled", "request_", "reject_reason", "order_position", "ord_status"),
+    [
+        (0, ("A1", "A1", None, "BETA", SELL), RejectReason.DUPLICATE_CL_ORD_ID, 5, 0),
+        (3, ("C1", "A1", None, "NONE", BUY), RejectReason.ORDER_MISMATCH, 5, 1),
+        (0, ("C1", "A9", None, "NONE", BUY), RejectReason.UNKNOWN_ORDER, None, None),
+        (0, ("C1", "A9", None, "BETA", BUY), RejectReason.UNKNOWN_ORDER, None, None),
+        (0, ("C1", "A1", 99, "ALFA", BUY), RejectReason.UNKNOWN_ORDER, None, None),
+        (0, ("C1", "A1", -1, "ALFA", BUY), RejectReason.UNKNOWN_ORDER, None, None),
+        (3, ("C1", "A1", None, "BETA", BUY), RejectReason.ORDER_MISMATCH, 5, 1),
+        (0, ("C1", "A9", 5, "ALFA", SELL), RejectReason.ORDER_MISMATCH, 5, 0),
+        (10, ("C1", "A1", 5, "ALFA", SELL), RejectReason.ORDER_MISMATCH, 5, 2),
+        (10, ("C1", "A1", 5, "ALFA", BUY), RejectReason.ORDER_ENDED, 5, 2),
+    ],
+)
+def test_cancel_reject_reasons_follow_precedence(
+    filled: int,
+    request_: tuple[str, str, int | None, str, int],
+    reject_reason: RejectReason,
+    order_position: int | None,
+    ord_status: int | None,
+) -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    if filled:
+        partition.order("BOLT-1", "B1", SELL, filled, 990)
+    cl_ord_id, orig_cl_ord_id, position, symbol, side = request_
+    outputs = partition.cancel("ACME-1", cl_ord_id, orig_cl_ord_id, side, order_position=position, symbol=symbol)
+    assert outcomes(outputs) == ["CancelRejected"]
+    assert (outputs[0].reject_reason, outputs[0].order_position, outputs[0].ord_status) == (
+        reject_reason,
+        order_position,
+        ord_status,
+    )
+    assert partition.book()[0] == ([("A1", 990, 10 - filled)] if filled < 10 else [])
+
+
+def test_account_must_be_permitted_for_the_participant() -> None:
+    partition = SymbolPartition()
+    partition.put("refdata", AccountAdded("HOUSE", "ACME"))
+    partition.put("refdata", AccountAdded("HOUSE", "BOLT"))  # ignored: ACME already owns it
+    partition.restart()
+    rejected = []
+    for session in ("ACME-1", "BOLT-1"):
+        for account in (None, "HOUSE", "DESK"):
+            (report,) = partition.order(session, f"{session}-{account}", BUY, 1, 990, account=account)
+            if isinstance(report, OrderRejected):
+                rejected.append((session, account, report.reject_reason))
+    assert rejected == [
+        ("ACME-1", "DESK", RejectReason.UNKNOWN_ACCOUNT),
+        ("BOLT-1", "HOUSE", RejectReason.UNKNOWN_ACCOUNT),
+    ]
+
+
+def test_order_id_takes_precedence_over_orig_cl_ord_id() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    partition.order("ACME-1", "A2", BUY, 10, 990)
+    (canceled,) = partition.cancel("ACME-1", "C1", "A2", BUY, order_position=5)
+    assert canceled.cl_ord_id == "A1"
+    assert partition.book() == ([("A2", 990, 10)], [])
+
+
+def test_order_of_another_participant_cannot_be_canceled() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    for name, position in (("C1", None), ("C2", 5)):
+        (rejected,) = partition.cancel("BOLT-1", name, "A1", BUY, order_position=position)
+        assert (rejected.reject_reason, rejected.order_position) == (RejectReason.UNKNOWN_ORDER, None)
+
+
+def test_a_duplicate_does_not_disturb_the_original() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    partition.order("ACME-1", "A1", SELL, 5, 1010)
+    partition.cancel("ACME-1", "A1", "A1", BUY)
+    (canceled,) = partition.cancel("ACME-1", "C1", "A1", BUY)
+    assert (canceled.order_position, canceled.attributes.quantity) == (5, 10)
+    (rejected,) = partition.cancel("ACME-1", "C2", "A1", BUY, order_position=6)
+    assert rejected.reject_reason == RejectReason.UNKNOWN_ORDER, "a rejected duplicate is not an order"
+
+
+def test_rejected_orders_and_cancels_consume_their_cl_ord_ids() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "R1", BUY, 10, None)
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    partition.cancel("ACME-1", "F1", "A9", BUY)
+    partition.cancel("ACME-1", "F2", "A1", BUY)
+    partition.put("orders/ACME/ACME-1", InvalidOrder(1, 2, b"", "U1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, ""))
+    partition.put(
+        "orders/ACME/ACME-1", InvalidCancel(1, 2, b"", "U2", "A1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "")
+    )
+    for used in ("R1", "A1", "F1", "F2", "U1", "U2"):
+        assert partition.order("ACME-2", used, BUY, 1, 990)[0].reject_reason == RejectReason.DUPLICATE_CL_ORD_ID
+    assert partition.cancel("ACME-1", "F3", "R1", BUY)[0].reject_reason == RejectReason.UNKNOWN_ORDER
+    assert partition.cancel("ACME-1", "F4", "F1", BUY)[0].reject_reason == RejectReason.UNKNOWN_ORDER
+
+
+def test_invalid_request_keeps_the_gateway_reason_unless_it_is_a_duplicate() -> None:
+    partition = SymbolPartition()
+    stream = "orders/ACME/ACME-1"
+    order = InvalidOrder(3, 8, b"", "U1", "HOUSE", "alfa", 0, RejectReason.PRICE_OFF_TICK, "Price(44) 1.005")
+    assert partition.put(stream, order) == [
+        OrderRejected(
+            5, 0, time_of(5), "ACME", "ACME-1", b"", 3, 8, "U1", "HOUSE", "alfa", 0, None, None,
+            RejectReason.PRICE_OFF_TICK, "Price(44) 1.005",
+        )
+    ]  # fmt: skip
+    assert reject_of(partition.put(stream, order)[0]) == (RejectReason.DUPLICATE_CL_ORD_ID, "")
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    cancel = InvalidCancel(3, 9, b"", "U2", "", 7, "alfa", SELL, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) alfa")
+    assert partition.put(stream, cancel) == [
+        CancelRejected(
+            8, 0, time_of(8), "ACME", "ACME-1", b"", 3, 9, "U2", "", 7, 0, None, RejectReason.UNKNOWN_SYMBOL,
+            "Symbol(55) alfa",
+        )
+    ]  # fmt: skip
+    assert reject_of(partition.put(stream, cancel)[0]) == (RejectReason.DUPLICATE_CL_ORD_ID, "")
+    assert partition.book()[0] == [("A1", 990, 10)]
+
+
+def test_unknown_participant_is_rejected_first_and_changes_no_state() -> None:
+    partition = SymbolPartition()
+    state = encode_snapshot(partition.matcher.snapshot())
+    stream = "orders/NOBODY/N-1"
+    requests = [
+        NewOrder(1, 2, b"", "N1", OrderAttributes(None, "ZZ", BUY, 9, 9, 0, None)),
+        InvalidOrder(1, 3, b"", "N1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ"),
+        CancelOrder(1, 4, b"", "N1", "N1", None, "ZZ", BUY),
+        InvalidCancel(1, 5, b"", "N1", "N1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ"),
+    ]
+    for request in requests:
+        assert reject_of(partition.put(stream, request)[0]) == (RejectReason.UNKNOWN_PARTICIPANT, "")
+    assert encode_snapshot(partition.matcher.snapshot()) == state
+    partition.put("refdata", ParticipantAdded("NOBODY", "user-2"))
+    assert outcomes(
+        partition.put(stream, NewOrder(1, 2, b"", "N1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 1, 5)))
+    ) == ["OrderAccepted"]
+
+
+def test_history_holds_between_n_and_2n_ids() -> None:
+    partition = SymbolPartition(remembered_orders=4)
+    for number in range(12):
+        name = f"A{number}"
+        partition.order("ACME-1", name, BUY, 1, None)
+        used = [f"A{older}" for older in range(number + 1)]
+        ids = partition.matcher._market.participants["ACME"]
+        remembered = [older for older in used if ids.is_used(older)]
+        assert remembered == used[-len(remembered) :], "the latest are remembered"
+        assert min(4, number + 1) <= len(remembered) < 8
+    assert outcomes(partition.order("ACME-1", "A0", BUY, 1, 990)) == ["OrderAccepted"]
+
+
+def test_live_order_is_never_evicted() -> None:
+    partition = SymbolPartition(remembered_orders=1)
+    partition.order("ACME-1", "LIVE", BUY, 1, 990)
+    for number in range(20):
+        partition.order("ACME-1", f"R{number}", BUY, 1, None)
+    assert partition.order("ACME-1", "LIVE", BUY, 1, 990)[0].reject_reason == RejectReason.DUPLICATE_CL_ORD_ID
+    assert outcomes(partition.cancel("ACME-1", "C1", "LIVE", BUY)) == ["OrderCanceled"]
+
+
+def test_rejected_duplicate_evicts_no_id() -> None:
+    partition = SymbolPartition(remembered_orders=2)
+    live = [f"LIVE{number}" for number in range(6)]
+    for name in live:
+        partition.order("ACME-1", name, BUY, 1, 990)
+    rejections = [partition.order("ACME-1", name, BUY, 1, None)[0].reject_reason for name in ("R1", *live, "R1")]
+    assert rejections == [RejectReason.PRICE_MISSING] + [RejectReason.DUPLICATE_CL_ORD_ID] * 7
+
+
+def test_remembered_orders_defaults_to_100_000_and_can_be_set() -> None:
+    partition = SymbolPartition()
+    assert partition.matcher._market.remembered_orders == 100_000
+    partition.put("refdata", LimitSet("remembered_orders", 7))
+    partition.put("refdata", LimitSet("in_flight_orders", 9))
+    assert partition.matcher._market.remembered_orders == 7
+
+
+@pytest.mark.parametrize(
+    ("stream", "payload"),
+    [
+        ("orders/ACME/ACME-1", b""),
+        ("orders/ACME/ACME-1", b"\xc1"),
+        ("orders/ACME/ACME-1", b"\x90"),
+        ("orders/ACME/ACME-1", b"\x92\x0a\x01"),
+        ("orders/ACME/ACME-1", b"\x92\x63\x01"),
+        ("orders/ACME/ACME-1", b"\xdd\xff\xff\xff\xff\x01"),
+        ("orders/NOBODY/N-1", b"\x92\x0a\x01"),
+        ("orders/ACME", b"\x92\x0a\x01"),
+        ("orders/", b""),
+        ("orders//ACME-1", b""),
+        ("orders/ACME/", b""),
+        ("orders/ACME/ACME-1/2", b""),
+    ],
+)
+def test_malformed_input_is_rejected(stream: str, payload: bytes) -> None:
+    partition = SymbolPartition()
+    ((destination, reject),) = partition.put_bytes(stream, payload)
+    assert destination == ("sym-1", "tape")
+    assert decode_tape(reject) == InputRejected(5, 0, time_of(5), stream, "not a valid record for this stream")
+
+
+def test_reference_data_idle_ticks_and_unknown_streams_write_no_tape() -> None:
+    partition = SymbolPartition()
+    assert partition.tick() == []
+    state = encode_snapshot(partition.matcher.snapshot())
+    for stream, payload in (("refdata", b"\xc1"), ("something", b"\x92\x0a\x01"), ("ordersX", b"")):
+        assert list(partition.put_bytes(stream, payload)) == []
+    assert encode_snapshot(partition.matcher.snapshot()) == state
+
+
+def test_duplicate_reference_data_is_ignored() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 1, 990)
+    state = encode_snapshot(partition.matcher.snapshot())
+    partition.put("refdata", InstrumentAdded("ALFA", (5, 0, 1, 0), 1))
+    partition.put("refdata", ParticipantAdded("ACME", "user-9"))
+    assert encode_snapshot(partition.matcher.snapshot()) == state
+
+
+@pytest.mark.parametrize(
+    ("lots", "price", "notional"),
+    [
+        (3, 6_148_914_691_236_517_205, 18_446_744_073_709_551_615),
+        (4, 2**62, "18446744073709551616"),
+        (10**17, 2**63 - 1, "922337203685477580700000000000000000"),
+    ],
+)
+def test_notional_is_exact_beyond_64_bits_and_across_snapshots(lots: int, price: int, notional: int | str) -> None:
+    partition = SymbolPartition(max_order_qty=10**18)
+    partition.order("ACME-1", "A1", SELL, 10**18, price)
+    for cl_ord_id in ("B1", "B2"):
+        (_, trade) = partition.order("BOLT-1", cl_ord_id, BUY, lots, None, order_type=MARKET)
+        assert trade.taker.notional == notional
+        partition.restart()
+    assert trade.maker.notional == str(2 * int(notional))
+
+
+def test_matcher_skips_tape_bindings_and_projections() -> None:
+    matcher = Matcher("sym-1")
+    streams = ("orders/ACME/ACME-1", "refdata", "clock", "tape", "streams", "new", "projection/sym-1/alfa")
+    assert [stream for stream in streams if not matcher.reads(stream)] == ["tape", "streams", "projection/sym-1/alfa"]
+
+
+def test_unsupported_snapshot_format_is_rejected() -> None:
+    with pytest.raises(ValueError, match="unsupported format"):
+        Matcher("sym-1").restore({"state": b"\x91\x63"})
+
+
+def test_snapshot_layout_is_stable() -> None:
+    order = ("ACME", "ACME-1", b"57=DESK\x01", 3, "A1", (None, "ALFA", BUY, LIMIT, DAY, 10, 990, None), 6, 3960, 990)
+    instrument = {"symbol": "ALFA", "units": UNITS, "max_order_qty": 1_000, "price_band": 150, "last_price": 990}
+    connection = {"fencing_token": 1, "gateway": "gateway-1", "cancels": True, "connections": [(1, 2)]}
+    expected = {
+        "instruments": [{**instrument, "phase": 2, "orders": [order]}],
+        "participants": {"ACME": ((0, 0, ((), (), ())), (1, 0, ((), (), ())))},
+        "account_owners": {"HOUSE": "ACME"},
+        "day": {"time_of_day": None, "next_end": None},
+        "connections": {
+            "gateways": {"gateway-1": {"instance_id": 1, "last_heartbeat": 0}},
+            "sessions": {("ACME", "ACME-1"): connection},
+        },
+        "remembered_orders": 100_000,
+        "stall_timeout_ns": 3_000_000_000,
+        "trades": ((100_000, 0, 0, 0, ((), ())), (), {"ALFA": (2, 990)}),
+        "max_open_orders": 10_000,
+        "quotas": (5_000, {"ACME": [(400_000, 1_750_000_000_000_000_000)] * 4}),
+    }
+    matcher = Matcher("sym-1")
+    matcher.restore({"state": encode(expected)})
+    (state,) = matcher.snapshot()
+    assert msgspec.msgpack.decode(state.encode()) == msgspec.msgpack.decode(encode(expected))
+
+
+def test_resting_orders_share_the_symbol_string() -> None:
+    partition = SymbolPartition()
+    partition.order("ACME-1", "A1", BUY, 10, 990)
+    partition.restart()
+    partition.order("ACME-1", "A2", BUY, 10, 990)
+    instrument = partition.matcher.instruments["ALFA"]
+    assert [order.attributes.symbol is instrument.symbol for order in instrument.book.orders()] == [True, True]

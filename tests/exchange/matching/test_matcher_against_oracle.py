@@ -1,0 +1,144 @@
+"""Differential tests: after every random input, the matcher agrees with the oracle and satisfies the invariants.
+
+`make oracle STEPS=N SEED=S` runs long programs totaling N steps, starting at seed S, plus N / 100 shrinkable ones.
+"""
+
+import os
+import random
+from collections import Counter
+from collections.abc import Iterator
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from ordinal.exchange.matching import connection_tracker, executor, self_trade
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.order_entry import SelfTradeMode
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from tests.exchange.matching import oracle, oracle_trading
+from tests.exchange.matching.invariants import ReportChecker, check_book
+from tests.exchange.matching.oracle import SlowMatcher
+from tests.exchange.matching.oracle_books import SECOND
+from tests.exchange.matching.random_programs import RandomProgram, Step
+from tests.exchange.matching.tape import BUY, SELL, EmptyPartition
+from tests.laws.programs import small_pages
+
+STEPS = int(os.environ.get("ORACLE_STEPS", "8000"))
+SEED = int(os.environ.get("ORACLE_SEED", "0"))
+PROGRAM_STEPS = 400
+SPARE_PROGRAMS = 60
+"""Further programs, which run only until every expected outcome has occurred."""
+BOUNDS = [
+    (module, name, getattr(module, name), getattr(oracle_trading, name))
+    for module, name in (
+        (self_trade, "FILL_OR_KILL_LEVELS"),
+        (executor, "FILL_OR_KILL_ORDERS"),
+        (executor, "MAX_REFILLS"),
+        (executor, "MAX_STOPS_PER_RECORD"),
+    )
+]
+KINDS = (
+    *(kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind <= Kind.ORDER_RESTATED and kind != Kind.INPUT_REJECTED),
+    Kind.LISTING_CHANGED, Kind.KILL_SWITCH_CHANGED, Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED,
+    Kind.AUCTION_TRADE, Kind.AUCTION_INDICATED, Kind.TRADE_AMENDED,
+)  # fmt: skip
+REJECTS = (
+    *(reason for reason in RejectReason if RejectReason.INVALID_EXPIRY <= reason <= RejectReason.TOO_MANY_OPEN_ORDERS),
+    RejectReason.PRICE_BOUND_REQUIRED, RejectReason.INSUFFICIENT_CREDIT, RejectReason.TRADE_TOO_OLD,
+    RejectReason.UNKNOWN_TRADE, RejectReason.TRADE_BUSTED,
+)  # fmt: skip
+CANCELS = [reason for reason in CancelReason if reason not in (CancelReason.DATA_LOST, CancelReason.THROTTLED)]
+"""test_poss_dup.py covers a loss, and test_quotas.py the quota."""
+EXPECTED_OUTCOMES = (
+    *map(repr, (*KINDS, *REJECTS, *CANCELS, *TradingPhase)),
+    *(mode.name for mode in SelfTradeMode),
+    "refill", "minimum with prevention", "price bound", "level bound", "order bound", "refill bound", "stop bound",
+    "market order joins", "bounded order joins",
+)  # fmt: skip
+
+
+class Comparison:
+    """Runs the matcher and the oracle on the same inputs."""
+
+    def __init__(self, choice: random.Random) -> None:
+        self.choice = choice
+        self.partition = EmptyPartition()
+        self.slow = SlowMatcher()
+        self.reports = ReportChecker()
+        self.outcomes: Counter[str] = Counter()
+        """The names of the record kinds, reasons and phases on the tape."""
+
+    def run(self, steps: int) -> None:
+        """Run one program, with occasional restarts from a snapshot."""
+        program = RandomProgram(self.choice, self.slow)
+        for step in program.initial_steps():
+            self.apply(step)
+        for _ in range(steps):
+            self.apply(program.step(self.partition.next_position, self.partition.now))
+            if self.choice.randrange(40) == 0:
+                self.partition.restart()
+
+    def apply(self, step: Step) -> None:
+        """Apply one input to both, and compare their tapes and books."""
+        elapsed, stream, request = step
+        self.partition.time_offset += elapsed
+        self.partition.delay = self.choice.choice((0, 0, SECOND, -1))
+        now = self.partition.now
+        expected = self.slow.apply(self.partition.next_position, now - self.partition.delay, now, stream, request)
+        tape = self.partition.put(stream, request)
+        assert tape == expected, request
+        for record in tape:
+            values = (getattr(record, name, None) for name in ("reason", "reject_reason", "phase"))
+            self.outcomes.update(repr(value) for value in (Kind(record.kind), *values) if value is not None)
+        self.reports.apply(tape)
+        check_book(self.partition.matcher, self.reports)
+        for symbol, instrument in self.partition.matcher.instruments.items():
+            for side, resting in ((BUY, instrument.book.bids), (SELL, instrument.book.asks)):
+                queue = [order.position for order in self.slow.queue(symbol, side)]
+                assert [order.position for order in resting.orders()] == queue, "priority"
+            live = [order.position for order in self.slow.all_live(symbol)]
+            assert [order.position for order in instrument.orders()] == live
+        for participant, budgets in self.partition.matcher.budgets.items():
+            for asset, budget in budgets.by_asset.items():
+                unused = self.slow.unused(participant, asset) * 10 ** self.slow.scales.get(asset, 0)
+                assert budget.amount - budget.reserved == unused, asset
+
+
+@pytest.fixture(autouse=True, scope="module")
+def use_small_pages() -> Iterator[None]:
+    """Use small pages, so that a restarted matcher restores terminal orders from them."""
+    with small_pages():
+        yield
+
+
+def test_long_programs_match_the_oracle(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Cover deep queues and long histories, which Hypothesis rarely generates."""
+    outcomes: Counter[str] = Counter()
+    end = SEED + STEPS // PROGRAM_STEPS
+    for seed in range(SEED, end + SPARE_PROGRAMS):
+        if seed >= end and all(outcomes[outcome] for outcome in EXPECTED_OUTCOMES):
+            break
+        for module, name, bound, specified in BOUNDS:  # random programs never reach the real bounds
+            assert bound == specified
+            for each in (module, oracle_trading):
+                monkeypatch.setattr(each, name, 2 if seed % 2 else bound)
+        for module in (connection_tracker, oracle):
+            monkeypatch.setattr(module, "GATEWAY_TIMEOUT_TICKS", 5)
+            monkeypatch.setattr(module, "MAX_TRACKED_CONNECTIONS", 2 if seed % 2 else 16)
+        comparison = Comparison(random.Random(seed))
+        try:
+            comparison.run(PROGRAM_STEPS)
+        except AssertionError as error:
+            error.add_note(f"ORACLE_SEED={seed}, position {comparison.partition.next_position - 1}")
+            raise
+        outcomes += comparison.outcomes + comparison.slow.reached
+    assert [outcome for outcome in EXPECTED_OUTCOMES if not outcomes[outcome]] == []
+
+
+@given(st.randoms(use_true_random=False), st.integers(0, 50))
+@settings(max_examples=max(100, STEPS // 100), deadline=None)
+def test_short_programs_match_the_oracle(choice: random.Random, steps: int) -> None:
+    Comparison(choice).run(steps)

@@ -1,0 +1,36 @@
+"""The tape writer numbers any sequence of reports, and reports each fill with its own quantities."""
+
+from decimal import Decimal
+
+from ordinal.exchange.matching.book.instrument import Instrument
+from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.matching.trade_history import TradeHistory
+from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.trade_tape import decode_tape
+from tests.exchange.matching.tape import UNITS, make_order
+
+
+def test_maker_that_fills_twice_around_a_cancel() -> None:
+    instrument = Instrument("ALFA", UNITS, 100, None)
+    tape = TapeWriter("sym-1", {"ALFA": instrument}, TradeHistory().window)
+    asks, taker = instrument.book.asks, make_order("T", 7, 10)
+    asks.add(make_order("M", 7, 10))
+    fills = [*asks.match(7, 3), *asks.match(7, 7)]
+    outputs = tape.begin(40, 1)
+    tape.write_trade(fills[0], taker, UNITS)
+    tape.write_canceled(make_order("C", 7, 1), CancelReason.OPERATOR)
+    tape.write_trade(fills[1], taker, UNITS)
+    first, canceled, second = (decode_tape(payload) for _, payload in outputs)
+    assert (first.ordinal, canceled.ordinal, second.ordinal) == (0, 2, 3)
+    assert (first.number, first.maker.cum_qty, first.maker.leaves_qty, first.maker.notional) == (1, 3, 7, 21)
+    assert (second.number, second.maker.cum_qty, second.maker.leaves_qty, second.maker.notional) == (2, 10, 0, 70)
+
+
+def test_volume_is_counted_in_the_units_of_each_trade() -> None:
+    instrument = Instrument("ALFA", UNITS, 100, None)
+    tape = TapeWriter("sym-1", {"ALFA": instrument}, TradeHistory().window)
+    asks = instrument.book.asks
+    asks.add(make_order("M", 7, 10))
+    for lots, units in ((3, (1, 2, 100, 0)), (7, (1, 2, 5, 4))):
+        tape.write_trade(asks.match(7, lots)[0], make_order("T", 7, lots), units)
+    assert (tape.activity.trades, tape.activity.sum_volumes()) == ({"ALFA": 2}, {"ALFA": Decimal("300.0035")})

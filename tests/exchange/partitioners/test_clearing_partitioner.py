@@ -1,0 +1,78 @@
+"""The clearing partitioner forwards each trade with its exact price and quantity, and loses none silently."""
+
+import pytest
+from msgspec.structs import replace
+
+from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
+from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.ledger.trades import (
+    InstrumentListed,
+    MarketRecord,
+    ParticipantListed,
+    TradeExecuted,
+    TradeNotCleared,
+    decode_market_record,
+)
+from ordinal.exchange.records.record import Outputs
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, ParticipantAdded
+from tests.exchange.matching.tape import BUY, SELL, SymbolPartition, time_of
+
+PAIR = InstrumentAdded("BTC/EUR", (5, 2, 25, 4), 10**18, options=InstrumentOptions(base="BTC", quote="EUR"))
+
+
+def decode(outputs: Outputs) -> list[MarketRecord]:
+    assert all(destination == ("clearing", "trades/sym-1") for destination, _ in outputs)
+    return [decode_market_record(payload) for _, payload in outputs]
+
+
+def apply(partitioner: ClearingPartitioner, stream: str, *records: Payload) -> list[MarketRecord]:
+    return decode([output for record in records for output in partitioner.apply(77, stream, 0, 0, 0, encode(record))])
+
+
+def cross(maker_side: int, taker_side: int, lots: int = 3) -> list[Payload]:
+    """Return the tape of one trade at 201 ticks, with ACME as the maker."""
+    market = SymbolPartition()
+    market.put("refdata", PAIR)
+    return [
+        *market.order("ACME-1", "A", maker_side, lots, 201, symbol="BTC/EUR"),
+        *market.order("BOLT-1", "B", taker_side, lots, 201, symbol="BTC/EUR"),
+    ]
+
+
+def test_first_listing_of_an_instrument_sets_its_assets() -> None:
+    plain, repeated = (InstrumentAdded(symbol, (1, 2, 1, 0), 9) for symbol in ("ALFA", "BTC/EUR"))
+    assert apply(
+        ClearingPartitioner("sym-1"), "refdata", PAIR, plain, repeated, ParticipantAdded("ACME", "user-1")
+    ) == [
+        InstrumentListed("BTC/EUR", "BTC", "EUR", 4),
+        InstrumentListed("ALFA", "ALFA", "USD", 0),
+        ParticipantListed("ACME"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("sides", "lots", "quantity", "parties"),
+    [
+        ((BUY, SELL), 3, 75, ("ACME", "BOLT", True)),
+        ((SELL, BUY), 3, 75, ("BOLT", "ACME", False)),
+        ((int(Side.SELL_SHORT), BUY), 10**18, "25000000000000000000", ("BOLT", "ACME", False)),
+    ],
+)
+def test_trade_is_forwarded_exactly(
+    sides: tuple[int, int], lots: int, quantity: int | str, parties: tuple[str, str, bool]
+) -> None:
+    partitioner = ClearingPartitioner("sym-1")
+    apply(partitioner, "refdata", PAIR)
+    assert apply(partitioner, "tape", *cross(*sides, lots)) == [
+        TradeExecuted(7, 1, time_of(7), "BTC/EUR", "BTC", "EUR", 1005, 2, quantity, 4, *parties)
+    ]
+
+
+def test_quarantined_malformed_and_unlisted_trades_are_reported() -> None:
+    partitioner, trade = ClearingPartitioner("sym-1"), cross(BUY, SELL)[-1]
+    assert decode(partitioner.reject_quarantined(5, "tape", 0, 0, 0, encode(trade))) == [TradeNotCleared(5)]
+    assert decode(partitioner.apply(6, "tape", 0, 0, 0, encode(trade)[:-1])) == [TradeNotCleared(6)]
+    assert apply(partitioner, "tape", trade) == [TradeNotCleared(77)]
+    apply(partitioner, "refdata", PAIR)
+    assert apply(partitioner, "tape", replace(trade, units=(5, 19, 25, 4))) == [TradeNotCleared(77)]

@@ -1,0 +1,105 @@
+"""A projection republishes exactly the records that match its filter."""
+
+from collections import Counter
+
+import pytest
+from msgspec.structs import asdict
+
+from ordinal.exchange.partitioners.projection import Projection
+from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.platform.projection import Projected
+from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.order_entry import CancelOrder, OrderAttributes, PossDupRequest, Side
+from ordinal.exchange.records.trading.trade_tape import Trade, TradeHalf, decode_tape
+from ordinal.exchange.records.trading.user_feed import Fill
+from tests.laws.programs import apply_all, program
+from tests.records import new_order
+
+UNITS = (1, 2, 1, 0)
+
+
+def half(participant: str, account: str | None) -> TradeHalf:
+    attributes = OrderAttributes(account, "ALFA", Side.BUY, 2, 0, 100, 990)
+    return TradeHalf(participant, f"{participant}-1", b"", 5, "C1", attributes, 100, 0, 99_000)
+
+
+def fill(participant: str, account: str | None) -> Fill:
+    return Fill(
+        9,
+        1,
+        7,
+        **asdict(half(participant, account)),
+        units=UNITS,
+        last_px=990,
+        last_qty=100,
+        liquidity=1,
+        trade_number=3,
+    )
+
+
+TRADE = Trade(9, 1, 7, 3, UNITS, 990, 100, half("ACME", None), half("BOLT", "HOUSE"))
+RECORDS = {
+    "order of ALFA": new_order(1, 2, "C1", "HOUSE", "ALFA", 1, 2, 0, 100, 990),
+    "order of BETA": new_order(1, 3, "C2", None, "BETA", 1, 2, 0, 100, 990),
+    "cancel in BETA": CancelOrder(1, 4, b"", "C3", "C2", None, "BETA", 1),
+    "trade of ALFA": TRADE,
+    "fill of ACME": fill("ACME", None),
+    "fill of BOLT": fill("BOLT", "HOUSE"),
+    "nothing": (Kind.TRADE, 1),
+}
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "expected"),
+    [
+        ("instrument", "ALFA", ["order of ALFA", "trade of ALFA", "fill of ACME", "fill of BOLT"]),
+        ("instrument", "BETA", ["order of BETA", "cancel in BETA"]),
+        ("fills_of", "ACME", ["trade of ALFA", "fill of ACME"]),
+        ("fills_of", "CRUX", []),
+        ("account", "HOUSE", ["order of ALFA", "trade of ALFA", "fill of BOLT"]),
+        ("records", "new_order", ["order of ALFA", "order of BETA"]),
+    ],
+)
+def test_filter_selects_matching_records(key: str, value: str, expected: list[str]) -> None:
+    projection = Projection("mine", ProjectionEntry("sym-1", "user-1", key, value))
+    found = []
+    for index, (name, record) in enumerate(RECORDS.items()):
+        payload = encode(record)
+        given = Record(Position(40 + index), "tape", StreamPosition(index), Nanoseconds(6), Nanoseconds(7), payload)
+        for destination, output in projection.apply(*given):
+            assert destination == ("user-1", "projection/sym-1/mine")
+            assert decode_record(output) == Projected("sym-1", "tape", index, 7, payload)
+            found.append(name)
+    assert found == expected
+
+
+@pytest.mark.parametrize(("key", "value"), [("instrument", "ALFA"), ("account", "HOUSE")])
+def test_filter_applies_to_the_order_inside_a_poss_dup_request(key: str, value: str) -> None:
+    projection = Projection("mine", ProjectionEntry("sym-1", "user-1", key, value))
+    payloads = [encode(PossDupRequest(1, 2, 0, False, RECORDS[name])) for name in ("order of ALFA", "order of BETA")]
+    assert [len(projection.apply(0, "orders/ACME/ACME-1", 0, 6, 7, payload)) for payload in payloads] == [1, 0]
+
+
+def test_instrument_projection_has_every_trade() -> None:
+    records = program(3, 600)
+    projection = Projection("alfa", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA"))
+    outputs = [output for outputs in apply_all(projection, records) for output in outputs]
+    kinds = Counter(decode_record(decode_record(payload).record).kind for _, payload in outputs)
+    trades = [decode_tape(record.payload) for record in records if record.stream == "tape"]
+    assert kinds[Kind.TRADE] == sum(isinstance(trade, Trade) and trade.symbol == "ALFA" for trade in trades) > 10
+
+
+def test_version_depends_on_the_filter() -> None:
+    entry = ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA")
+    versions = {Projection("one", filtered).version for filtered in (entry, entry, entry._replace(value="BETA"))}
+    assert len(versions) == 2
+
+
+def test_projection_skips_projection_streams() -> None:
+    projection = Projection("alfa", ProjectionEntry("sym-1", "sym-1", "instrument", "ALFA"))
+    streams = ("tape", "orders/ACME/ACME-1", "clock", "projection/sym-1/alfa", "projection/sym-1/beta")
+    assert [stream for stream in streams if projection.reads(stream)] == ["tape", "orders/ACME/ACME-1"]

@@ -1,0 +1,128 @@
+"""Slow and hostile clients, TLS, and the client's retries."""
+
+import asyncio
+import socket
+import ssl
+from pathlib import Path
+
+import pytest
+import trustme
+
+from ordinal.client.ledger import connect
+from ordinal.exchange.records.ledger.operations import Chain, Transfer
+from ordinal.exchange.streams.tls import TlsEntry
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.ledger_schemas.operations import Deposit
+from ordinal.gateway.ledger_schemas.responses import Outcome
+from tests.exchange.streams.local.harness import until
+from tests.gateway.ledger_api.conftest import Api
+from tests.tidy.test_imports import CLI_AND_CONFIG_LIBRARIES, packages_loaded_by
+
+HEADERS = b" HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer write\r\n"
+POST = b"POST /v1/operations" + HEADERS
+DEPOSIT = Deposit("bob", "1", "USD")
+
+
+async def test_malformed_and_large_requests_get_coded_errors(api: Api) -> None:
+    api.start(ledger_request_bytes=100)
+    for data, expected in (
+        (b"8=FIX.4.4\r\n\r\n", b'"malformed_http"'),
+        (POST + b"A: b\r\n" * 40 + b"\r\n", b'"malformed_http"'),
+        (POST + b"Content-Length: 101\r\n\r\n", b'"too_large"'),
+        (POST + b"Transfer-Encoding: chunked\r\n\r\n65\r\n" + b" " * 101, b'"too_large"'),
+        (POST + b"Idempotency-Key: 1\r\n\r\n", b"use the field `reference`"),
+        (POST.replace(b"write", b"\xff") + b"\r\n", b"Connection: close"),
+    ):
+        reader, _ = await api.send(data)
+        assert expected in await reader.readuntil(b"}")
+
+
+async def test_invalid_host_in_the_target_does_not_leak_a_connection(api: Api) -> None:
+    api.start(ledger_connections=1)
+    _, writer = await api.send(b"GET http://xn--a/ HTTP/1.1\r\nHost: x\r\n\r\n" * 40)
+    writer.close()
+    assert (await asyncio.wait_for(api.request("/v1/status"), 15))[0] == 200
+
+
+async def test_slow_senders_are_disconnected(api: Api) -> None:
+    api.start(ledger_client_timeout_ms=300)
+    readers = [(await api.send(data))[0] for data in (b"", POST, POST + b"Content-Length: 9\r\n\r\n{")]
+    idle, headers, body = [await asyncio.wait_for(reader.read(), 30) for reader in readers]
+    assert (idle, headers, body[:12]) == (b"", b"", b"HTTP/1.1 408")
+
+
+async def test_client_that_does_not_read_loses_its_connection(api: Api, tmp_path: Path) -> None:
+    await api.venue.submit(*[Chain((Transfer("alice", "bob", "USD", 1),) * 64)] * 40)
+    api.start(ledger_client_timeout_ms=300, ledger_connections=1)
+    api.server.listen_unix(tmp_path / "api")
+    assert (tmp_path / "api").stat().st_mode & 0o777 == 0o600
+    with socket.socket(socket.AF_UNIX) as slow:
+        slow.connect(str(tmp_path / "api"))
+        slow.sendall((b"GET /v1/accounts/bob/history" + HEADERS + b"\r\n") * 20)
+        async with connect(tmp_path / "api") as ledger:
+            assert (await ledger.get_status()).commit_index == 44
+
+
+async def test_token_cannot_take_the_memory_of_another(api: Api) -> None:
+    api.start(ledger_token_bytes=2)
+    reader, writer = await api.send(POST + b"Content-Length: 2\r\nExpect: 100-continue\r\n\r\n")
+    await reader.readuntil(b"100 Continue")
+    assert await api.fail("/v1/status", token="write") == (429, "overloaded")
+    assert (await api.request("/v1/status", token="read"))[0] == 200
+    writer.write(b"{}")
+    await reader.readuntil(b"invalid_request")
+    assert (await api.request("/v1/status", token="write"))[0] == 200
+
+
+async def test_tls_handshakes_count_as_connections(api: Api, tmp_path: Path) -> None:
+    authority, pem, trusting = trustme.CA(), str(tmp_path / "venue.pem"), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(pem)
+    authority.configure_trust(trusting)
+    api.start(tls=TlsEntry(pem, pem), ledger_connections=1)
+    with pytest.raises(ApiError, match=r"unreachable.*CERTIFICATE_VERIFY_FAILED"):
+        await (await api.connect()).get_status()
+    _, idle = await api.send(b"")
+    waiting = asyncio.create_task((await api.connect(tls=trusting)).submit(DEPOSIT))
+    assert (await asyncio.wait([waiting], timeout=0.2))[1] == {waiting}
+    idle.close()
+    assert await waiting == Outcome(5, "ok")
+    await api.server.close()
+
+
+async def test_concurrent_repeats_execute_once(api: Api) -> None:
+    ledger = await api.connect()
+    outcomes = await asyncio.gather(*(ledger.submit(DEPOSIT, "once") for _ in range(50)))
+    assert {(outcome.transaction, outcome.status) for outcome in outcomes} == {(5, "ok")}
+    assert (await ledger.get_balances("bob")).balances["USD"].total == "1.00"
+
+
+async def interrupt_batch(api: Api) -> asyncio.Task[list[Outcome]]:
+    """Stop the service after two deposits are executed and before they are acknowledged."""
+    api.venue.suspend_settling()
+    pending = asyncio.create_task((await api.connect()).submit_batch([DEPOSIT, DEPOSIT]))
+    await until(lambda: api.venue.service.indexes.compute == 6)
+    api.venue.service.close()
+    await api.server.close()
+    api.venue.resume_settling()
+    await api.venue.start_service()
+    return pending
+
+
+async def test_client_retries_across_a_restart(api: Api) -> None:
+    pending = await interrupt_batch(api)
+    api.start(api.port)
+    assert await pending == [Outcome(5, "ok", duplicate=True), Outcome(6, "ok", duplicate=True)]
+
+
+async def test_failed_retry_does_not_hide_an_unknown_outcome(api: Api) -> None:
+    pending = await interrupt_batch(api)
+    api.start(api.port)
+    api.server.set_tokens(())
+    with pytest.raises(ApiError, match=r"^outcome_unknown"):
+        await pending
+
+
+def test_imports_are_light() -> None:
+    heavy = CLI_AND_CONFIG_LIBRARIES | {"wasmtime", "structlog", "uvloop", "gateway"}
+    assert heavy & packages_loaded_by("ordinal.client.ledger") == set()
+    assert {"aiohttp", "wasmtime"} & packages_loaded_by("ordinal.cli.app") == set()

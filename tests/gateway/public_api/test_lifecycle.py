@@ -1,0 +1,98 @@
+"""The public API across reloads and failures of the venue."""
+
+import asyncio
+import os
+import signal
+from pathlib import Path
+
+import pytest
+
+from ordinal.gateway.http.tokens import hash_token
+from tests.gateway.public_api.api_client import ApiClient, open_api
+from tests.ordinal.admin.test_admin import admin
+from tests.ordinal.members import logged_on
+from tests.ordinal.running_demo import DEADLINE_S, checkout, running_demo
+from tests.ordinal.venues import write_demo
+
+pytestmark = pytest.mark.long
+
+LIMITS = "\n[limits]\nstall_timeout_ms = 120_000\nmarket_data_stale_ms = 2_000\n"
+MARKET_DATA = """
+[process.marketdata-a]
+runs = ["marketdata:sym-1:a"]
+"""
+SYM_3 = """
+[partition.sym-3]
+home = "sequencer"
+
+[process.market-3]
+runs = ["matcher:sym-3:a", "clock:sym-3:a", "partitioner:sym-3:a", "marketdata:sym-3:a"]
+
+[[instrument]]
+symbol = "HOTL"
+partition = "sym-3"
+tick = "0.01"
+lot = "1"
+largest_order = 1000
+"""
+
+
+async def fetch_status(api: ApiClient, path: str, **headers: str) -> int:
+    async with api.session.get(path, headers=headers) as response:
+        return response.status
+
+
+async def test_reload_adds_market_data_partitions_host_names_and_tokens(tmp_path: Path) -> None:
+    config = write_demo(tmp_path, append=LIMITS)
+    with running_demo(tmp_path / "data", config) as venue:
+        async with open_api(venue) as api:
+            status, error = await api.get("instruments")
+            assert (status, error["code"]) == (404, "market_data_disabled")
+            assert await fetch_status(api, "/", Host="venue.test") == 403
+            config.write_text(config.read_text() + MARKET_DATA)
+            await asyncio.to_thread(admin, venue, "reload")
+            await api.wait_for("book", symbol="ALFA")
+            stream = await api.connect()
+            await stream.subscribe("ALFA", 1)
+
+            config.write_text(config.read_text().replace("[venue]\n", '[venue]\nhttp_hosts = ["venue.test"]\n') + SYM_3)
+            with (tmp_path / "demo.credentials.toml").open("a") as credentials:
+                credentials.write(f'\n[tokens.boss]\nsha256 = "{hash_token("secret")}"\npermission = "admin"\n')
+            await asyncio.to_thread(admin, venue, "reload")
+            listed = await api.wait_for("instruments", lambda body: len(body["instruments"]) == 3)
+            assert [each["symbol"] for each in listed["instruments"]] == ["ALFA", "BETA", "HOTL"]
+            await stream.subscribe("HOTL", 1)
+            await (await logged_on(venue, "ACME-1")).order("A", "buy 1 HOTL 2")
+            assert (await stream.receive())["changes"][0]["price"] == "2.00"
+            assert await fetch_status(api, "/", Host="venue.test") == 200
+            assert await fetch_status(api, "/api/v1/operator/none") == 401
+            assert await fetch_status(api, "/api/v1/operator/none", Authorization="Bearer secret") == 404
+
+
+async def test_monitor_outlives_its_feed_and_the_sequencer(tmp_path: Path) -> None:
+    fault = tmp_path / "fault"
+    handler = "    def on_level(self, end: End) -> None:\n"
+    check = f"import os, sys; assert not (sys.argv[1].endswith('monitor.json') and os.path.exists('{fault}'))"
+    sources = checkout(tmp_path / "sources", ("exchange/market_data/feed.py", handler, f"{handler}        {check}\n"))
+    with running_demo(tmp_path / "data", write_demo(tmp_path, append=LIMITS + MARKET_DATA), sources) as venue:
+        async with open_api(venue) as api:
+            pids = venue.pids()
+            await (await logged_on(venue, "ACME-1")).order("A", "buy 1 ALFA 2")
+            before = await api.wait_for("book", lambda book: book["bids"] and not book["stale"], symbol="ALFA")
+            stream = await api.connect()
+            os.kill(pids["sequencer"], signal.SIGSTOP)
+            try:
+                async with asyncio.timeout(DEADLINE_S):
+                    while (await stream.receive(heartbeats=True))["stale_symbols"] != ["ALFA", "BETA"]:
+                        pass
+                assert await api.get("book", symbol="ALFA") == (200, before | {"stale": True})
+                fault.touch()
+            finally:
+                os.kill(pids["sequencer"], signal.SIGCONT)
+            assert await stream.wait_closed() == (1012, "the market data feed has stopped; reconnect and subscribe")
+            status, error = await api.get("book", symbol="ALFA")
+            assert (status, error["code"]) == (503, "not_ready")
+            assert [await fetch_status(api, path) for path in ("/health/live", "/metrics")] == [200, 200]
+            fault.unlink()
+            await api.wait_for("book", lambda book: book == before, symbol="ALFA")
+            assert venue.pids()["monitor"] == pids["monitor"]

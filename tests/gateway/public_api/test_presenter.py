@@ -1,0 +1,104 @@
+"""Candles of the intervals that the feed does not store, and the encoding of updates."""
+
+import json
+from typing import get_args
+
+from msgspec.structs import astuple
+
+from ordinal.exchange.market_data.state import MarketState
+from ordinal.exchange.market_data.updates import apply_records
+from ordinal.exchange.records.trading.market_data import (
+    BookChanged,
+    IndicationChanged,
+    InstrumentDefined,
+    PhaseChanged,
+    PublicTrade,
+    PublicTradeAmended,
+    TradingDayStarted,
+)
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.gateway.public_api.messages import Status, Subscribe
+from ordinal.gateway.public_api.presenter import Market, present_phase
+from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_updates
+
+UNITS = (1, 0, 1, 0)
+
+
+def trade(second: int, price: int) -> BookChanged:
+    time = second * 10**9
+    return BookChanged("ALFA", second, time, (), PublicTrade(second, 0, time, price, 2, Side.BUY, UNITS), True)
+
+
+def build_market(*records: BookChanged | TradingDayStarted) -> Market:
+    state = MarketState("sym-1")
+    apply_records(state, (InstrumentDefined("ALFA", UNITS, 1000, None, "ALFA", "USD"), *records))
+    return Market(state.instruments, {"sym-1": state}, ())
+
+
+def test_longer_candles_are_merged_from_shorter_ones() -> None:
+    market = build_market(trade(5, 10), trade(6, 14), trade(7, 8), trade(9, 11), trade(20, 12))
+    assert list(map(astuple, market.get_presenter("ALFA").present_candles("5s", 10).candles)) == [
+        ("1970-01-01T00:00:05.000000Z", "10", "14", "8", "11", "8", 4),
+        ("1970-01-01T00:00:20.000000Z", "12", "12", "12", "12", "2", 1),
+    ]
+
+
+def test_partly_dropped_candle_is_omitted() -> None:
+    market = build_market(*(trade(second, 10) for second in range(902)))
+    first = market.get_presenter("ALFA").present_candles("5s", 1000).candles[0]
+    assert (first.start, first.trades) == ("1970-01-01T00:00:05.000000Z", 5)
+
+
+def test_candles_ahead_of_the_last_trade_are_omitted() -> None:
+    market = build_market(trade(5, 10), trade(10**7, 11), trade(6, 12))
+    assert [candle.close for candle in market.get_presenter("ALFA").present_candles("1s", 10).candles] == ["10", "12"]
+
+
+def test_instrument_snapshot_and_update_have_the_closing_prices() -> None:
+    market, sent = build_market(trade(5, 10), TradingDayStarted(6 * 10**9), trade(7, 11)), []
+    session = WebSocketSubscriber(sent.append, 1)
+    snapshot = json.loads(session.handle(Subscribe("ALFA"), market))
+    assert (snapshot["previous_close"], snapshot["close"]) == ("10", None)
+    closed = PhaseChanged("ALFA", 8, 0, TradingPhase.CLOSED)
+    send_updates([session], apply_records(market.partitions["sym-1"], [closed]), market)
+    assert [(update["previous_close"], update["close"]) for update in map(json.loads, sent)] == [("10", "11")]
+    instrument = market.get_presenter("ALFA").present_instrument()
+    assert (instrument.previous_close, instrument.close) == ("10", "11")
+
+
+def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
+    market, sent = build_market(trade(5, 10)), []
+    session = WebSocketSubscriber(sent.append, 1)
+    assert json.loads(session.handle(Subscribe("ALFA"), market))["statistics"]["last"] == "10"
+    send_updates([session], apply_records(market.partitions["sym-1"], [TradingDayStarted(10**10)]), market)
+    assert list(map(json.loads, sent)) == [
+        {
+            "sequence": 2, "type": "update", "symbol": "ALFA", "book_sequence": 2, "previous_book_sequence": 1,
+            "position": 6, "time": "1970-01-01T00:00:10.000000Z", "status": "continuous", "changes": [], "trades": [],
+            "amended_trades": [], "statistics": None, "close": None, "previous_close": "10", "indication": None,
+        }
+    ]  # fmt: skip
+
+
+def test_update_has_the_phase_the_indication_and_busted_trades() -> None:
+    market, sent = build_market(trade(5, 10)), []
+    session = WebSocketSubscriber(sent.append, 1)
+    session.handle(Subscribe("ALFA"), market)
+    for record in (
+        PhaseChanged("ALFA", 6, 0, TradingPhase.CLOSING_AUCTION),
+        IndicationChanged("ALFA", 7, 0, 11, 30, 5, Side.SELL),
+        PublicTradeAmended("ALFA", 8, 0, PublicTrade(5, 0, 5 * 10**9, 10, 0, None, UNITS), {}, None, None, None),
+    ):
+        send_updates([session], apply_records(market.partitions["sym-1"], [record]), market)
+    phase, indicated, busted = map(json.loads, sent)
+    assert (phase["status"], phase["indication"]) == ("closing_auction", None)
+    assert indicated["indication"] == {"price": "11", "volume": "30", "imbalance": "5", "imbalance_side": "sell"}
+    assert busted["amended_trades"] == [
+        {"id": "sym-1-5-T0", "time": "1970-01-01T00:00:05.000000Z", "price": "10", "quantity": "0", "aggressor": None}
+    ]
+    assert (busted["statistics"], market.get_presenter("ALFA").present_trades(10).trades) == (None, [])
+
+
+def test_every_phase_is_a_documented_status() -> None:
+    assert set(map(present_phase, TradingPhase)) == set(get_args(Status))

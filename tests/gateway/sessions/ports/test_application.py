@@ -1,0 +1,91 @@
+"""The services that a port provides to any application."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.fix.session.events import LoggedOn, LogonReceived
+from ordinal.gateway.messages.news import news
+from ordinal.gateway.sessions.acquirer import SessionProfile
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
+from ordinal.gateway.sessions.owned_session import OwnedSession
+from tests.gateway.fix_client import values
+from tests.gateway.in_process_venue import Venue, on_uvloop, venue
+
+
+class Recorder(SessionHandler):
+    """An application for one session. It answers each order with a transient News, and saves the last ClOrdID."""
+
+    def __init__(self, running: Venue) -> None:
+        self.calls: list[object] = []
+        running.fix_port().registry.application = self
+
+    def profile(self, session: SessionContext) -> SessionProfile:
+        return SessionProfile(frozenset({b"D"}))
+
+    def validate_logon(self, session: SessionContext, now: Instant) -> None:
+        self.calls.append("validate_logon")
+
+    async def open_session(self, session: SessionContext, owned: OwnedSession) -> SessionHandler:
+        self.owned, self.recovered = owned, owned.journal.state.application_state
+        return self
+
+    async def prepare_logon(self, logon: LogonReceived) -> None:
+        self.calls.append("prepare_logon")
+
+    def on_logon(self, event: LoggedOn, now: Instant) -> None:
+        self.calls.append("on_logon")
+
+    def on_messages(self, messages: Sequence[ApplicationMessage], now: Instant) -> None:
+        for message in messages:
+            self.calls.append(message.fields[b"11"])
+            self.owned.fix.send_transient(*news("SEEN", ("an order",)), now)
+            self.owned.journal.state.application_state = message.fields[b"11"]
+            self.owned.store.request_state()
+
+    def on_logout(self, end: ConnectionEnd) -> None:
+        self.calls.append(end)
+
+    async def wait_settled(self) -> None:
+        self.calls.append("wait_settled")
+
+
+@on_uvloop
+async def test_application_without_reports_gets_its_callbacks_and_gap_fills() -> None:
+    async with venue() as running:
+        application = Recorder(running)
+        client = await running.logged_on()
+        await client.order("A1", "buy 10 ALFA 9.90")
+        assert values(await client.frames(1), 148) == ["SEEN"]
+        await client.send(client.frame("2", "7=2|16=0|"))
+        gap_fill = await client.frames(1)
+        assert [values(gap_fill, tag) for tag in (34, 123, 36)] == [["2"], ["Y"], ["3"]]
+        client.close()
+        await running.released()
+        await running.fix_port().registry.wait_released()
+        assert application.calls == [
+            "validate_logon",
+            "prepare_logon",
+            "on_logon",
+            b"A1",
+            ConnectionEnd.LOST,
+            "wait_settled",
+        ]
+
+
+@on_uvloop
+async def test_application_state_survives_failover_but_not_a_change_of_purpose() -> None:
+    async with venue() as running:
+        recovered = []
+        for purpose in ("order_entry", "order_entry", "drop_copy"):
+            application = Recorder(running)
+            running.session().entry = replace(running.session().entry, purpose=purpose)
+            client = await running.logged_on()
+            recovered.append(application.recovered)
+            await client.order("A1", "buy 10 ALFA 9.90")
+            await client.frames(1)
+            await running.kill_gateway()
+            await running.start_gateway()
+        assert recovered == [b"", b"A1", b""]

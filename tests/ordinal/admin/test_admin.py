@@ -1,0 +1,385 @@
+"""`ordinal admin` on a running venue: its output, its effect on members and the records it writes."""
+
+import io
+import json
+import re
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from subprocess import CompletedProcess
+from typing import Any
+
+import pytest
+
+from ordinal.cli.app import run_command
+from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.record_text import describe_payload
+from ordinal.gateway.sessions.credentials import hashed_password
+from tests.gateway.fix_client import FixClient, utc_now, values
+from tests.ordinal.members import logged_on, logged_on_again
+from tests.ordinal.running_demo import RunningVenue, ordinal, running_demo
+from tests.ordinal.venues import DEMO, write_demo
+
+EPSI = ("--partition", "sym-1", "--tick", "0.05", "--lot", "1", "--largest-order", "1000", "--price-band", "2.5")
+
+
+@pytest.fixture(scope="module")
+def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
+    with running_demo(tmp_path_factory.mktemp("admin") / "data") as venue:
+        yield venue
+
+
+def run_admin(venue: RunningVenue, *arguments: str, stdin: str | None = None) -> CompletedProcess[str]:
+    return ordinal("admin", str(venue.config), *arguments, "--data", str(venue.data), "--by", "ana", stdin=stdin)
+
+
+def admin(venue: RunningVenue, *arguments: str, stdin: str | None = None) -> tuple[int, str]:
+    """Run an admin command. Return its exit code and output, with positions replaced by N."""
+    done = run_admin(venue, *arguments, stdin=stdin)
+    return done.returncode, re.sub(r"position \d+", "position N", done.stdout + done.stderr)
+
+
+def records(venue: RunningVenue, partition: str, stream: str) -> list[tuple[int, str, dict[str, Any]]]:
+    """Return the position, kind and fields of each record in a stream."""
+    found = (record for record in open_local_history(venue.data).records(partition) if record.stream == stream)
+    return [(record.position, *describe_payload(record.payload)) for record in found]
+
+
+def summarize_reports(frames: list[str]) -> list[tuple[str, str]]:
+    """Return the ExecType(150) and the code in Text(58) of each report."""
+    texts = [text.split(":")[0] if (text := "".join(values([frame], 58))) else "" for frame in frames]
+    return list(zip(values(frames, 150), texts, strict=True))
+
+
+async def test_halt_rejects_orders_but_allows_cancels(venue: RunningVenue) -> None:
+    client = await logged_on(venue, "ACME-1")
+    await client.order("H1", "buy 10 ALFA 9.90")
+    assert summarize_reports(await client.frames(1)) == [("0", "")]
+    assert admin(venue, "instrument", "halt", "ALFA", "--why", "news pending") == (
+        0, "ALFA halted: sym-1 position N\n",
+    )  # fmt: skip
+    status = ordinal("status", str(DEMO), "--data", str(venue.data), "--json")
+    assert json.loads(status.stdout)["halted"] == [{"symbol": "ALFA", "partition": "sym-1"}]
+    await client.order("H2", "buy 10 ALFA 9.90")
+    await client.cancel("H3", "H1")
+    assert summarize_reports(await client.frames(2)) == [("8", "INSTRUMENT_HALTED"), ("4", "")]
+    again = "rejected: NOTHING_TO_DO (ALFA is halted already): sym-1 position N\n"
+    assert admin(venue, "instrument", "halt", "ALFA") == (1, again)
+    assert admin(venue, "instrument", "resume", "ALFA") == (0, "ALFA resumed: sym-1 position N\n")
+    await client.order("H4", "buy 10 ALFA 9.90")
+    assert summarize_reports(await client.frames(1)) == [("0", "")]
+    await client.log_off()
+    tail = ordinal("tail", str(DEMO), "sym-1", "--stream", "operator", "--json", "--data", str(venue.data))
+    assert [(line["kind"], line["payload"]) for line in map(json.loads, tail.stdout.splitlines())] == [
+        ("instrument_halted", {"symbol": "ALFA", "who": "ana", "why": "news pending"}),
+        ("instrument_halted", {"symbol": "ALFA", "who": "ana", "why": ""}),
+        ("instrument_resumed", {"symbol": "ALFA", "who": "ana", "why": ""}),
+    ]
+
+
+async def test_cancel_on_behalf_is_reported_to_the_member(venue: RunningVenue) -> None:
+    client = await logged_on(venue, "CRUX-1")
+    await client.order("C1", "buy 10 GAMA 9.90")
+    (order_id,) = values(await client.frames(1), 37)
+    done = run_admin(venue, "cancel", order_id, "--why", "by telephone")
+    position = records(venue, "sym-2", "operator")[-1][0]
+    assert (done.returncode, done.stdout) == (0, f"{order_id} canceled: sym-2 position {position}\n")
+    (report,) = await client.frames(1)
+    assert f"|37={order_id}|17=sym-2-{position}-0|150=4|39=4|" in report
+    assert admin(venue, "cancel", order_id) == (
+        1, f"rejected: ORDER_ENDED ({order_id.removeprefix('sym-2-')}): sym-2 position N\n",
+    )  # fmt: skip
+    await client.log_off()
+
+
+async def add_and_trade_btc(venue: RunningVenue) -> None:
+    """Trade 11 BTC in a symbol with a slash, at a notional above 64 bits."""
+    units = ("--tick", "0.00000001", "--lot", "0.00000001", "--largest-order", "21000000")
+    assert admin(venue, "instrument", "add", "BTC/USD", "--partition", "sym-1", *units)[0] == 0
+    client = await logged_on(venue, "CRUX-1")
+    await client.order("BTC1", "buy 12 BTC/USD 100000.25")
+    await client.send(client.frame("D", f"50=DESK|11=BTC2|55=BTC/USD|54=5|60={utc_now()}|38=11|40=1|"))
+    fills = (await client.frames(4))[2:]
+    assert (values(fills, 32), values(fills, 6)) == (["11.00000000"] * 2, ["100000.25"] * 2)
+    book = ordinal("book", str(DEMO), "BTC/USD", "--json", "--data", str(venue.data))
+    assert json.loads(book.stdout)["bids"] == [{"price": "100000.25000000", "quantity": "1.00000000", "orders": 1}]
+    await client.cancel("BTC3", "BTC1", "buy", "BTC/USD")
+    assert values(await client.frames(1), 6) == ["100000.25"]
+    await client.log_off()
+
+
+async def test_session_reset_restarts_sequence_numbers_at_1(venue: RunningVenue) -> None:
+    client = await logged_on(venue, "BOLT-1")
+    assert admin(venue, "session", "reset", "BOLT-1", "--why", "store lost") == (
+        0, "BOLT-1 sequence numbers reset to 1: sym-2 position N\n",
+    )  # fmt: skip
+    assert values(await client.frames(1), 58) == ["SESSION_RESET: log on again with MsgSeqNum(34)=1"]
+    await client.send(client.frame("5"))
+    assert await client.until_closed() == []
+    client = await FixClient.connect(venue.port_base + 1, "BOLT-1")
+    await client.log_on()
+    assert await client.frames(1) == ["35=A|49=ORDINAL|56=BOLT-1|34=1|52=T|98=0|108=30|"]
+    await client.log_off()
+
+
+async def test_added_entries_trade_at_once_survive_a_restart_and_pass_the_audit(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data") as venue:
+        assert admin(venue, "instrument", "add", "EPSI", *EPSI, "--min-notional", "4.20") == (
+            0, "EPSI added: sym-1 position N\n",
+        )  # fmt: skip
+        limits = ("--max-notional", "10.50", "--max-open-orders", "5")
+        assert admin(venue, "participant", "add", "DUNE", "--user-partition", "user-2", *limits) == (
+            0, "DUNE added: sym-1 position N, sym-1 position N, sym-2 position N, sym-2 position N\n",
+        )  # fmt: skip
+        assert admin(venue, "session", "add", "DUNE-1", "--participant", "DUNE", stdin="secret\n") == (
+            0, "DUNE-1 added: sym-1 position N\n",
+        )  # fmt: skip
+        dune, acme = await logged_on(venue, "DUNE-1", "secret"), await logged_on(venue, "ACME-1")
+        await dune.order("D0", "sell 11 EPSI 1.05")
+        assert "|58=NOTIONAL_TOO_LARGE: " in (await dune.frames(1))[0]
+        await dune.order("D1", "sell 10 EPSI 1.05")
+        assert summarize_reports(await dune.frames(1)) == [("0", "")]
+        await acme.order("A0", "buy 3 EPSI 1.05")
+        assert "|58=NOTIONAL_TOO_SMALL: " in (await acme.frames(1))[0]
+        await acme.order("A1", "buy 4 EPSI 1.05")
+        assert summarize_reports(await acme.frames(2)) == [("0", ""), ("F", "")]
+        assert summarize_reports(await dune.frames(1)) == [("F", "")]
+        dune.close()
+        acme.close()
+        await add_and_trade_btc(venue)
+        venue.stop()
+    with running_demo(tmp_path / "data") as venue:
+        dune = await logged_on_again(venue, dune, "secret")
+        await dune.cancel("D2", "D1", "sell", "EPSI")
+        (report,) = await dune.frames(1)
+        assert "|150=4|39=4|" in report and "|14=4|" in report
+        await dune.log_off()
+        venue.stop()
+    audit = ordinal("audit", str(DEMO), "--data", str(venue.data))
+    assert audit.returncode == 0, audit.stdout + audit.stderr
+    assert "user-2 sym-1/DUNE: " in audit.stdout
+
+
+SYM_3 = """
+[partition.sym-3]
+home = "sequencer"
+
+[[instrument]]
+symbol = "HOTL"
+partition = "sym-3"
+tick = "0.01"
+lot = "1"
+largest_order = 1000
+"""
+
+
+async def test_participant_added_by_command_can_trade_in_a_new_partition(
+    tmp_path: Path,
+) -> None:
+    with running_demo(tmp_path / "data") as venue:
+        assert admin(venue, "participant", "add", "DUNE", "--user-partition", "user-2", "--why", "joined")[0] == 0
+        assert admin(venue, "session", "add", "DUNE-1", "--participant", "DUNE", stdin="secret\n")[0] == 0
+    roles = ((f'"{role}:sym-1:{tag}"', f'"{role}:sym-1:{tag}", "{role}:sym-3:{tag}"')
+             for role in ("matcher", "partitioner", "clock") for tag in "ab")  # fmt: skip
+    with running_demo(tmp_path / "data", write_demo(tmp_path, *roles, append=SYM_3)) as venue:
+        dune = await logged_on(venue, "DUNE-1", "secret")
+        await dune.order("D1", "buy 10 HOTL 1.05")
+        assert summarize_reports(await dune.frames(1)) == [("0", "")]
+        dune.close()
+        (added,) = (fields for _, _, fields in records(venue, "sym-3", "refdata") if "DUNE" in fields.values())
+        assert added == {
+            "participant": "DUNE",
+            "user_partition": "user-2",
+            "who": "ana",
+            "why": "joined",
+            "options": {"credit_check": False},
+        }
+
+
+async def can_log_on(venue: RunningVenue, comp_id: str, password: str) -> bool:
+    """Return whether a Logon is accepted."""
+    client = await FixClient.connect(venue.port_base + 1, comp_id)
+    await client.log_on(f"98=0|108=30|141=Y|554={password}|")
+    if "35=A|" not in await client.first_frame():
+        client.close()
+        return False
+    await client.log_off()
+    return True
+
+
+async def test_new_password_overrides_the_initial_one(
+    venue: RunningVenue,
+) -> None:
+    assert admin(venue, "session", "password", "ACME-2", "--why", "forgotten", stdin="fresh\n") == (
+        0, "ACME-2 password changed: session position N\n",
+    )  # fmt: skip
+    assert [await can_log_on(venue, "ACME-2", password) for password in ("demo", "fresh")] == [False, True]
+    add = ("session", "add", "ACME-8", "--participant", "ACME")
+    assert admin(venue, *add, stdin="first\n")[0] == 0
+    assert admin(venue, "session", "password", "ACME-8", stdin="second\n")[0] == 0
+    assert admin(venue, "session", "remove", "ACME-8")[0] == 0
+    assert admin(venue, *add, stdin="third\n")[0] == 0
+    logon_results = [await can_log_on(venue, "ACME-8", password) for password in ("first", "second", "third")]
+    assert logon_results == [False, False, True]
+    assert admin(venue, "session", "remove", "ACME-8")[0] == 0
+
+
+async def test_a_removed_session_is_logged_out_and_may_be_added_with_another_password(venue: RunningVenue) -> None:
+    add = ("session", "add", "ACME-7", "--participant", "ACME")
+    remove = ("session", "remove", "ACME-7", "--why", "password lost")
+    assert admin(venue, *add, stdin="secret\n") == (0, "ACME-7 added: sym-1 position N\n")
+    client = await logged_on(venue, "ACME-7", "secret")
+    assert admin(venue, *remove) == (0, "ACME-7 removed: sym-1 position N\n")
+    assert values(await client.frames(1), 58) == ["SESSION_REMOVED: the operator revoked the session or its password"]
+    await client.send(client.frame("5"))
+    assert await client.until_closed() == []
+    assert not await can_log_on(venue, "ACME-7", "secret")
+    assert admin(venue, *remove) == (2, "no session ACME-7 was added; allowed: none\n")
+    assert admin(venue, *add, stdin="other\n") == (0, "ACME-7 added: sym-1 position N\n")
+    assert [await can_log_on(venue, "ACME-7", password) for password in ("secret", "other")] == [False, True]
+    assert admin(venue, *remove)[0] == 0
+    assert records(venue, "sym-1", "refdata")[-1][1:] == (
+        "session_removed", {"session": "ACME-7", "who": "ana", "why": "password lost"},
+    )  # fmt: skip
+
+
+async def test_original_password_stays_invalid_after_a_session_moves_to_the_config(tmp_path: Path) -> None:
+    """ACME-7 is moved into the config by a reload, and ACME-8 by a restart."""
+    config = write_demo(tmp_path)
+    credentials = tmp_path / "demo.credentials.toml"
+    before, hashes_before = config.read_text(), credentials.read_text()
+
+    def move_into_config(comp_id: str) -> None:
+        with config.open("a") as tables, credentials.open("a") as hashes:
+            tables.write(
+                f'[[session]]\ncomp_id = "{comp_id}"\nparticipant = "ACME"\npurpose = "order_entry"\n'
+                'home_partition = "sym-1"\n'
+            )
+            hashes.write(f'{comp_id} = "{hashed_password("other")}"\n')
+
+    async def logon_results(comp_id: str) -> list[bool]:
+        return [await can_log_on(venue, comp_id, password) for password in ("secret", "other")]
+
+    with running_demo(tmp_path / "data", config) as venue:
+        for comp_id in ("ACME-7", "ACME-8"):
+            assert admin(venue, "session", "add", comp_id, "--participant", "ACME", stdin="secret\n")[0] == 0
+        move_into_config("ACME-7")
+        assert admin(venue, "reload") == (0, "session[ACME-7] added\npublished: sym-1 position N\n")
+        assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
+        assert (await logon_results("ACME-7"), await logon_results("ACME-8")) == ([False, True], [True, False])
+    move_into_config("ACME-8")
+    with running_demo(tmp_path / "data", config) as venue:
+        assert (await logon_results("ACME-7"), await logon_results("ACME-8")) == ([False, True], [False, True])
+    config.write_text(before)
+    credentials.write_text(hashes_before)
+    with running_demo(tmp_path / "data", config) as venue:
+        assert (await logon_results("ACME-7"), await logon_results("ACME-8")) == ([False, False], [False, False])
+
+
+async def test_reload_publishes_additions_and_rejects_changes(tmp_path: Path) -> None:
+    config = write_demo(tmp_path)
+    before = config.read_text()
+    with running_demo(tmp_path / "data", config) as venue:
+        assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
+        config.write_text(
+            before + '[[instrument]]\nsymbol = "EPSI"\npartition = "sym-2"\ntick = "0.01"\nlot = "1"\n'
+            'largest_order = 5\n[[participant]]\nname = "DUNE"\nuser_partition = "user-1"\n[[session]]\n'
+            'comp_id = "DUNE-1"\nparticipant = "DUNE"\npurpose = "order_entry"\nhome_partition = "sym-2"\n'
+        )
+        with (tmp_path / "demo.credentials.toml").open("a") as credentials:
+            credentials.write(f'DUNE-1 = "{hashed_password("secret")}"\n')
+        assert admin(venue, "reload", "--why", "new member") == (
+            0,
+            "instrument[EPSI], participant[DUNE], session[DUNE-1] added\n"
+            "published: sym-1 position N, sym-2 position N, sym-2 position N, sym-2 position N\n",
+        )
+        assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
+        dune = await logged_on(venue, "DUNE-1", "secret")
+        await dune.order("D1", "buy 5 EPSI 1.05")
+        assert summarize_reports(await dune.frames(1)) == [("0", "")]
+        await dune.log_off()
+        added = [fields for _, _, fields in records(venue, "sym-2", "refdata") if "EPSI" in fields.values()]
+        assert [(fields["who"], fields["why"]) for fields in added] == [("config", "reload by ana: new member")]
+        config.write_text(config.read_text().replace('symbol = "EPSI"\n', 'symbol = "EPSI"\nquote = "EUR"\n'))
+        assert admin(venue, "reload") == (
+            2, f'{config}: instrument[EPSI].quote: changed to "EUR"; must keep the published value "USD", '
+            "so add an instrument with a new symbol\n",
+        )  # fmt: skip
+
+
+def test_only_one_of_three_concurrent_adds_succeeds(tmp_path: Path) -> None:
+    command = ("participant", "add", "FERN", "--user-partition", "user-1")
+    with running_demo(tmp_path / "data") as venue, ThreadPoolExecutor(3) as operators:
+        outcomes = sorted(operators.map(lambda _: admin(venue, *command), range(3)))
+    duplicate = (2, "participant[FERN]: already exists; choose a new name\n")
+    assert outcomes == [(0, "FERN added: sym-1 position N, sym-2 position N\n"), duplicate, duplicate]
+    for partition in ("sym-1", "sym-2"):
+        participants = [fields.get("participant") for _, _, fields in records(venue, partition, "refdata")]
+        assert participants.count("FERN") == 1
+
+
+@pytest.mark.parametrize(
+    ("arguments", "output"),
+    [
+        (["instrument", "halt", "NOPE"], "no instrument NOPE; allowed: ALFA, BETA, GAMA, DLTA"),
+        (["instrument", "add", "ALFA", *EPSI], "instrument[ALFA]: already exists in sym-1; choose a new symbol"),
+        (["instrument", "add", "X", *EPSI, "--tick", "0.00"],
+         "admin: instrument[X].tick: zero; allowed: a decimal above zero in quotes"),
+        (["instrument", "add", "X", *EPSI, "--partition", "sym-9"],
+         'admin: instrument[X].partition: "sym-9" is not allowed; allowed: sym-1, sym-2'),
+        (["participant", "add", "A/B", "--user-partition", "user-1"],
+         'admin: participant[A/B].name: "A/B" is not allowed; allowed: 1 to 32 of A-Z a-z 0-9 _ . - in quotes'),
+        (["participant", "add", "ACME", "--user-partition", "user-2"],
+         "participant[ACME]: is assigned to user-1; its user partition cannot change"),
+        (["session", "add", "ACME-1", "--participant", "ACME"],
+         "session[ACME-1]: already exists; choose a new comp_id"),
+        (["session", "add", "GNU-1", "--participant", "GNU"],
+         'admin: session[GNU-1].participant: "GNU" is not allowed; allowed: ACME, BOLT, CRUX'),
+        (["session", "remove", "ACME-1"],
+         "session[ACME-1]: defined in the config; remove it there and run `reload`"),
+        (["session", "reset", "NOPE"], "no session NOPE; allowed: ACME-1, ACME-2, BOLT-1, CRUX-1, CRUX-2, "
+         "ACME-DC, BOLT-DC, CRUX-DC"),
+        (["session", "password", "NOPE"], "no session NOPE; allowed: ACME-1, ACME-2, BOLT-1, CRUX-1, CRUX-2, "
+         "ACME-DC, BOLT-DC, CRUX-DC"),
+        (["cancel", "sym-1"], "sym-1 is not an OrderID; expected PARTITION-POSITION with one of sym-1, sym-2"),
+        (["cancel", "user-1-5"], "user-1-5 is not an OrderID; expected PARTITION-POSITION with one of sym-1, sym-2"),
+        (["reload", "--by", "config"], '--by: "config" is not allowed; allowed: the name of a person or a program'),
+        (["instrument", "halt", "ALFA", "--why", "x" * 66_000, "--by", "ana"],
+         "--by, --why: 480 bytes too long; shorten the text"),
+    ],
+)  # fmt: skip
+def test_invalid_command_prints_one_line_and_publishes_nothing(
+    venue: RunningVenue,
+    arguments: list[str],
+    output: str,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    def published() -> list[int]:
+        streams = [(partition, stream) for partition in ("sym-1", "sym-2") for stream in ("refdata", "operator")]
+        return [len(records(venue, *stream)) for stream in streams]
+
+    before = published()
+    monkeypatch.setattr("sys.stdin", io.StringIO("secret\n"))
+    code = run_command(["admin", str(DEMO), *arguments, "--data", str(venue.data)])
+    printed = capsys.readouterr()
+    assert (code, printed.out, printed.err) == (2, "", f"{output}\n")
+    assert published() == before
+
+
+def test_admin_fails_when_the_venue_is_not_running(tmp_path: Path) -> None:
+    done = ordinal("admin", str(DEMO), "instrument", "halt", "ALFA", "--data", str(tmp_path))
+    assert (done.returncode, done.stdout, done.stderr) == (
+        3, "", f"{tmp_path}: the venue is not running; nothing was published\n",
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["instrument add", "instrument halt", "instrument resume", "instrument delist", "session disable",
+     "session enable", "participant add", "session add", "session remove",
+     "session reset", "cancel", "reload"],
+)  # fmt: skip
+def test_every_admin_command_has_help_and_an_example(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_command(["admin", str(DEMO), *command.split(), "--help"]) == 0
+    assert f"Example: ordinal admin config/demo.toml {command}" in capsys.readouterr().out

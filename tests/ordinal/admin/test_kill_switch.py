@@ -1,0 +1,120 @@
+"""`ordinal admin kill` and `unkill` on a running venue with two sequencers."""
+
+import asyncio
+import json
+import os
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from ordinal.admin.kill_switch import _summarize
+from ordinal.errors import CheckFailedError, UnreachableError
+from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from ordinal.exchange.records.trading.trade_tape import KillSwitchChanged
+from tests.ordinal.admin.test_admin import admin, summarize_reports
+from tests.ordinal.members import logged_on
+from tests.ordinal.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
+from tests.ordinal.supervisor.test_reload import SYM_3
+from tests.ordinal.venues import DISTANT_DAY_END, write_demo
+
+SYM_2 = ('[partition.sym-2]\nhome = "sequencer"', '[partition.sym-2]\nhome = "sequencer-2"')
+SEQUENCER_2 = (
+    '[process.sequencer-2]\nruns = ["sequencer"]\n[limits]\nstall_timeout_ms = 120_000\nhang_timeout_s = 600\n'
+)
+ACCEPTED, CANCELED, REJECTED = ("0", ""), ("4", "KILL_SWITCH"), ("8", "KILL_SWITCH")
+
+
+@pytest.fixture(scope="module")
+def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
+    directory = tmp_path_factory.mktemp("kill")
+    with running_demo(directory / "data", write_demo(directory, SYM_2, DISTANT_DAY_END, append=SEQUENCER_2)) as venue:
+        yield venue
+
+
+def add_sym_3(config: Path) -> None:
+    text = config.read_text()
+    for tag in "ab":
+        text = text.replace(f'"partitioner:sym-2:{tag}"', f'"partitioner:sym-2:{tag}", "partitioner:sym-3:{tag}"')
+    config.write_text(text + SYM_3)
+
+
+def test_unconfirmed_partition_fails_the_command() -> None:
+    command = KillSwitchSet(KillScope.VENUE, "", True, "ana", "")
+    done = KillSwitchChanged(7, 2, 0, KillScope.VENUE, "", True, 2)
+    with pytest.raises(CheckFailedError) as raised:
+        _summarize(command, {"sym-1": done, "sym-2": UnreachableError("sym-2: the sequencer is not responding")})
+    assert raised.value.lines == (
+        "kill switch of the venue NOT CONFIRMED in sym-2; repeat the command",
+        "  sym-1 position 7: active, canceled orders: 2",
+        "  sym-2: the sequencer is not responding",
+    )
+
+
+def test_mistakes_are_reported(venue: RunningVenue) -> None:
+    assert admin(venue, "kill", "participant", "ACNE") == (2, "no participant ACNE; allowed: ACME, BOLT, CRUX\n")
+    assert admin(venue, "kill", "session") == (2, "NAME: missing; name the session\n")
+    assert admin(venue, "unkill", "session", "ACNE-1") == (
+        1, "no kill switch of session ACNE-1 is active; ordinal status lists those that are\n",
+    )  # fmt: skip
+
+
+async def test_stalled_partition_does_not_delay_the_others(venue: RunningVenue) -> None:
+    client = await logged_on(venue, "BOLT-1")
+    for cl_ord_id, symbol in (("S1", "ALFA"), ("S2", "GAMA")):
+        await client.order(cl_ord_id, f"buy 10 {symbol} 9.90")
+    assert summarize_reports(await client.frames(2)) == [ACCEPTED] * 2
+    stalled = venue.pids()["sequencer-2"]
+    os.kill(stalled, signal.SIGSTOP)
+    try:
+        killing = asyncio.create_task(asyncio.to_thread(admin, venue, "kill", "session", "BOLT-1"))
+        assert "|150=4|39=4|11=S1|" in (await client.frames(1))[0]
+    finally:
+        os.kill(stalled, signal.SIGCONT)
+    if (await killing)[0]:  # the stall outlasted the command's timeout
+        assert admin(venue, "kill", "session", "BOLT-1")[0] == 0
+    assert summarize_reports(await client.frames(1)) == [CANCELED]
+    assert admin(venue, "kill", "session", "BOLT-1") == (
+        0,
+        "kill switch of session BOLT-1 active, canceled orders: 0\n  sym-1: already active\n  sym-2: already active\n",
+    )
+    assert admin(venue, "unkill", "session", "BOLT-1")[0] == 0
+    await client.log_off()
+
+
+async def test_switch_reaches_a_partition_that_is_added_later(venue: RunningVenue) -> None:
+    client = await logged_on(venue, "ACME-1")
+    for cl_ord_id, symbol in (("A1", "ALFA"), ("A2", "BETA"), ("A3", "GAMA")):
+        await client.order(cl_ord_id, f"buy 10 {symbol} 9.90")
+    assert summarize_reports(await client.frames(3)) == [ACCEPTED] * 3
+    assert admin(venue, "kill", "participant", "ACME", "--why", "runaway") == (
+        0,
+        "kill switch of participant ACME active, canceled orders: 3\n"
+        "  sym-1 position N: active, canceled orders: 2\n"
+        "  sym-2 position N: active, canceled orders: 1\n",
+    )
+    assert summarize_reports(await client.frames(3)) == [CANCELED] * 3
+
+    add_sym_3(venue.config)
+    code, output = admin(venue, "reload")
+    assert code == 0, output
+    await client.order("A4", "buy 10 HOTL 9.90")
+    assert summarize_reports(await client.frames(1)) == [REJECTED]
+    switch = {"scope": "participant", "name": "ACME", "who": "ana", "why": "runaway"}
+    async with asyncio.timeout(DEADLINE_S):  # a status poll omits a process that is slow to respond
+        while len(switches := await asyncio.to_thread(list_switches, venue)) < 3:
+            pass
+    assert switches == [switch | {"partition": f"sym-{number}"} for number in (1, 2, 3)]
+
+    assert admin(venue, "unkill", "participant", "ACME") == (
+        0,
+        "kill switch of participant ACME lifted\n" + "".join(f"  sym-{n} position N: lifted\n" for n in (1, 2, 3)),
+    )
+    await client.order("A5", "buy 10 HOTL 9.90")
+    assert summarize_reports(await client.frames(1)) == [ACCEPTED]
+    await client.log_off()
+
+
+def list_switches(venue: RunningVenue) -> list[dict[str, str]]:
+    return json.loads(ordinal("status", str(venue.config), "--data", str(venue.data), "--json").stdout)["kill_switches"]

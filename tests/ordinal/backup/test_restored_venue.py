@@ -1,0 +1,129 @@
+"""A venue is backed up, trades on, loses its data and is restored, with real processes."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.gateway.fix_client import FixClient, utc_now, values
+from tests.ordinal.admin.test_admin import admin
+from tests.ordinal.dropcopy.rig import CONFIG
+from tests.ordinal.dropcopy.system.deployment import Deployment
+from tests.ordinal.members import logged_on
+from tests.ordinal.running_demo import RunningVenue, ordinal, running_demo, wait_until_healthy
+from tests.ordinal.test_clearing_venue import read_totals, read_transactions, run_tool, wait_for
+from tests.ordinal.test_several_sequencers import SEQUENCER_2, SPREAD
+from tests.ordinal.venues import DISTANT_DAY_END, write_demo
+
+pytestmark = pytest.mark.long
+
+FIRST_RESTORED_ID = 10**15
+LATE_INSTRUMENT = '[[instrument]]\nsymbol = "LATE"\npartition = "sym-2"\ntick = "0.01"\nlot = "1"\nlargest_order = 9\n'
+
+
+async def trade(seller: FixClient, buyer: FixClient, name: str, quantity: int) -> list[str]:
+    """Trade ALFA at 10, and return the seller's two reports."""
+    await seller.order(f"S-{name}", f"sell {quantity} ALFA 10.00")
+    accepted = (await seller.until(f"|11=S-{name}|"))[-1]
+    await buyer.order(f"B-{name}", f"buy {quantity} ALFA 10.00")
+    return [accepted, (await seller.until("|150=F|"))[-1]]
+
+
+def read_alfa_total(venue: RunningVenue) -> object:
+    return read_totals(venue).get("ALFA")
+
+
+def read_last_id(venue: RunningVenue) -> int:
+    return read_transactions(venue)[-1].id
+
+
+async def continue_session(venue: RunningVenue, before: FixClient) -> tuple[FixClient, str]:
+    """Log on with the sequence numbers of the lost venue, and confirm the reset. Return the client and the News."""
+    client = await FixClient.connect(venue.port_base + 1, before.comp_id, before.number)
+    await client.log_on()
+    logon, news = await client.frames(2)
+    assert (values([logon], 34), values([logon], 141), values([news], 148)) == (["1"], ["Y"], ["DATA_LOST"])
+    client.number = 1
+    await client.log_on("98=0|108=30|141=Y|554=demo|")
+    return client, news
+
+
+async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path: Path) -> None:
+    committer = '[process.committer-2]\nruns = ["committer"]\ndirectory = "other-disk"\n'
+    limits = "[limits]\nstall_timeout_ms = 120_000\nsegment_blocks = 200\n"
+    config = write_demo(
+        tmp_path, *SPREAD, DISTANT_DAY_END, append=SEQUENCER_2 + committer + limits, clearing=True, market_data=True
+    )
+    data, backup = tmp_path / "venue", tmp_path / "backup"
+    with running_demo(data, config) as venue:
+        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+        await trade(acme, bolt, "kept", 1)
+        await acme.order("resting", "sell 5 ALFA 11.00")
+        await acme.until("|11=resting|")
+        assert f"{backup}: backup of demo up to" in run_tool(venue, "backup", str(backup))
+        first_sent = utc_now()
+        lost = await trade(acme, bolt, "lost", 20)
+        crux = await logged_on(venue, "CRUX-2")  # the backup has no journal for it
+        await wait_for(read_alfa_total, venue, -21)
+        lost_transaction = read_last_id(venue)
+        with Deployment(tmp_path, CONFIG.read_text(), None, venue.port_base + 2) as member:
+            member.start()
+            member.wait_for(lambda: member.health().get("status") == "ok" and len(member.fills()) == 2)
+    shutil.rmtree(data)
+    config.write_text(config.read_text() + LATE_INSTRUMENT)
+
+    restored = ordinal("restore", str(config), str(backup), "--data", str(data), "--by", "ada", "--why", "it burnt")
+    assert restored.returncode == 0, restored.stderr
+    with running_demo(data, config) as venue:
+        acme, news = await continue_session(venue, acme)
+        await continue_session(venue, crux)
+        assert "|58=sym-1 lost positions " in news
+        assert values((await acme.until("|58=DATA_LOST: "))[-1:], 11) == ["resting"]
+        await acme.order("halted", "sell 1 ALFA 10.00")
+        assert "HALTED" in (await acme.until("|11=halted|"))[-1]
+        await acme.order("late", "sell 1 LATE 10.00")
+        assert "HALTED" in (await acme.until("|11=late|"))[-1]
+        assert admin(venue, "instrument", "resume", "ALFA")[0] == 0
+        await acme.send(acme.order_frame("S-lost", "sell 20 ALFA 10.00", f"43=Y|122={first_sent}|"))
+        assert "STALE" in (await acme.until("|11=S-lost|"))[-1]
+        new = await trade(acme, await logged_on(venue, "BOLT-1"), "new", 300)
+        assert min(int(text.split("-")[2]) for tag in (37, 17, 527) for text in values(new, tag)) > FIRST_RESTORED_ID
+        assert admin(venue, "cancel", values(lost, 37)[0])[0] == 1
+        await wait_for(read_alfa_total, venue, -301)
+        assert FIRST_RESTORED_ID < read_last_id(venue) < 2**53
+        wait_until_healthy(venue.port_base + 80)
+        await check_tools(venue, values(lost, 37)[0], values(new, 37)[0], lost_transaction)
+        check_ingestion(tmp_path, venue, values(lost, 17)[1])
+    assert "no difference in" in run_tool(venue, "audit")
+
+
+async def check_tools(venue: RunningVenue, lost_order: str, new_order: str, lost_transaction: int) -> None:
+    where = ("--data", str(venue.data))
+    assert "its position was lost" in ordinal("trace", str(venue.config), lost_order, *where).stderr
+    last_id = str(read_last_id(venue))
+    await wait_for(lambda venue: run_tool(venue, "ledger", "status").count(last_id), venue, 3)
+    await wait_for(lambda venue: last_id in run_tool(venue, "trace", new_order, "--json"), venue, True)
+    shown = ordinal("ledger", str(venue.config), "transaction", last_id, "--json", *where)
+    assert json.loads(shown.stdout)["operation"]["quantity"] == "300"
+    assert ordinal("ledger", str(venue.config), "transaction", str(lost_transaction), *where).returncode == 1
+
+
+def check_ingestion(directory: Path, venue: RunningVenue, lost_exec_id: str) -> None:
+    """Follow the runbook: list the lost fills, bust them and accept the loss."""
+    with Deployment(directory, CONFIG.read_text(), None, venue.port_base + 2) as member:
+        member.start()
+        member.wait_for(lambda: [hole["detail"][:9] for hole in member.health().get("holes", ())], ["DATA_LOST"])
+        status = json.loads(member.command("status", "--json", exit_code=1))
+        hole = str(status["holes"][0]["id"])
+        member.wait_for(lambda: f"`fills --hole {hole}` lists the booked fills" in str(member.health()))
+        (fill,) = json.loads(member.command("fills", "--hole", hole, "--json"))
+        assert (fill["exec_id"], fill["quantity"]) == (lost_exec_id, "20")
+        (directory / "busts.csv").write_text(
+            "exec_id,transact_time,account,symbol,side,quantity,price,action,ref_exec_id\n"
+            f"bust-1,{utc_now()},ACME,ALFA,sell,20,10,bust,{lost_exec_id}\n"
+        )
+        member.command("reconcile", "busts.csv")
+        member.command("accept-loss", "--hole", hole, "--who", "ann", "--why", "busted")
+        member.wait_until_healthy()
+        member.wait_for(lambda: [row["quantity"] for row in member.positions()], ["-301"])

@@ -1,0 +1,63 @@
+"""`ordinal health` maps the status of a venue or process to an exit code. test_compose.py runs it on a real venue."""
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+
+from ordinal.cli.health_command import run_command
+from ordinal.exchange.telemetry.health import Check, Health
+from ordinal.exchange.telemetry.status import (
+    ChildStatus,
+    LinkStatus,
+    MonitorStatus,
+    NodeStatus,
+    ProcessState,
+    ProcessStatus,
+)
+from ordinal.exchange.telemetry.status_socket import serve_status
+
+CHILDREN = [ChildStatus(name, 1, ProcessState.RUNNING, 0, None) for name in ("matcher-a", "monitor")]
+OPEN = {"node": NodeStatus(CHILDREN, open=True, ready=True)}
+READY = ProcessStatus(ready=True)
+DISCONNECTED = ProcessStatus(ready=False, sequencers={"sequencer": LinkStatus(False, "connection refused")})
+DEGRADED = MonitorStatus(Health("degraded", ()), ready=True)
+FAILED = MonitorStatus(Health("failed", (Check("sym-1", False, False, False, 0, "ticks have stopped"),)), ready=True)
+NOT_READY = "matcher-a is not ready\nsequencer: connection refused\n"
+
+
+@pytest.mark.parametrize(
+    ("statuses", "name", "code", "printed"),
+    [
+        ({"matcher-a": READY}, "matcher-a", 0, "ok\n"),
+        ({"matcher-a": DISCONNECTED}, "matcher-a", 1, NOT_READY),
+        ({"monitor": FAILED}, "monitor", 1, "health is failed\nsym-1: ticks have stopped\n"),
+        ({}, "matcher-a", 3, "matcher-a does not respond at DATA/run/matcher-a.sock: "),
+        ({}, None, 3, "node does not respond at DATA/run/node.sock: "),
+        ({"node": NodeStatus(CHILDREN, ready=True)}, None, 1, "DATA: the venue is starting\n"),
+        (OPEN | {"monitor": DEGRADED}, None, 0, "degraded\n"),
+        (OPEN | {"matcher-a": READY, "monitor": FAILED}, None, 1, "health is failed\nsym-1: ticks have stopped\n"),
+        (OPEN | {"matcher-a": READY}, None, 3, "monitor does not respond at DATA/run/monitor.sock: "),
+        ({"node": NodeStatus(CHILDREN[:1], open=True, ready=True), "matcher-a": DISCONNECTED}, None, 1, NOT_READY),
+    ],
+)
+async def test_exit_code_and_output(
+    statuses: Mapping[str, ProcessStatus],
+    name: str | None,
+    code: int,
+    printed: str,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("ordinal.cli.health_command._TIMEOUT_S", 60)
+    (tmp_path / "run").mkdir()
+    async with AsyncExitStack() as stack:
+        for process, status in statuses.items():
+            server = await serve_status(tmp_path / "run" / f"{process}.sock", process, lambda status=status: status)
+            stack.callback(server.close)
+        returned = await asyncio.to_thread(run_command, ["health", str(tmp_path), *([name] if name else [])])
+    out, err = capsys.readouterr()
+    assert (returned, (err if code else out).replace(str(tmp_path), "DATA")[: len(printed)]) == (code, printed)

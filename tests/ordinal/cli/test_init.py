@@ -1,0 +1,95 @@
+"""`ordinal init` and ORDINAL_CONFIG."""
+
+import shlex
+import stat
+import tomllib
+from pathlib import Path
+
+import argon2
+import pytest
+
+from bench.loopback_ports import free_port_base
+from bench.venue_config import PORT_OFFSETS
+from ordinal.cli.app import run_command
+from ordinal.config.loader import load_venue
+from ordinal.gateway.http.tokens import hash_token
+from tests.ordinal.running_demo import ordinal, running_demo, wait_until_healthy
+from tests.ordinal.venues import DEMO
+
+
+def test_init_writes_a_valid_config_with_private_generated_passwords(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    directory = tmp_path / "new" / "venue"
+    assert run_command(["init", str(directory)]) == 0
+    venue, secrets = load_venue(directory / "venue.toml"), tomllib.loads((directory / "passwords.toml").read_text())
+    assert list(secrets["passwords"]) == ["ACME-1", "BOLT-1", "ACME-DC", "ACME-MD"]
+    assert len(set(secrets["passwords"].values())) == 4
+    public = capsys.readouterr().out + (directory / "venue.credentials.toml").read_text()
+    for name, password in secrets["passwords"].items():
+        assert argon2.PasswordHasher().verify(venue.password_hashes[name], password)
+        assert password not in public
+    assert [(it.sha256, it.permission) for it in venue.tokens] == [(hash_token(secrets["tokens"]["console"]), "admin")]
+    for name in ("venue.credentials.toml", "passwords.toml"):
+        assert stat.S_IMODE((directory / name).stat().st_mode) == 0o600
+
+
+@pytest.mark.long
+def test_standard_layout_runs_and_keeps_its_symbol_partitions(tmp_path: Path) -> None:
+    assert run_command(["init", str(tmp_path)]) == 0
+    config, data = tmp_path / "venue.toml", tmp_path / "data"
+    written = config.read_text()
+    config.write_text(written.replace('symbol = "BTC/USD"', 'symbol = "BTC/USD"\npartition = "sym-2"'))
+    with running_demo(data, config) as venue:
+        wait_until_healthy(venue.port_base + 80)
+        config.write_text(written)
+        done = ordinal("admin", str(config), "reload", "--data", str(data))
+    remedy = "add [partition.sym-2] to the config\n"
+    assert (done.returncode, done.stderr) == (2, f"{config}: partition.sym-2: missing, but the venue has it; {remedy}")
+    done = ordinal("audit", str(config), "--data", str(data))
+    assert done.returncode == 2
+    assert done.stderr == f"{config}: partition.sym-2: missing, but the log has this partition; {remedy}"
+    done = ordinal("run", str(config), "--data", str(data), "--port-base", str(free_port_base(PORT_OFFSETS)))
+    assert (done.returncode, done.stderr.splitlines()[-1]) == (
+        1,
+        "sequencer: failed before the venue was open: log cannot be used: "
+        "partition.sym-2: missing, but the log has this partition; add [partition.sym-2] to the config",
+    )
+
+
+@pytest.mark.parametrize("name", ["venue.toml", "venue.credentials.toml", "passwords.toml"])
+def test_init_writes_nothing_if_a_file_exists(tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str) -> None:
+    (tmp_path / name).write_text("mine")
+    assert run_command(["init", str(tmp_path)]) == 2
+    assert capsys.readouterr().err == f"{tmp_path / name}: file exists; nothing was written, choose another directory\n"
+    assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {name: "mine"}
+
+
+@pytest.mark.parametrize(
+    ("line", "config"),
+    [
+        ("run", "set.toml"),
+        ("status --json", "set.toml"),
+        ("book BTC/USD", "set.toml"),
+        ("book --data data.toml BTC/USD", "set.toml"),
+        ("audit sym-1", "set.toml"),
+        ("admin instrument halt BTC/USD --why given.toml", "set.toml"),
+        ("ledger balance ACME", "set.toml"),
+        ("status given.toml", "given.toml"),
+        ("book --json --data data given.toml BTC/USD", "given.toml"),
+        ("admin given.toml instrument halt BTC/USD", "given.toml"),
+        ("dropcopy positions given.toml", "given.toml"),
+    ],
+)
+def test_config_comes_from_the_environment_unless_it_is_given(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], line: str, config: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("ORDINAL_CONFIG", "set.toml")
+    assert run_command(shlex.split(line)) == 2
+    assert capsys.readouterr().err.lower().startswith(f"{config}: no such file or directory")
+
+
+def test_a_command_without_a_config_ignores_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ORDINAL_CONFIG", str(DEMO))
+    assert run_command(["init", str(tmp_path)]) == 0

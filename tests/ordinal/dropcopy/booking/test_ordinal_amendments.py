@@ -1,0 +1,46 @@
+"""Ordinal's own busts and corrections are booked once, from live reports and from a trade replay."""
+
+import pytest
+from msgspec.structs import astuple
+
+from ordinal.exchange.records.trading.order_entry import OrdStatus
+from ordinal.exchange.records.trading.user_feed import FillAmended
+from ordinal.gateway.messages.dictionary.translation import translate_message
+from ordinal.gateway.messages.dictionary.wire_format import WireFormat
+from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
+from tests.gateway.messages.test_execution_report import FILL, TIME
+from tests.ordinal.dropcopy.booking.books import Books
+from tests.records import amend
+
+CORRECTION = FillAmended(
+    70, 0, TIME + 10**9, *astuple(FILL)[3:10], 2, 6, 1_800, 57, 2, TIME, 57, 1, 989, 3, 900, 2, FILL.liquidity,
+    OrdStatus.PARTLY_FILLED,
+)  # fmt: skip
+BUST = amend(
+    CORRECTION, cause=80, transact_time=TIME + 2 * 10**9, cum_qty=0, notional=0, ref_cause=70, ref_ordinal=0,
+    old_quantity=2, quantity=0, ord_status=OrdStatus.NEW,
+)  # fmt: skip
+
+
+def live(report, version="FIX.4.4"):
+    return b"35=%b\x01%b" % translate_message(WireFormat(version), *render(report, "sym-1", "CL1"))
+
+
+def replayed(report):
+    return b"35=%b\x01%b" % trade_capture_report(report, "sym-1", TradeRequest(b"R", b"1"), 3, False)
+
+
+@pytest.mark.parametrize("version", ["FIX.4.2", "FIX.4.4", "FIXT.1.1"])
+def test_live_amendments_are_booked(database, version):
+    books = Books(database, "ordinal")
+    assert books.book(live(FILL, version), live(CORRECTION, version)) == ["acc ABC 2 9 0 0"]
+    books.book(live(BUST, version))
+    assert (books.fills(), books.pending()) == ([], None)
+
+
+def test_replay_recovers_a_missed_correction_and_repeats_nothing(database):
+    books = Books(database, "ordinal")
+    assert books.book(live(FILL), live(BUST)) == ["acc ABC 3 9.89 0 0"]
+    books.book(*map(replayed, (FILL, CORRECTION, BUST)))
+    assert (books.fills(), books.pending()) == ([], None)

@@ -1,0 +1,112 @@
+"""Health keeps connected, caught up and current apart."""
+
+from dataclasses import replace
+
+import pytest
+
+from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.monitoring.facts import ConsumerFacts, Facts, OpenHole, SourceFacts
+from ordinal.dropcopy.monitoring.health import assess_health
+from ordinal.dropcopy.monitoring.metrics import render_metrics
+from tests.ordinal.dropcopy.rig import NOW, make_config
+
+OLD = NOW - 11 * SECOND
+HOUR = 3600 * SECOND
+SOURCE = SourceFacts(9, NOW, True, False, NOW, NOW, None)
+TRADES = ConsumerFacts("trades", 9, NOW, NOW)
+
+
+def assess(source=SOURCE, trades=TRADES, holes=(), now=NOW, **config):
+    return assess_health(Facts(source, (trades,), holes), make_config(**config), now)
+
+
+def summarize(health, index):
+    check = health.checks[index]
+    assert health.status == ("failed" if check.code else "ok")
+    assert f"ordinal_dropcopy_ready {0 if check.code else 1}.0" in render_metrics(health).decode()
+    return check.connected, check.caught_up, check.current, check.code
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ({}, (True, True, True, None)),
+        ({"current_at": OLD}, (True, True, False, "STALE")),
+        ({"current_at": None}, (True, True, False, "STALE")),
+        ({"recovering": True}, (True, False, True, "RECOVERING")),
+        ({"connected": False}, (False, False, False, "DISCONNECTED")),
+        ({"updated_at": OLD}, (False, False, False, "NOT_RUNNING")),
+        ({"updated_at": NOW + HOUR}, (False, False, False, "NOT_RUNNING")),
+    ],
+)
+def test_source_check(change, expected):
+    assert summarize(assess(replace(SOURCE, **change)), 0) == expected
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ({"watermark": 8, "pending_since": NOW}, (True, True, True, None)),
+        ({"watermark": 8, "pending_since": OLD}, (True, False, True, "LAGGING")),
+        ({"watermark": 1, "pending_since": NOW, "current_at": OLD}, (True, True, False, "STALE")),
+        ({"updated_at": OLD}, (False, True, True, "NOT_RUNNING")),
+        ({"stop_code": "UNREADABLE_MESSAGE"}, (True, False, False, "UNREADABLE_MESSAGE")),
+        ({"name": "other"}, (False, False, False, "NOT_RUNNING")),
+    ],
+)
+def test_consumer_check(change, expected):
+    assert summarize(assess(trades=replace(TRADES, **change)), 1) == expected
+
+
+def test_a_hole_fails_before_a_consumer_reaches_it():
+    assert assess(holes=(OpenHole(3, 10, "gap_fill", NOW, "gap fill"),)).problems == [
+        "source: HOLE: hole 3 at log position 10: gap fill; run `reconcile` or `accept-loss` with --hole 3"
+    ]
+
+
+def test_an_unrecoverable_hole_is_named_first():
+    holes = OpenHole(3, 10, "gap_fill", NOW, "gap fill"), OpenHole(4, 12, "unrecoverable", NOW, "history removed")
+    assert assess(holes=holes).checks[0].reason.startswith("hole 4 at log position 12: history removed")
+
+
+def test_a_hole_does_not_hide_the_state_of_its_recovery():
+    source = replace(SOURCE, recovering=True, reason="the venue rejected the trade replay")
+    health = assess(source, holes=(OpenHole(3, 10, "gap_fill", NOW, "gap fill"),))
+    assert health.problems[0].endswith("(the venue rejected the trade replay)")
+
+
+@pytest.mark.parametrize(
+    ("profile", "kind", "change", "remedy"),
+    [
+        ("ordinal", "gap_fill", {"recovering": True}, "wait while the recorder tries to recover it"),
+        ("ordinal", "gap_fill", {"connected": False}, "wait while the recorder tries to recover it"),
+        ("ordinal", "gap_fill", {}, "run `reconcile` or `accept-loss` with --hole 3"),
+        ("ordinal", "unrecoverable", {"recovering": True}, "run `reconcile` or `accept-loss` with --hole 3"),
+        ("generic", "gap_fill", {"recovering": True}, "run `reconcile` or `accept-loss` with --hole 3"),
+    ],
+)
+def test_a_hole_needs_an_operator_only_if_the_recorder_cannot_recover_it(profile, kind, change, remedy):
+    holes = (OpenHole(3, 10, kind, NOW, "skipped"),)
+    health = assess(replace(SOURCE, **change), replace(TRADES, stop_code="HOLE"), holes, profile={"name": profile})
+    assert health.checks[1].reason == f"hole 3 at log position 10: skipped; {remedy}"
+
+
+def test_a_new_database_is_the_only_remedy_after_the_venue_lost_its_data():
+    health = assess(holes=(OpenHole(3, 10, "unrecoverable", NOW, "data lost; use a new database"),))
+    assert health.problems == ["source: HOLE: hole 3 at log position 10: data lost; use a new database"]
+
+
+def test_skipping_is_not_suggested_for_a_failed_reporting_write():
+    reporting = replace(TRADES, name="reporting", stop_code="REPORTING_WRITE_FAILED", stop_detail="disk full")
+    health = assess_health(Facts(SOURCE, (TRADES, reporting), ()), make_config(reporting={"directory": "x"}), NOW)
+    assert health.problems == ["reporting: REPORTING_WRITE_FAILED: stopped at log position 10: disk full"]
+
+
+def test_a_stale_reporting_copy_only_degrades():
+    assert assess(reporting={"directory": "x"}).status == "degraded"
+
+
+@pytest.mark.parametrize(("window_s", "outage_h", "remaining_h"), [(None, 0, 106), (None, 107, 0), (48 * 3600, 2, 46)])
+def test_the_resend_window_starts_at_the_outage(window_s, outage_h, remaining_h):
+    health = assess(now=NOW + outage_h * HOUR, profile={"name": "shared-exec-ids", "resend_window_s": window_s})
+    assert health.resend_window.remaining_s == remaining_h * 3600

@@ -1,0 +1,117 @@
+"""The recorder against the demo venue's processes. It must recover without an operator."""
+
+import asyncio
+import re
+import sqlite3
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from bench.venue_process import VenueProcess, running_venue
+from ordinal.dropcopy.database.store import Database
+from tests.ordinal.dropcopy.recorder.running import query, read_fill_ids, read_holes, read_source, recording, until
+from tests.ordinal.dropcopy.rig import IDENTITY
+from tests.ordinal.running_demo import ordinal
+from tests.ordinal.venues import write_demo
+from tests.processes.test_drop_copies import kill_gateway, until_open
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def scratch() -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="ordinal-") as path:  # short enough for Unix sockets
+        yield Path(path)
+
+
+@pytest.fixture
+def database_url(tmp_path: Path) -> str:
+    return f"sqlite:///{tmp_path}/dropcopy.db"
+
+
+async def trade(venue: VenueProcess, symbol: str = "ALFA") -> None:
+    """Give ACME two fills, a cancel reject and a mass cancel report."""
+    acme, _ = await until_open(venue.order_entry_port, "ACME-1", 1, "98=0|108=30|141=Y|554=demo|")
+    name = time.time_ns()
+    await acme.order(f"B{name}", f"buy 1 {symbol} 9.90")
+    await acme.order(f"S{name}", f"sell 1 {symbol} 9.90")
+    await acme.cancel(f"C{name}", "UNKNOWN", symbol=symbol)
+    await acme.send(acme.frame("q", f"11=M{name}|530=7|60=20260105-12:00:00|"))
+    await acme.until(f"|11=M{name}|")
+    acme.close()
+
+
+async def reset(venue: VenueProcess, config: Path) -> None:
+    done = await asyncio.to_thread(
+        ordinal, "admin", str(config), "session", "reset", "ACME-DC", "--data", str(venue.data)
+    )
+    assert done.returncode == 0
+
+
+async def expect_healed(database: Database, fills: int) -> None:
+    now = time.time_ns()
+    await until(lambda: (read_source(database).current_at or 0) > now)
+    assert [hole for hole in read_holes(database) if hole[1] is None] == []
+    assert len(set(read_fill_ids(database))) == fills
+    assert query(database, "SELECT raw FROM dropcopy_log WHERE unreadable IS NOT NULL OR msg_type IN ('3', 'j')") == []
+
+
+def copy_database(source: Path, target: Path) -> None:
+    with closing(sqlite3.connect(source)) as original, closing(sqlite3.connect(target)) as copy:
+        original.backup(copy)
+
+
+@pytest.mark.parametrize(
+    ("version", "dialect"),
+    [("FIX.4.2", "strict"), ("FIX.5.0SP2", "strict"), pytest.param("FIX.4.4", "extended", marks=pytest.mark.soak)],
+)
+async def test_recorder_heals_without_an_operator(
+    scratch: Path, database: Database, version: str, dialect: str
+) -> None:
+    config = write_demo(scratch, ('comp_id = "ACME-DC"', f'comp_id = "ACME-DC"\ndialect = "{dialect}"'))
+    with running_venue(scratch, config) as venue:
+        await venue.wait_until_open()
+        address = f"127.0.0.1:{venue.drop_copy_port}"
+        await trade(venue)
+        async with recording(database, address, "ordinal", fix_version=version) as task:
+            await expect_healed(database, 2)
+            assert read_holes(database) == []
+            await trade(venue, "GAMA")
+            await expect_healed(database, 4)
+            task.cancel()
+        copy_database(database.file, scratch / "restored.db")
+        await trade(venue)
+        async with recording(database, address, "ordinal", fix_version=version, heartbeat_s=1):
+            await expect_healed(database, 6)
+            await kill_gateway(venue)
+            await trade(venue)
+            await expect_healed(database, 8)
+            await reset(venue, config)
+            await trade(venue)
+            await until(lambda: read_source(database).epoch == 2)
+            await expect_healed(database, 10)
+        assert ("session_reset", "proved_empty") in read_holes(database)
+        assert query(database, "SELECT raw FROM dropcopy_log WHERE msg_type = 'AQ'") == []
+        for name in ("restored.db", "fresh.db") if version != "FIX.4.2" else ():
+            with closing(Database(f"sqlite:///{scratch / name}")) as other:
+                other.create(IDENTITY)
+                async with recording(other, address, "ordinal", fix_version=version):
+                    await expect_healed(other, 10)
+
+
+@pytest.mark.soak
+async def test_wiped_venue_needs_an_operator(scratch: Path, database: Database) -> None:
+    for is_wiped in (False, True):
+        with running_venue(scratch, write_demo(scratch)) as venue:
+            await venue.wait_until_open()
+            await trade(venue)
+            now = time.time_ns()
+            async with recording(database, f"127.0.0.1:{venue.drop_copy_port}", "ordinal"):
+                await until(lambda now=now: (read_source(database).current_at or 0) > now)
+            assert read_holes(database)[:1] == ([("unannounced_reset", None)] if is_wiped else [])
+    [(detail,)] = query(database, "SELECT detail FROM holes WHERE kind = 'unrecoverable'")
+    assert re.fullmatch(r"the venue lost its data \(sym-./ACME .*\) and will reuse ExecIDs; use a new database", detail)

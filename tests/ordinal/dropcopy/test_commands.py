@@ -1,0 +1,133 @@
+"""Output and exit codes of `ordinal dropcopy`."""
+
+import json
+import socket
+import sys
+
+import pytest
+from sqlalchemy import select
+
+from ordinal.cli.app import run_command
+from ordinal.dropcopy.consumers.trades import TradeConsumer
+from ordinal.dropcopy.database.schema import resolutions
+from tests.ordinal.dropcopy.rig import CONFIG, add_hole, append, drain, make_config
+from tests.tidy.test_imports import packages_loaded_by
+
+
+@pytest.fixture
+def command(database, database_url, capsys):
+    def run(name, *arguments):
+        code = run_command(["dropcopy", name, str(CONFIG), "--db", database_url, *map(str, arguments)])
+        return code, *capsys.readouterr()
+
+    return run
+
+
+def test_reconciled_fills_appear_in_positions_and_fills(database, command, tmp_path):
+    csv = tmp_path / "clearing.csv"
+    csv.write_text(
+        "exec_id,transact_time,account,symbol,side,quantity,price\n"
+        "A,20260105-11:00:00,ACME,[b]X,buy,10,100.5\nB,20260105-11:00:01,ACME,[b]X,sell,4,101\n"
+    )
+    hole = add_hole(database, 1)
+    assert command("reconcile", csv, "--dry-run")[1].startswith("2 to book,")
+    assert command("reconcile", csv, "--hole", hole, "--who", "ann") == (
+        0,
+        "2 booked, 0 matched, 0 in conflict, 0 not in the file\nresolved hole 1\n",
+        "",
+    )
+    code, out, err = command("positions", "--json")
+    assert (code, json.loads(out)) == (
+        0,
+        [
+            {
+                "account": "ACME",
+                "symbol": "[b]X",
+                "quantity": "6",
+                "average_price": "100.5",
+                "realized_pnl": "2",
+                "fees": "0",
+                "fees_by_currency": {},
+            }
+        ],
+    )
+    assert err.startswith("warning: the books may be incomplete: source: NOT_RUNNING")
+    _, out, err = command("fills", "--limit", 1)
+    assert " ".join(out.split()[8:]) == "2026-01-05T11:00:01.000Z B ACME [b]X sell 4 101 0"
+    assert "raise --limit" in err
+    csv.write_text(csv.read_text().replace("100.5", "99"))
+    assert command("reconcile", csv)[0] == 1
+
+
+def test_empty_file_fails_and_an_unmatched_bust_can_be_discarded(database, command, tmp_path):
+    csv = tmp_path / "clearing.csv"
+    csv.write_text("exec_id,transact_time,account,symbol,side,quantity,price,action,ref_exec_id\n")
+    assert command("reconcile", csv, "--hole", add_hole(database, 1), "--who", "ann")[0] == 1
+    csv.write_text(csv.read_text() + "X,20260105-11:00:00,,ALFA,buy,,,bust,A")
+    command("reconcile", csv)
+    result = command("accept-loss", "--amendment", 1, "--who", "ann", "--why", "mistyped")
+    assert result == (0, "accepted the loss of bust X of ExecID A\n", "")
+
+
+def test_status_names_the_option_that_passes_each_stop(database, command):
+    append(database, b"?", unreadable="bad \x1b tag")
+    add_hole(database, 1)
+    for option in "--hole", "--position":
+        drain(database, TradeConsumer(make_config()))
+        code, out, _ = command("status")
+        assert (code, f"{option} 1" in out, "\x1b" in out) == (1, True, False)
+        assert command("accept-loss", option, 1, "--who", "ann", "--why", "checked")[0] == 0
+    assert drain(database, TradeConsumer(make_config())) == (1, None)
+    with database.read() as connection:
+        assert (
+            connection.execute(select(resolutions.c["kind", "who", "why"])).all()
+            == [("accepted", "ann", "checked")] * 2
+        )
+    assert json.loads(command("prune", "--keep-days", 0, "--json")[1])["limited_by"] == "the newest row"
+
+
+def test_a_bust_of_an_unknown_fill_fails_health(database, command):
+    append(database, b"35=8|17=B|19=A|150=H|55=X|54=1|32=0|31=0|60=20260105-11:00:00|".replace(b"|", b"\x01"))
+    drain(database, TradeConsumer(make_config()))
+    assert json.loads(command("status", "--json")[1])["checks"][1]["code"] == "UNMATCHED_AMENDMENT"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "message"),
+    [
+        ("positions", 2, "has no drop-copy tables"),
+        ("status --db books.db", 2, "not a URL"),
+        ("status --db mysql://host/books", 2, "is not allowed"),
+        ("status --db postgresql://127.0.0.1:1/books", 3, "is unavailable"),
+        ("run --connect venue", 2, "expected HOST:PORT"),
+        ("run --http 127.0.0.1:{port}", 2, "address already in use"),
+        ("consume --only reporting", 2, "allowed: trades"),
+        ("reconcile x.csv --hole 1", 2, "--who: missing"),
+        ("accept-loss --who a --why b", 2, "give one of --hole, --position,"),
+        ("accept-loss --hole 1 --who a --why=", 2, "must not be empty"),
+    ],
+)
+def test_a_mistake_prints_one_line_and_creates_nothing(arguments, code, message, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        name, *options = arguments.format(port=taken.getsockname()[1]).split()
+        assert run_command(["dropcopy", name, str(CONFIG), *options]) == code
+    (line,) = capsys.readouterr().err.splitlines()
+    assert message in line
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_missing_driver_is_named(monkeypatch, capsys):
+    monkeypatch.setitem(sys.modules, "psycopg", None)
+    assert run_command(["dropcopy", "status", str(CONFIG), "--db", "postgresql://host/books"]) == 2
+    assert capsys.readouterr().err == "database: PostgreSQL needs psycopg; run: pip install 'psycopg[binary]'\n"
+
+
+def test_heavy_packages_are_loaded_only_when_needed():
+    assert "sqlalchemy" not in packages_loaded_by("ordinal.cli.app")
+    assert {"psycopg", "pyarrow"} & packages_loaded_by("ordinal.dropcopy.service") == set()
+
+
+def test_confirm_needs_a_reason_and_cannot_replace_feed_heartbeats(command):
+    assert command("confirm", "--who", "ann", "--why", " ")[0] == 2
+    assert "only feed heartbeats" in command("confirm", "--who", "ann", "--why", "portal")[2]

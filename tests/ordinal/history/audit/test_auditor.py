@@ -1,0 +1,62 @@
+"""The `auditor` role verifies published records while the venue runs, and reports its progress."""
+
+import json
+import os
+import signal
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from tests.ordinal.running_demo import (
+    DEADLINE_S,
+    RunningVenue,
+    http,
+    ordinal,
+    running_demo,
+    wait_until_healthy,
+)
+from tests.ordinal.venues import write_demo
+
+AUDITED = ("sym-1", "sym-2", "user-1", "user-2")
+
+
+@pytest.fixture(scope="module")
+def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
+    scratch = tmp_path_factory.mktemp("audited")
+    roles = ", ".join(f'"auditor:{partition}"' for partition in AUDITED)
+    config = write_demo(scratch, append=f"\n[process.auditor-1]\nruns = [{roles}]\n\n[limits]\ncheckpoint_s = 2\n")
+    with running_demo(scratch / "data", config) as running:
+        yield running
+
+
+def status(venue: RunningVenue) -> Any:
+    return json.loads(ordinal("status", str(venue.config), "--data", str(venue.data), "--json").stdout)
+
+
+def proved(venue: RunningVenue) -> dict[str, int]:
+    """Return the auditor's position in each partition."""
+    return {entry["partition"]: entry["position"] for entry in status(venue)["decoders"] if entry["name"] == "auditor"}
+
+
+def test_auditor_catches_up_after_it_or_the_sequencer_is_killed(venue: RunningVenue) -> None:
+    for name in ("auditor-1", "sequencer"):
+        ends = {entry["name"]: entry["levels"]["sequenced"] for entry in status(venue)["partitions"]}
+        os.kill(venue.pids()[name], signal.SIGKILL)
+        deadline = time.monotonic() + DEADLINE_S
+        while not (reached := proved(venue)) or any(reached[name] <= ends[name] for name in AUDITED):
+            assert time.monotonic() < deadline, (reached, ends)
+    wait_until_healthy(venue.port_base + 80)
+    checks = json.loads(http(venue.port_base + 80, "/health/ready")[1])["checks"]
+    assert [check["name"] for check in checks if check["name"].startswith("auditor")] == [
+        f"auditor:{partition}" for partition in AUDITED
+    ]
+
+
+def test_audit_from_checkpoint_warns_that_it_is_partial(venue: RunningVenue) -> None:
+    arguments = ("audit", str(venue.config), "sym-1", "--data", str(venue.data))
+    whole, quick = ordinal(*arguments), ordinal(*arguments, "--from-checkpoint")
+    assert (whole.returncode, quick.returncode, whole.stderr + quick.stderr) == (0, 0, "")
+    warning = " since the latest checkpoints; earlier records were not checked"
+    assert [warning in done.stdout for done in (whole, quick)] == [False, True]

@@ -1,0 +1,68 @@
+"""The audit finds bookkeeping errors that a replay repeats."""
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from ordinal.config.loader import load_venue
+from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.ledger.operations import Deposit
+from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.transactions import Transaction
+from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
+from ordinal.history.audit.replay import DifferenceError, audit_venue, format_audit_result
+from tests.exchange.ledger.partition import funded
+from tests.exchange.ledger.service.harness import funded_venue
+from tests.ordinal.venues import LEDGER
+
+
+@pytest.mark.parametrize(
+    ("changes", "entry_changes", "message"),
+    [
+        ({"id": 5}, {}, "id 4, not 5"),
+        ({"id": "4"}, {}, "not a malformed record"),
+        ({"status": Status.OVERFLOW}, {}, "no entries or effects with status OVERFLOW"),
+        ({}, {"amount": 8, "total": 13}, "a sum of 0 in 'USD', not 1"),
+        ({}, {"asset": "EUR", "total": 7}, "a sum of 0 in '...', not -?7"),
+        ({}, {"total": 7}, "a total of 12 for 'alice' in 'USD', not 7"),
+        ({}, {"held": -1}, "at least 0 held for 'alice' in 'USD', not -1"),
+        ({}, {"previous": 0}, "previous transaction 3 for 'alice', not 0"),
+    ],
+)
+def test_each_rule_is_checked(changes: dict, entry_changes: dict, message: str) -> None:
+    partition, audit = funded(alice=5), BookkeepingAudit(LedgerState())
+    for position, transaction in enumerate(partition.transactions):
+        audit.check(position, encode(transaction))
+    deposit = partition.submit(Deposit("alice", "USD", 7))
+    entries = [replace(each, **entry_changes) if each.account == "alice" else each for each in deposit.entries]
+    with pytest.raises(BookkeepingError, match=message):
+        audit.check(3, encode(replace(deposit, entries=entries, **changes)))
+
+
+@pytest.mark.parametrize("from_checkpoint", [False, True])
+async def test_an_error_shared_by_the_transactor_and_the_replay_is_found(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, from_checkpoint: bool
+) -> None:
+    apply = LedgerState.apply
+
+    def apply_and_lose_a_balance(state: LedgerState, transaction: Transaction) -> None:
+        apply(state, transaction)
+        if transaction.id == 5:
+            state.accounts["alice"].balances.clear()
+
+    def audit() -> str:
+        report = audit_venue(load_venue(LEDGER), tmp_path, None, lambda *_: None, from_checkpoint)
+        return format_audit_result(report.streams[0])
+
+    monkeypatch.setattr(LedgerState, "apply", apply_and_lose_a_balance)
+    async with funded_venue(tmp_path) as venue:
+        await venue.checkpoint()
+        await venue.submit(Deposit("alice", "USD", 1))
+        assert audit().endswith("; ids are gapless, entries sum to zero and balances add up")
+        await venue.submit(Deposit("alice", "USD", 2))
+    with pytest.raises(DifferenceError) as error:
+        audit()
+    assert error.value.lines[0].endswith("transactions[5] differs from the bookkeeping rules")
+    assert error.value.lines[2] == "  derived: a total of 10003 for 'alice' in 'USD', not 2"

@@ -1,0 +1,128 @@
+"""Writes a log with a real sequencer and real matchers, at times that the test chooses."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, redirect_stderr, redirect_stdout
+from datetime import datetime
+from io import StringIO
+from pathlib import Path
+from typing import Any
+
+from ordinal.cli.app import run_command
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce, order_stream
+from ordinal.exchange.records.trading.reference_data import DayEndSet, InstrumentAdded, ParticipantAdded
+from ordinal.exchange.streams.access import Access
+from ordinal.exchange.streams.api import Publication, StreamClient
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.sequencer import Sequencer
+from tests.exchange.streams.local.harness import client, sequencer
+from tests.ordinal.venues import DEMO
+from tests.records import new_order
+
+INSTRUMENTS = {
+    "sym-1": InstrumentAdded("ALFA", (1, 2, 1, 0), 1_000_000),
+    "sym-2": InstrumentAdded("GAMA", (5, 4, 1, 3), 1_000_000),
+    "sym-3": InstrumentAdded("ZETA", (1, 2, 1, 0), 1_000_000),
+}
+_PARTITIONS = {instrument.symbol: name for name, instrument in INSTRUMENTS.items()}
+_ACCESS = tuple(Access("author", name, ("*",), ("*",)) for name in INSTRUMENTS)
+
+
+class Market:
+    """ACME and BOLT trade ALFA and GAMA. Days end at 22:00. The clock stands still until `set_time`."""
+
+    def __init__(self, directory: Path) -> None:
+        self.data = directory / "data"
+        self.out = directory / "out"
+        self.is_lagging = False
+        """While set, the matchers' output is withheld until `catch_up`."""
+        self._matchers = {name: Matcher(name) for name in INSTRUMENTS}
+        self._withheld: list[tuple[str, str, list[bytes]]] = []
+        self._count = 0
+        self.set_time("2030-01-01T10:00:00")
+
+    def set_time(self, text: str) -> None:
+        self.now = int(datetime.fromisoformat(f"{text}Z").timestamp()) * 10**9
+
+    @asynccontextmanager
+    async def running(self, partitions: tuple[str, ...] = ("sym-1", "sym-2"), **limits: int) -> AsyncIterator[None]:
+        self.data.mkdir(exist_ok=True)
+        stream_limits = StreamLimits(level_interval_ms=1, **limits)
+        async with (
+            sequencer(
+                self.data, stream_limits, partitions=partitions, access=_ACCESS, wall_clock=lambda: self.now
+            ) as it,
+            client(self.data, "author") as connection,
+        ):
+            self._sequencer: Sequencer = it
+            self._client: StreamClient = connection
+            self._writers: dict[tuple[str, str], Publication] = {}
+            participants = ParticipantAdded("ACME", "user-1"), ParticipantAdded("BOLT", "user-2")
+            for name in partitions:
+                if not it.appenders[name].end:
+                    await self.send(name, "refdata", DayEndSet(22 * 3600), INSTRUMENTS[name], *participants)
+            yield
+
+    async def publish(self, partition: str, stream: str, payloads: list[bytes]) -> None:
+        if (partition, stream) not in self._writers:
+            self._writers[partition, stream] = self._client.publication(partition, stream, None, from_end=True)
+        writer = self._writers[partition, stream]
+        async with asyncio.timeout(60):
+            await writer.wait_open()
+            writer.stage(payloads)
+            await writer.wait_settled()
+
+    async def send(self, partition: str, stream: str, *records: Payload | bytes) -> None:
+        """Sequence input records, and then their tape records."""
+        payloads = [record if isinstance(record, bytes) else encode(record) for record in records]
+        await self.publish(partition, stream, payloads)
+        appender = self._sequencer.appenders[partition]
+        now, matcher = appender.sequencing_time, self._matchers[partition]
+        tape = [
+            output
+            for position, payload in enumerate(payloads, appender.end - len(payloads))
+            for (_, destination), output in matcher.apply(position, stream, 0, now, now, payload)
+            if destination == "tape"
+        ]
+        if tape:
+            self._withheld.append((partition, "tape", tape))
+        if not self.is_lagging:
+            await self.catch_up()
+
+    async def catch_up(self) -> None:
+        while self._withheld:
+            await self.publish(*self._withheld.pop(0))
+
+    async def tick(self, time: str, partitions: tuple[str, ...] = ("sym-1", "sym-2")) -> None:
+        self.set_time(time)
+        for name in partitions:
+            await self.send(name, "clock", b"")
+
+    async def request(self, session: str, symbol: str, *records: Payload) -> None:
+        await self.send(_PARTITIONS[symbol], order_stream(session[:4], session), *records)
+
+    async def order(
+        self, session: str, cl_ord_id: str, terms: str, time_in_force: int = TimeInForce.DAY, account: str | None = None
+    ) -> None:
+        """Enter a limit order such as `BUY 10 ALFA 990`, in lots and ticks."""
+        side, quantity, symbol, price = terms.split()
+        self._count += 1
+        attributes = account, symbol, Side[side], OrderType.LIMIT, time_in_force, int(quantity), int(price)
+        await self.request(session, symbol, new_order(0, self._count, cl_ord_id, *attributes))
+
+    async def run(self, command: str, *options: str) -> tuple[int, str, str]:
+        """Run a command, to which the venue appears stopped. Return the exit code, stdout and stderr."""
+        arguments = [command, str(DEMO), "--data", str(self.data), *options]
+        arguments += ["--out", str(self.out)] if command == "export" else []
+        with redirect_stdout(StringIO()) as stdout, redirect_stderr(StringIO()) as stderr:
+            code = await asyncio.to_thread(run_command, arguments)
+        return code, stdout.getvalue(), stderr.getvalue()
+
+    async def report(self, command: str, *options: str) -> dict[str, Any]:
+        """Run a command that must succeed, and return its JSON output."""
+        code, stdout, stderr = await self.run(command, "--json", *options)
+        assert (code, stderr) == (0, "")
+        return json.loads(stdout)

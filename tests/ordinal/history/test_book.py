@@ -1,0 +1,154 @@
+"""`ordinal book` rebuilds the book at any position from the log alone."""
+
+from io import StringIO
+from pathlib import Path
+
+import pytest
+from msgspec import json
+from rich.console import Console
+
+from ordinal.errors import UnreachableError, UsageError
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.positions import End
+from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, PhaseSet
+from ordinal.exchange.records.trading.order_entry import (
+    NewOrder,
+    OrderAttributes,
+    OrderOptions,
+    OrderType,
+    Side,
+    TimeInForce,
+)
+from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.history.book import BookView, PriceLevel, print_book, view_book
+from ordinal.history.venue_log import observer_config, read_log
+from tests.ordinal.derived_log import REFDATA
+from tests.ordinal.venues import demo_venue
+from tests.ordinal.written_log import write_log
+from tests.records import new_order
+
+ORDERS = "orders/ACME/ACME-1"
+
+
+def order(seq_num: int, side: Side, quantity: int, price: int) -> bytes:
+    return encode(
+        new_order(1, seq_num, f"C{seq_num}", None, "ALFA", side, OrderType.LIMIT, TimeInForce.DAY, quantity, price)
+    )
+
+
+ENTERED = [
+    order(1, Side.BUY, 7, 1040),
+    order(2, Side.SELL, 100, 1060),
+    order(3, Side.SELL, 20, 1060),
+    order(4, Side.SELL, 5, 1055),
+    order(5, Side.BUY, 15, 1060),
+]
+FIRST = 6
+"""Position of the first order, after the reference data and two stream bindings."""
+
+
+async def write_orders(directory: Path) -> None:
+    halt = encode(InstrumentHalted("ALFA", "ops", "test"))
+    await write_log(directory, [*REFDATA, ("sym-1", ORDERS, None, ENTERED), ("sym-1", "operator", None, [halt])])
+
+
+def view(
+    directory: Path, symbol: str = "ALFA", as_of: int | None = None, settled: dict[str, End] | None = None
+) -> BookView:
+    return view_book(
+        demo_venue(),
+        read_log(observer_config(demo_venue(), directory)),
+        settled or {},
+        symbol,
+        as_of,
+        lambda name, done, total: None,
+    )
+
+
+async def test_a_book_is_shown_as_of_any_position(tmp_path: Path) -> None:
+    await write_orders(tmp_path)
+    bid = PriceLevel("10.40", "7", 1)
+    books = {position: view(tmp_path, as_of=position) for position in (0, FIRST, FIRST + 1, FIRST + 4, FIRST + 5)}
+    assert books == {
+        0: BookView("ALFA", End(0), (), (), halted=False),
+        FIRST: BookView("ALFA", End(FIRST), (), (), halted=False),
+        FIRST + 1: BookView("ALFA", End(FIRST + 1), (bid,), (), halted=False),
+        FIRST + 4: BookView(
+            "ALFA", End(FIRST + 4), (bid,), (PriceLevel("10.55", "5", 1), PriceLevel("10.60", "120", 2)), halted=False
+        ),
+        FIRST + 5: BookView("ALFA", End(FIRST + 5), (bid,), (PriceLevel("10.60", "110", 2),), halted=False),
+    }
+
+
+async def test_the_default_is_the_settled_end(tmp_path: Path) -> None:
+    await write_orders(tmp_path)
+    assert view(tmp_path).position == FIRST + 7
+    assert view(tmp_path).halted
+    assert view(tmp_path, settled={"sym-1": End(FIRST + 1)}) == view(tmp_path, as_of=FIRST + 1)
+
+
+async def test_json_has_decimal_text_with_best_prices_first(tmp_path: Path) -> None:
+    await write_orders(tmp_path)
+    assert json.decode(json.encode(view(tmp_path, as_of=FIRST + 4))) == {
+        "symbol": "ALFA",
+        "position": FIRST + 4,
+        "halted": False,
+        "bids": [{"price": "10.40", "quantity": "7", "orders": 1}],
+        "asks": [{"price": "10.55", "quantity": "5", "orders": 1}, {"price": "10.60", "quantity": "120", "orders": 2}],
+    }
+    assert json.decode(json.encode(view(tmp_path)))["halted"] is True
+
+
+async def test_table_shows_bids_and_asks_side_by_side(tmp_path: Path) -> None:
+    await write_orders(tmp_path)
+    assert [render(view(tmp_path, as_of=FIRST + 4)), render(view(tmp_path)), render(view(tmp_path, "BETA"))] == [
+        [
+            "ALFA at position 10",
+            "orders  quantity    bid    ask  quantity  orders",
+            "     1         7  10.40  10.55         5       1",
+            "                         10.60       120       2",
+        ],
+        [
+            "ALFA at position 13, halted",
+            "orders  quantity    bid    ask  quantity  orders",
+            "     1         7  10.40  10.60       110       2",
+        ],
+        [
+            "BETA at position 13",
+            "orders  quantity      bid      ask  quantity  orders",
+            "                  no bids  no asks",
+        ],
+    ]
+
+
+async def test_hidden_quantity_and_stops_are_shown_apart_from_the_book(tmp_path: Path) -> None:
+    iceberg = OrderAttributes(None, "ALFA", Side.BUY, OrderType.LIMIT, 0, 100, 1040, OrderOptions(max_floor=10))
+    stop = OrderAttributes(None, "ALFA", Side.BUY, OrderType.STOP, 0, 5, None, OrderOptions(stop_price=1100))
+    orders = [encode(NewOrder(1, at, b"", f"C{at}", each)) for at, each in enumerate((iceberg, stop), 1)]
+    phase = encode(PhaseSet("ALFA", TradingPhase.CLOSING_AUCTION, 0, "ops", "test"))
+    await write_log(tmp_path, [*REFDATA, ("sym-1", ORDERS, None, orders), ("sym-1", "operator", None, [phase])])
+    assert [" ".join(line.split()) for line in render(view(tmp_path))] == [
+        "ALFA at position 10, closing auction",
+        "orders quantity bid ask quantity orders",
+        "1 10 10.40 no asks",
+        "hidden quantity: 90 to buy, 0 to sell",
+        "stops and other orders outside the book: 1",
+    ]
+
+
+def render(book: BookView) -> list[str]:
+    out = StringIO()
+    print_book(book, Console(file=out, width=100))
+    return [line.rstrip() for line in out.getvalue().splitlines()]
+
+
+async def test_unknown_symbol_position_or_venue_is_rejected(tmp_path: Path) -> None:
+    await write_orders(tmp_path)
+    with pytest.raises(UsageError) as unknown:
+        view(tmp_path, "NOPE")
+    assert unknown.value.lines == (f"{demo_venue().file}: no instrument NOPE; allowed: ALFA, BETA",)
+    with pytest.raises(UsageError) as beyond:
+        view(tmp_path, as_of=14)
+    assert beyond.value.lines == ("--as-of: 14 is beyond the end of sym-1; allowed: 0 to 13",)
+    with pytest.raises(UnreachableError):
+        view(tmp_path / "none")

@@ -1,0 +1,37 @@
+"""A trace shows the MsgSeqNum under which each session received a report."""
+
+from ordinal.exchange.hosting.history import open_local_history
+from ordinal.history.trace import trace_order
+from tests.gateway.drop_copy.test_projections import start_desks
+from tests.gateway.fix_client import numbers, values
+from tests.gateway.in_process_venue import on_uvloop, until, venue
+from tests.ordinal.venues import demo_venue
+
+
+@on_uvloop
+async def test_trace_has_the_numbers_of_reports_and_of_plain_and_projected_drop_copies() -> None:
+    async with venue() as running:
+        await running.set_scopes({"ACME-DC": ("ACME",)})
+        await start_desks(running)
+        await (await running.logged_on()).log_off()
+        await running.released()
+        acme, other = await running.logged_on(), await running.logged_on("ACME-2")
+        await other.order("other", "buy 1 ALFA 9.00")
+        await other.frames(1)
+        await acme.heartbeat("first")
+        await acme.heartbeat("second")
+        await acme.order("traced", "buy 10 ALFA 9.90")
+        report = await acme.frames(1)
+        copies = [(await (await running.logged_on(name)).until("11=traced"))[-1] for name in ("ACME-DC", "ALL-DC")]
+        assert numbers([*report, *copies]) == [4, 3, 2]
+
+        def trace() -> list[tuple[str, int | None, int]]:
+            log = open_local_history(running.directory)
+            entries, units = trace_order(demo_venue(), log, {}, values(report, 37)[0], lambda *_: None)
+            described[:] = [entry.describe(units).get("sent") for entry in entries]
+            return [message[:3] for entry in entries for message in entry.sent]
+
+        described: list[str | None] = []
+        await until(lambda: len(trace()) == 3)
+        assert trace() == [("ACME-1", 3, 4), ("ACME-DC", 2, 3), ("ALL-DC", 2, 2)]
+        assert described == [None, None, "ACME-1:4,ACME-DC:3,ALL-DC:2"]

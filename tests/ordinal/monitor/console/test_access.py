@@ -1,0 +1,88 @@
+"""Host, Origin and token checks of the monitor's port."""
+
+from dataclasses import replace
+
+import pytest
+
+from ordinal.exchange.hosting.process_config import MonitorEntry, TokenEntry
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.tokens import hash_token
+from ordinal.monitor.console.access import check_access, may_read_session_metrics
+
+TOKENS = (TokenEntry("boss", hash_token("A"), "admin"), TokenEntry("clerk", hash_token("W"), "write"))
+LOOPBACK = MonitorEntry("127.0.0.1", 9080, (), {}, tokens=TOKENS)
+PUBLIC = replace(LOOPBACK, host="0.0.0.0", http_hosts=("venue.example.com",))
+BOOK, PRIVATE = "/api/v1/book", "/api/v1/operator/sessions"
+
+
+def decide(entry: MonitorEntry, path: str, headers: dict[str, str], peer: str = "127.0.0.1") -> str:
+    try:
+        check_access(entry, path, {"Host": "127.0.0.1:9080"} | headers, peer)
+    except ApiError as error:
+        return error.code
+    return "served"
+
+
+@pytest.mark.parametrize("host", ["localhost", "LocalHost:80", "10.1.2.3:9080", "[::1]:9080", "venue.example.com:443"])
+def test_addresses_and_listed_names_are_served(host: str) -> None:
+    assert decide(PUBLIC, BOOK, {"Host": host}) == "served"
+
+
+@pytest.mark.parametrize(
+    "host", ["", "evil.test", "127.0.0.1.evil.test", "localhost.evil.test:9080", "evil.test@127.0.0.1", "[::1", "[abc]"]
+)
+def test_other_names_reach_only_metrics_and_health(host: str) -> None:
+    paths = ("/", BOOK, PRIVATE, "/metrics", "/health/ready")
+    assert [decide(PUBLIC, path, {"Host": host}) for path in paths] == ["forbidden_host"] * 3 + ["served"] * 2
+
+
+@pytest.mark.parametrize(
+    ("origin", "expected"),
+    [
+        ("http://127.0.0.1:9080", "served"),
+        ("https://127.0.0.1:9080", "served"),
+        ("http://127.0.0.1:8000", "forbidden_origin"),
+        ("http://evil.test", "forbidden_origin"),
+        ("null", "forbidden_origin"),
+    ],
+)
+def test_origin_must_equal_host(origin: str, expected: str) -> None:
+    assert decide(LOOPBACK, BOOK, {"Origin": origin}) == expected
+
+
+def test_another_site_cannot_trigger_an_operator_request() -> None:
+    sites = ("same-origin", "none", "same-site", "cross-site")
+    decisions = [decide(LOOPBACK, PRIVATE, {"Sec-Fetch-Site": site}) for site in sites]
+    assert decisions == ["served", "served", "forbidden_origin", "forbidden_origin"]
+
+
+@pytest.mark.parametrize(
+    ("entry", "headers", "peer"),
+    [
+        (replace(LOOPBACK, host="0.0.0.0"), {}, "127.0.0.1"),
+        (LOOPBACK, {}, "10.0.0.7"),
+        (LOOPBACK, {"Host": "10.0.0.1"}, "127.0.0.1"),
+        (LOOPBACK, {"X-Forwarded-For": "10.0.0.7"}, "127.0.0.1"),
+        (replace(LOOPBACK, http_hosts=("venue.example.com",)), {}, "127.0.0.1"),
+    ],
+    ids=["listening address", "peer", "host", "proxy header", "published name"],
+)
+def test_operator_paths_need_an_admin_token_off_loopback(
+    entry: MonitorEntry, headers: dict[str, str], peer: str
+) -> None:
+    assert decide(entry, BOOK, headers, peer) == "served"
+    given = ({}, *({"Authorization": f"Bearer {secret}"} for secret in "XWA"))
+    decisions = [decide(entry, PRIVATE, headers | token, peer) for token in given]
+    assert decisions == ["unauthorized", "unauthorized", "forbidden", "served"]
+
+
+def test_session_metrics_need_any_valid_token_off_loopback() -> None:
+    assert may_read_session_metrics(LOOPBACK, {"Host": "localhost:9080"}, "127.0.0.1")
+    assert not may_read_session_metrics(LOOPBACK, {"Host": "evil.test"}, "127.0.0.1")
+    assert not may_read_session_metrics(PUBLIC, {"Host": "monitor"}, "10.0.0.7")
+    assert may_read_session_metrics(PUBLIC, {"Host": "monitor", "Authorization": "Bearer W"}, "10.0.0.7")
+    with pytest.raises(ApiError, match="unknown token"):
+        may_read_session_metrics(PUBLIC, {"Host": "monitor", "Authorization": "Bearer X"}, "10.0.0.7")
+    member = replace(PUBLIC, tokens=(TokenEntry("acme", hash_token("M"), "read", ("ACME",)),))
+    with pytest.raises(ApiError, match="only these accounts"):
+        may_read_session_metrics(member, {"Host": "monitor", "Authorization": "Bearer M"}, "10.0.0.7")

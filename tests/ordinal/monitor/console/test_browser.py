@@ -1,0 +1,247 @@
+"""The console in headless Chromium, against a running venue."""
+
+import asyncio
+import json
+import os
+import re
+import shutil
+import signal
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from playwright.async_api import Page, WebSocketRoute, async_playwright, expect
+
+from tests.ordinal.admin.test_admin import admin
+from tests.ordinal.members import logged_on
+from tests.ordinal.monitor.console.traded_venue import HOSTILE, TradedVenue, traded_venue
+from tests.ordinal.running_demo import DEADLINE_S, running_demo
+
+pytestmark = pytest.mark.long
+expect.set_options(timeout=DEADLINE_S * 1000)
+
+_FLAGS = ["--disable-gpu", "--disable-quic"]
+_NETWORK_ERROR = re.compile(r"Failed to load resource|WebSocket connection to .* failed")
+
+
+@pytest.fixture(scope="module")
+def chromium() -> str:
+    path = shutil.which("chromium")
+    if path is None:
+        report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
+        report("Chromium is not installed (Debian: apt-get install chromium)")
+    return path
+
+
+@pytest.fixture(scope="module")
+def traded(chromium: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[TradedVenue]:
+    with traded_venue(tmp_path_factory.mktemp("console")) as venue:
+        yield venue
+
+
+@pytest.fixture
+def failed_requests() -> list[str]:
+    """The browser's messages about failed requests. A test that expects some clears the list."""
+    return []
+
+
+@pytest.fixture
+async def page(chromium: str, failed_requests: list[str]) -> AsyncIterator[Page]:
+    """A page that fails the test on a script error, a CSP violation, a dialog or a request to another origin."""
+    problems: list[str] = []
+    origins: set[str] = set()
+    async with async_playwright() as playwright:
+        browser = await playwright.chromium.launch(executable_path=chromium, args=_FLAGS)
+        page = await browser.new_page(viewport={"width": 1440, "height": 860})
+        page.set_default_timeout(DEADLINE_S * 1000)
+        page.on("console", lambda it: (failed_requests if _NETWORK_ERROR.match(it.text) else problems).append(it.text))
+        page.on("pageerror", lambda error: problems.append(error.stack or error.message))
+        page.on("dialog", lambda dialog: problems.append(dialog.message))
+        for event in ("request", "websocket"):
+            page.on(event, lambda request: origins.add(request.url.split("/")[2]))
+        yield page
+        own = page.url.split("/")[2]
+        await browser.close()
+    assert (problems, failed_requests, origins) == ([], [], {own})
+
+
+async def expect_rows(page: Page, selector: str, *rows: str) -> None:
+    """Wait until the selected rows have these texts. In `rows`, a space separates cells and `*` matches any text."""
+    patterns = [re.compile("^" + r"\s+".join(map(re.escape, row.split())).replace(r"\*", ".*") + "$") for row in rows]
+    await expect(page.locator(selector)).to_have_text(patterns, use_inner_text=True)
+
+
+@contextmanager
+def paused(traded: TradedVenue, *processes: str) -> Iterator[None]:
+    pids = [traded.venue.pids()[name] for name in processes]
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
+
+
+async def test_market_opens_on_the_instrument_that_trades(page: Page, traded: TradedVenue) -> None:
+    await page.goto(traded.url)
+    await expect(page.locator("h1")).to_have_text("BETA")
+    await expect_rows(page, ".asks .level", "10.10 70 70 1")
+    await expect_rows(page, ".bids .level", "9.90 60 60 1", "9.80 1,500 1,560 2")
+    await expect(page.locator(".spread b")).to_have_text("0.20")
+    await expect_rows(page, ".trades tbody tr", "* 9.90 40 Sell")
+    await expect(page.locator(".candle")).to_contain_text("O9.90H9.90L9.90C9.90V40")
+    await page.get_by_role("button", name="1m").press("Enter")
+    await expect(page.locator(".candle")).to_contain_text(":00O9.90")
+    await page.get_by_role("button", name="ALFA").press("Enter")
+    await expect(page.locator(".overlay")).to_contain_text("The chart starts with the first trade in ALFA.")
+    await expect(page.locator(".bids")).to_have_text("No bids")
+    await expect(page.get_by_role("button", name="ALFA")).to_be_focused()
+
+
+async def test_market_follows_orders_and_halts(page: Page, traded: TradedVenue) -> None:
+    await page.goto(f"{traded.url}/#/market?symbol=GAMA")
+    await expect(page.locator(".asks")).to_have_text("No asks")
+    acme, crux = await logged_on(traded.venue, "ACME-2"), await logged_on(traded.venue, "CRUX-2")
+    for number, terms in enumerate(("sell 10 GAMA 100.00", "sell 20 GAMA 99.00", "sell 5 GAMA 101.00")):
+        await acme.order(f"g{number}", terms)
+    await expect_rows(page, ".asks .level", "101.00 5 35 1", "100.00 10 30 1", "99.00 20 20 1")
+    await crux.order("g", "buy 24 GAMA 100.00")
+    await expect_rows(page, ".asks .level", "101.00 5 11 1", "100.00 6 6 1")
+    await expect_rows(page, ".trades tbody tr", "* 100.00 4 Buy", "* 99.00 20 Buy")
+    await expect(page.locator(".quote .price")).to_have_text("100.00+1.00 (+1.01%)")
+    await expect(page.locator(".statistics dl").first).to_have_text(
+        "Open99.00High100.00Low99.00Last100.00Volume24Trades2"
+    )
+    assert (await asyncio.to_thread(admin, traded.venue, "phase", "closed", "GAMA"))[0] == 0
+    await expect(page.locator(".statistics dl").nth(1)).to_have_text("Close100.00Previous close\N{EN DASH}")
+    assert (await asyncio.to_thread(admin, traded.venue, "instrument", "halt", "GAMA"))[0] == 0
+    await expect(page.locator(".quote .status")).to_contain_text("Halted")
+
+
+async def test_sequence_gap_loads_a_new_snapshot(page: Page, traded: TradedVenue) -> None:
+    connections = []
+
+    def drop_updates(browser_side: WebSocketRoute) -> None:
+        connections.append(browser_side)
+        server = browser_side.connect_to_server()
+        server.on_message(lambda text: json.loads(text)["type"] == "update" or browser_side.send(text))
+
+    await page.route_web_socket("**/stream", drop_updates)
+    await page.goto(f"{traded.url}/#/market?symbol=DLTA")
+    await expect(page.locator(".bids")).to_have_text("No bids")
+    member = await logged_on(traded.venue, "CRUX-1")
+    await member.order("d", "buy 7 DLTA 5.00")
+    await expect_rows(page, ".bids .level", "5.00 7 7 1")
+    assert len(connections) >= 2
+
+
+async def test_text_from_members_is_inert(page: Page, traded: TradedVenue) -> None:
+    await page.goto(f"{traded.url}/#/sessions")
+    await expect_rows(page, ".session-list tr:has-text('BOLT-1')", "BOLT-1 *Not connected BOLT Order entry * 5 6 0")
+    await expect(page.locator(".logons td.text")).to_contain_text("(<img/src...)")
+    await expect(page.locator("main img")).to_have_count(0)
+    await page.get_by_role("link", name="Trace").click()
+    await page.locator("tr", has_text=HOSTILE).get_by_role("link").click()
+    await expect(page.locator(".pairs").first).to_contain_text(f"cl_ord_id {HOSTILE}")
+    await expect(page.locator("main img")).to_have_count(0)
+
+
+async def test_trace_links_to_the_past_book(page: Page, traded: TradedVenue, failed_requests: list[str]) -> None:
+    await page.goto(f"{traded.url}/#/trace?order_id=nonsense")
+    await expect(page.locator(".result")).to_contain_text("nonsense is not an OrderID")
+    failed_requests.clear()
+    await page.get_by_label("OrderID").fill(traded.order_id)
+    await page.keyboard.press("Enter")
+    await page.locator("tr", has_text="New order").get_by_role("link").click()
+    await expect_rows(page, ".level", "9.90 100 100 1")
+    await page.get_by_role("slider").press("End")
+    await expect_rows(page, ".bids .level", "9.90 60 60 1", "9.80 1,500 1,560 2")
+
+
+async def test_private_view_asks_for_a_token(page: Page, traded: TradedVenue, failed_requests: list[str]) -> None:
+    await page.set_extra_http_headers({"X-Forwarded-For": "192.0.2.1"})
+    await page.goto(f"{traded.url}/#/ledger")
+    await page.get_by_label("Token", exact=True).fill("wrong")
+    await page.keyboard.press("Enter")
+    await expect(page.locator("main [role=alert]")).to_have_text("The venue does not know this token.")
+    await page.get_by_label("Token", exact=True).fill("demo")
+    await page.keyboard.press("Enter")
+    await page.reload()
+    await expect_rows(page, "tr:has-text('BOLT')", "BOLT \N{MINUS SIGN}40 *396.00")
+    failed_requests.clear()
+
+
+async def test_every_view_fits_a_phone(page: Page, traded: TradedVenue) -> None:
+    await page.set_viewport_size({"width": 390, "height": 844})
+    views = ("market", "pipeline", "sessions", "trace", f"trace?order_id={traded.order_id}", "ledger", "history")
+    for view in views:
+        await page.goto(f"{traded.url}/#/{view}")
+        await expect(page.locator(f".view.{view.partition('?')[0]} tbody tr").first).to_be_visible()
+        too_wide = await page.locator("html, nav, .panel, .scroll").evaluate_all(
+            "nodes => nodes.filter(node => node.scrollWidth > node.clientWidth + 1).map(node => node.className)"
+        )
+        assert (view, too_wide) == (view, [])
+
+
+async def test_pipeline_shows_a_replica_carry_on(page: Page, traded: TradedVenue) -> None:
+    await page.goto(f"{traded.url}/#/pipeline")
+    first, second = (f"[data-name='matcher:sym-1:{tag}']" for tag in "ab")
+    await expect(page.locator(".board path.flowing").first).to_be_attached()
+    with paused(traded, "matcher-a"):
+        await expect(page.locator(first)).to_contain_text("down")
+        await expect(page.locator(f"{second}.ok td").first).to_have_text(re.compile("^[1-9]"))
+        await expect(page.locator(".problems")).to_contain_text("matcher:sym-1:a matcher-a did not answer within 2 s")
+        await expect(page.locator("#health")).to_contain_text("Degraded")
+    os.kill(traded.venue.pids()["matcher-a"], signal.SIGKILL)
+    event = "matcher-a exited with signal SIGKILL; processing continues in matcher-b"
+    await expect(page.locator(".events")).to_contain_text(event)
+    await expect(page.locator(f"{first}.ok .restarts")).to_have_text("↻1")
+    await expect(page.locator("#health")).to_contain_text("Healthy")
+
+
+async def test_market_shows_stale_data_and_reconnects(
+    page: Page, traded: TradedVenue, failed_requests: list[str]
+) -> None:
+    await page.goto(f"{traded.url}/#/market?symbol=BETA")
+    feed, banner = page.locator(".feed"), page.locator("#offline")
+    await expect(feed).to_contain_text("Live")
+    with paused(traded, "marketdata-a", "marketdata-b"):
+        await expect(feed).to_contain_text("Stale")
+    await expect(feed).to_contain_text("Live")
+    monitor = traded.venue.pids()["monitor"]
+    traded.venue.process.send_signal(signal.SIGSTOP)  # delays the restart
+    try:
+        os.kill(monitor, signal.SIGKILL)
+        await expect(feed).to_contain_text("Reconnecting")
+        await expect(banner).to_be_visible()
+    finally:
+        traded.venue.process.send_signal(signal.SIGCONT)
+    await expect(feed).to_contain_text("Live")
+    await expect(banner).to_be_hidden()
+    await expect_rows(page, ".asks .level", "10.10 70 70 1")
+    failed_requests.clear()
+
+
+async def test_venue_without_market_data_or_ledger(page: Page, tmp_path: Path, failed_requests: list[str]) -> None:
+    with running_demo(tmp_path / "data") as venue:
+        await page.goto(f"http://127.0.0.1:{venue.port_base + 80}")
+        await expect(page.locator("main")).to_contain_text("This venue publishes no market data")
+        await page.get_by_role("link", name="Ledger").click()
+        await expect(page.locator("main")).to_contain_text("This venue has no ledger")
+        await page.get_by_role("link", name="Pipeline").click()
+        await expect(page.locator(".stage h3")).to_have_text(
+            [
+                "Gateways",
+                "Clocks",
+                "Symbol partitions",
+                "Matchers",
+                "User partitioners",
+                "User partitions",
+                "Gateways",
+                "Log",
+            ]
+        )
+        await page.close()
+    failed_requests.clear()

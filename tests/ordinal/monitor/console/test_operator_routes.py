@@ -1,0 +1,165 @@
+"""The console's JSON endpoints, against a running venue."""
+
+import asyncio
+import json
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+
+from bench.loopback_ports import free_port_base
+from bench.venue_config import PORT_OFFSETS
+from ordinal.exchange.hosting.limits import LimitTable
+from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
+from ordinal.gateway.http.errors import ApiError
+from ordinal.monitor.console.log_queries import LogQueryRunner, OrdersQuery
+from ordinal.monitor.console.operator_responses import OrderList
+from ordinal.monitor.console.operator_routes import CONSOLE_ROUTES
+from tests.ordinal.monitor.console.traded_venue import HOSTILE, TradedVenue, traded_venue
+from tests.ordinal.running_demo import DEADLINE_S, ORDINAL, ROOT, http
+from tests.ordinal.venues import DEMO
+
+STATIC = ROOT / "operations" / "console" / "static"
+
+
+@pytest.fixture(scope="module")
+def traded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TradedVenue]:
+    with traded_venue(tmp_path_factory.mktemp("console")) as venue:
+        yield venue
+
+
+def get_when(port: int, path: str, is_done: Callable[[Any], object]) -> Any:
+    """Repeat a request until it succeeds with a body that satisfies `is_done`."""
+    deadline = time.monotonic() + DEADLINE_S
+    while True:
+        status, text = http(port, f"/api/v1/operator/{path}")
+        if status == 200 and is_done(json.loads(text)):
+            return json.loads(text)
+        assert time.monotonic() < deadline, text
+        time.sleep(0.1)
+
+
+def get(traded: TradedVenue, path: str, is_done: Callable[[Any], object] = bool) -> Any:
+    return get_when(traded.venue.port_base + 80, path, is_done)
+
+
+def test_sessions_have_sequence_numbers_and_rejected_logons_are_grouped(traded: TradedVenue) -> None:
+    body = get(traded, "sessions", lambda body: [row["count"] for row in body["rejected_logons"]] == [2])
+    assert body["sessions"][0] == {
+        "name": "ACME-1", "participant": "ACME", "purpose": "order_entry", "gateway": None,
+        "next_in": 6, "next_out": 7, "in_flight": 0, "disabled": False,
+    }  # fmt: skip
+    assert body["rejected_logons"][0]["reason"].endswith("(<img/src...)")
+
+
+def test_latest_orders_are_newest_first(traded: TradedVenue) -> None:
+    orders = get(traded, "orders")["orders"]
+    assert [order["cl_ord_id"] for order in orders] == ["s2", "s1", "b3", "b2", HOSTILE]
+    assert orders[0] | {"time": ""} == {
+        "order_id": traded.sell_id, "time": "", "session": "BOLT-1", "cl_ord_id": "s2", "symbol": "BETA",
+        "side": "sell", "quantity": "40", "price": "9.90", "terms": "limit, good till cancel",
+    }  # fmt: skip
+
+
+def test_trace_follows_an_order_to_the_ledger(traded: TradedVenue) -> None:
+    records = get(traded, f"trace?order_id={traded.order_id}", lambda body: len(body["records"]) == 6)["records"]
+    assert sorted((record["partition"], record["kind"]) for record in records) == [
+        ("clearing", "transaction"), ("sym-1", "new_order"), ("sym-1", "order_accepted"), ("sym-1", "trade"),
+        ("user-1", "fill"), ("user-1", "order_accepted"),
+    ]  # fmt: skip
+    assert (records[0]["details"]["price"], records[0]["session"], records[0]["msg_seq_num"]) == ("9.90", "ACME-1", 2)
+
+
+def test_book_at_a_past_position(traded: TradedVenue) -> None:
+    position = int(traded.sell_id.rpartition("-")[2])
+    book = get(traded, f"book?symbol=BETA&position={position}&depth=1")
+    assert (book["partition"], book["position"], book["status"]) == ("sym-1", position, "continuous")
+    assert book["bids"] == [{"price": "9.90", "quantity": "100", "orders": 1}]
+    empty = get(traded, "book?symbol=BETA&position=0")
+    assert (empty["bids"], empty["time"]) == ([], None)
+
+
+def test_balances(traded: TradedVenue) -> None:
+    page = get(traded, "balances", lambda page: any(item["balances"] for item in page["items"]))
+    assert {item["account"]: item["balances"] for item in page["items"]}["BOLT"] == {
+        "BETA": {"total": "-40", "held": "0"},
+        "USD": {"total": "396.00", "held": "0.00"},
+    }
+
+
+@pytest.mark.parametrize(
+    ("path", "status", "message"),
+    [
+        ("trace?order_id=--help", 400, "--help is not an OrderID; expected PARTITION-POSITION with one of sym-1"),
+        ("trace?order_id=sym-1-999999999", 404, "sym-1-999999999: no order has this OrderID"),
+        ("book?symbol=%00%E2%80%AE", 400, "demo: no instrument \\x00\\u202e; allowed: ALFA, BETA, GAMA, DLTA"),
+        ("book?symbol=BETA&position=999999999", 400, "position: 999999999 is beyond the end of sym-1; allowed: 0 to"),
+        ("book?symbol=BETA&position=-1", 400, "parameters: "),
+        ("sessions?page=2", 400, "parameters: "),
+    ],
+)
+def test_bad_request_is_explained(traded: TradedVenue, path: str, status: int, message: str) -> None:
+    found, text = http(traded.venue.port_base + 80, f"/api/v1/operator/{path}")
+    assert (found, json.loads(text)["message"][: len(message)]) == (status, message)
+
+
+async def test_only_the_pipeline_is_served_without_a_token(traded: TradedVenue) -> None:
+    served = []
+    async with aiohttp.ClientSession(traded.url, headers={"X-Forwarded-For": "192.0.2.1"}) as session:
+        for path in CONSOLE_ROUTES:
+            async with session.get(path) as response:
+                served += [] if response.status == 401 else [(path, response.status)]
+    assert served == [("/api/v1/pipeline", 200)]
+
+
+def limited(traded: TradedVenue, **limits: int) -> ProcessConfig:
+    config = load_process_config(traded.venue.data / "run" / "monitor.json")
+    return replace(config, limits=LimitTable({**config.limits.values, **limits}))
+
+
+async def test_query_beyond_the_limit_is_rejected(traded: TradedVenue) -> None:
+    runner, config = LogQueryRunner(), limited(traded, console_queries=1)
+    queries = [runner.run(config, OrdersQuery(), OrderList) for _ in range(2)]
+    first, second = await asyncio.gather(*queries, return_exceptions=True)
+    assert (len(first.orders), second.code) == (5, "overloaded")
+
+
+async def test_slow_query_is_killed_and_frees_its_slot(traded: TradedVenue) -> None:
+    runner, config = LogQueryRunner(), limited(traded, console_queries=1, console_query_timeout_ms=20)
+    children = Path("/proc/thread-self/children")
+    before = set(children.read_text().split())
+    for _ in range(2):
+        with pytest.raises(ApiError, match="query_timeout: the query took over 20 ms"):
+            await runner.run(config, OrdersQuery(), OrderList)
+    assert set(children.read_text().split()) <= before
+
+
+def test_queries_work_without_a_supervisor(tmp_path: Path) -> None:
+    port_base = free_port_base(PORT_OFFSETS)
+    with ExitStack() as stack:
+
+        def start(name: str) -> None:
+            command = [ORDINAL, "process", str(DEMO), name, "--data", str(tmp_path), "--port-base", str(port_base)]
+            stack.callback(stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL)).terminate)
+
+        start("monitor")
+        assert get_when(port_base + 80, "sessions", bool) == {"sessions": [], "rejected_logons": []}
+        assert [http(port_base + 80, f"/api/v1/operator/{path}")[0] for path in ("orders", "balances")] == [503, 404]
+        start("sequencer")
+        assert get_when(port_base + 80, "orders", bool) == {"orders": []}
+
+
+def test_vendored_uplot_has_the_pinned_version() -> None:
+    version = json.loads((ROOT / "package.json").read_text())["dependencies"]["uplot"]
+    assert f"(v{version})" in (STATIC / "vendor" / "uplot" / "uPlot.iife.min.js").read_text().splitlines()[0]
+
+
+def test_no_script_parses_text_as_markup() -> None:
+    sinks = ("innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "DOMParser")
+    assert [(file.name, sink) for file in STATIC.rglob("*.js") for sink in sinks if sink in file.read_text()] == []

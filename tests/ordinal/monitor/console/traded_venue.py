@@ -1,0 +1,54 @@
+"""A running demo venue with a known book, for the console's tests."""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.gateway.fix_client import FixClient, values
+from tests.ordinal.members import logged_on
+from tests.ordinal.running_demo import RunningVenue, running_demo, wait_until_healthy
+from tests.ordinal.venues import write_demo
+
+HOSTILE = "<img/src=x/onerror=alert(1)>"
+
+
+class TradedVenue(NamedTuple):
+    """`order_id` is that of ACME's first bid, whose ClOrdID is HOSTILE. `sell_id` is that of the order that hit it."""
+
+    venue: RunningVenue
+    url: str
+    order_id: str
+    sell_id: str
+
+
+@contextmanager
+def traded_venue(directory: Path) -> Iterator[TradedVenue]:
+    """Leave BETA with bids of 60 at 9.90 and 1,500 at 9.80, an ask of 70 at 10.10, and one trade of 40 at 9.90."""
+    with running_demo(directory / "data", write_demo(directory, market_data=True, clearing=True)) as venue:
+        order_ids = asyncio.run(trade(venue))
+        wait_until_healthy(venue.port_base + 80)
+        yield TradedVenue(venue, f"http://127.0.0.1:{venue.port_base + 80}", order_ids[0], order_ids[-1])
+
+
+async def trade(venue: RunningVenue) -> list[str]:
+    acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+    order_ids = []
+    for member, cl_ord_id, terms in (
+        (acme, HOSTILE, "buy 100 BETA 9.90"),
+        (acme, "b2", "buy 1000 BETA 9.80"),
+        (acme, "b3", "buy 500 BETA 9.80"),
+        (bolt, "s1", "sell 70 BETA 10.10"),
+        (bolt, "s2", "sell 40 BETA 9.90"),
+    ):
+        await member.order(cl_ord_id, terms)
+        order_ids += values(await member.until("|150=0|"), 37)
+    for member in (acme, bolt):
+        await member.until("|150=F|")
+        await member.log_off()
+    for _ in range(2):
+        stranger = await FixClient.connect(venue.port_base + 1, HOSTILE)
+        await stranger.log_on()
+        await stranger.until_closed()
+    return order_ids

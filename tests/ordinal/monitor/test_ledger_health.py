@@ -1,0 +1,84 @@
+"""The ledger service's health check and metrics."""
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import plan_processes
+from ordinal.exchange.telemetry.health import Health
+from ordinal.exchange.telemetry.status import (
+    DecoderHostStatus,
+    LedgerIndexes,
+    LedgerStatus,
+    LinkStatus,
+    PartitionStatus,
+)
+from ordinal.monitor.health import HealthEvaluator
+from ordinal.monitor.metrics import VenueCollector
+from ordinal.polling.status_poller import PollResult
+from tests.ordinal.monitor.demo_status import decoder_status, monitor_config, process_status, sequencer_status
+from tests.ordinal.venues import CLEARING_DEMO, LEDGER
+
+STATUS = LedgerStatus("", LedgerIndexes(9, 8, 7), 0, 1, 0, 2, 3, 4, {"ok": 5}, {"overdraft": 6}, {}, 0, ready=True)
+
+
+def evaluate(config: Path, changes: dict, down: tuple[str, ...]) -> Health:
+    """Return the health after five seconds of ten clock ticks each."""
+    venue = load_venue(config)
+    evaluator = HealthEvaluator(plan_processes(venue, Path("/nowhere"))["monitor"])
+    for second in range(6):
+        end = 10 * second
+        partitions = [PartitionStatus(name, 1, {"sequenced": end, "committed:1": end}) for name in venue.partitions]
+        statuses = {
+            host.name: DecoderHostStatus(
+                [decoder_status(role, end) for role in host.roles if role.kind not in down], ready=True
+            )
+            for host in venue.processes_in_family("decoders")
+        } | {
+            "sequencer": replace(sequencer_status(end), partitions=partitions),
+            "gateway-1": process_status("gateway-1", end),
+            "gateway-md": process_status("gateway-1", end),
+            "ledger": None if "ledger" in down else replace(STATUS, **{"position": end} | changes),
+        }
+        polled = {name: PollResult(status, "" if status else "is down", second) for name, status in statuses.items()}
+        health = evaluator.evaluate(polled, second)
+    return health
+
+
+@pytest.mark.parametrize(("config", "unhealthy"), [(CLEARING_DEMO, "degraded"), (LEDGER, "failed")])
+@pytest.mark.parametrize(
+    ("changes", "down", "expected"),
+    [
+        ({}, (), (True, True, True, "")),
+        ({}, ("ledger",), (False, False, False, "ledger is down")),
+        ({"sequencers": {"s": LinkStatus(False, "lost")}}, (), (False, False, False, "not connected to s: lost")),
+        ({"ready": False, "reason": "catching up"}, (), (True, False, False, "catching up")),
+        ({"position": 3}, (), (True, False, False, "position 3 has not moved for 5.0 s; position 3 of 50")),
+        ({"in_flight_age_ns": 3 * 10**9}, (), (True, True, False, "an operation has been in flight for 3.0 s")),
+        ({}, ("transactor",), (True, True, False, "no transactor is working")),
+    ],
+)
+def test_each_condition_has_its_reason(
+    config: Path, unhealthy: str, changes: dict, down: tuple, expected: tuple
+) -> None:
+    health = evaluate(config, changes, down)
+    (check,) = (check for check in health.checks if check.name == "ledger")
+    assert (check.connected, check.caught_up, check.current, check.reason) == expected
+    assert health.status == (unhealthy if check.reason else "ok")
+
+
+@pytest.mark.parametrize(("ready", "alerts"), [(True, 6), (False, None)])
+def test_alert_counters_are_not_exported_while_catching_up(ready: bool, alerts: int | None) -> None:
+    collector = VenueCollector(monitor_config())
+    collector.observe({"ledger": PollResult(replace(STATUS, ready=ready), "", 0)}, Health("ok", ()))
+    samples = {
+        (each.name, *each.labels.values()): each.value for family in collector.collect() for each in family.samples
+    }
+    assert [samples["ordinal_ledger_index", "ledger", index] for index in ("compute", "commit", "snapshot")] == [
+        9,
+        8,
+        7,
+    ]
+    assert samples.get(("ordinal_ledger_alerts_total", "ledger", "overdraft")) == alerts

@@ -1,0 +1,103 @@
+"""Metrics: positions as gauges so that lag is a subtraction, and label sets that no traffic can grow."""
+
+from prometheus_client import CollectorRegistry, generate_latest
+
+from ordinal.exchange.telemetry.status import (
+    CheckpointStatus,
+    KillSwitchStatus,
+    RejectedLogon,
+)
+from ordinal.gateway.messages.order_rejects import CODES
+from ordinal.monitor.health import HealthEvaluator
+from ordinal.monitor.metrics import VenueCollector
+from ordinal.polling.status_poller import PollResult
+from tests.ordinal.monitor.demo_status import monitor_config, round_at
+
+
+def scrape(results: dict[str, PollResult]) -> dict[str, float]:
+    """Return the value of each sample after one round."""
+    collector = VenueCollector(monitor_config())
+    collector.observe(results, HealthEvaluator(monitor_config()).evaluate(results, 1.0))
+    registry = CollectorRegistry(auto_describe=False)
+    registry.register(collector)
+    lines = generate_latest(registry).decode().splitlines()
+    return {name: float(value) for name, _, value in (line.rpartition(" ") for line in lines if line[0] != "#")}
+
+
+def test_positions_are_ends_by_partition_and_level_and_by_decoder() -> None:
+    samples = scrape(round_at(100.0))
+    assert samples['ordinal_position{level="sequenced",partition="sym-1"}'] == 1000.0
+    assert samples['ordinal_position{level="committed:1",partition="user-2"}'] == 1000.0
+    assert samples['ordinal_decoder_position{decoder="matcher",partition="sym-1",tag="a"}'] == 1000.0
+    assert samples['ordinal_decoder_position{decoder="partitioner",partition="sym-2",tag="b"}'] == 1000.0
+
+
+def test_records_are_counted_by_writer_kind() -> None:
+    samples = scrape(round_at(1.0))
+    assert {
+        name: value
+        for name, value in samples.items()
+        if name.startswith(("ordinal_records_appended", "ordinal_absorbed"))
+    } == {
+        'ordinal_records_appended_total{partition="sym-1",tag="a",writer="matcher"}': 5.0,
+        'ordinal_records_appended_total{partition="sym-1",tag="b",writer="matcher"}': 3.0,
+        'ordinal_records_appended_total{partition="sym-1",tag="",writer="gateway"}': 9.0,
+        'ordinal_absorbed_total{partition="sym-1",tag="a",writer="matcher"}': 3.0,
+        'ordinal_absorbed_total{partition="sym-1",tag="b",writer="matcher"}': 5.0,
+    }
+
+
+def test_kill_switch_counts_once_for_both_matchers() -> None:
+    results = round_at(1.0)
+    for name in ("matcher-a", "matcher-b"):
+        results[name].status.kill_switches = [KillSwitchStatus("session", "ACME-1", "sym-1", "ana", "")]
+    samples = {name: value for name, value in scrape(results).items() if name.startswith("ordinal_kill_switches")}
+    assert (len(samples), sum(samples.values())) == (6, 1)
+    assert samples['ordinal_kill_switches{partition="sym-1",scope="session"}'] == 1
+
+
+def test_traffic_adds_no_series() -> None:
+    quiet, busy = round_at(1.0), round_at(1.0)
+    status = busy["sequencer"].status
+    assert status is not None
+    status.appended["sym-1"] |= {f"orders/M{n}/M{n}-1": {"": n} for n in range(500)}
+    gateway = busy["gateway-1"].status
+    assert gateway is not None
+    gateway.rejected_logons = [RejectedLogon(time=n, session=f"X{n}", reason="unknown session") for n in range(100)]
+    assert scrape(busy).keys() == scrape(quiet).keys()
+
+
+def test_rejects_are_counted_only_for_known_codes() -> None:
+    results = round_at(1.0)
+    gateway = results["gateway-1"].status
+    assert gateway is not None
+    gateway.rejections = {"PRICE_OFF_TICK": 3, "SESSION_RESET": 1} | {f"X{n}": n for n in range(100)}
+    samples = {name: value for name, value in scrape(results).items() if name.startswith("ordinal_rejects")}
+    assert {name: value for name, value in samples.items() if value} == {
+        'ordinal_rejects_total{code="PRICE_OFF_TICK",gateway="gateway-1"}': 3.0,
+        'ordinal_rejects_total{code="SESSION_RESET",gateway="gateway-1"}': 1.0,
+    }
+    assert samples.keys() == {f'ordinal_rejects_total{{code="{code}",gateway="gateway-1"}}' for code in CODES}
+
+
+def test_metrics_and_health_agree() -> None:
+    results = round_at(1.0)
+    results["clock-b"] = PollResult(None, "is not running", None)
+    samples = scrape(results)
+    assert samples['ordinal_health{status="degraded"}'] == 1.0
+    assert samples['ordinal_health{status="ok"}'] == 0.0
+    assert samples['ordinal_check{check="clock:sym-1:b",condition="connected"}'] == 0.0
+    assert samples['ordinal_process_up{process="clock-b"}'] == 0.0
+
+
+def test_states_that_differ_are_shown_by_decoder_and_partition() -> None:
+    results = round_at(1.0)
+    for process, digest in (("matcher-a", "aa"), ("matcher-b", "bb")):
+        status = results[process].status
+        assert status is not None
+        for decoder in status.decoders:
+            decoder.checkpoint = CheckpointStatus(10, {10: digest if decoder.partition == "sym-2" else "00"}, 0)
+    assert {name: value for name, value in scrape(results).items() if "replica_states" in name} == {
+        'ordinal_replica_states_differ{decoder="matcher",partition="sym-1"}': 0.0,
+        'ordinal_replica_states_differ{decoder="matcher",partition="sym-2"}': 1.0,
+    }

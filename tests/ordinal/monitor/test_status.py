@@ -1,0 +1,48 @@
+"""The table output of `ordinal status`."""
+
+from io import StringIO
+
+from rich.console import Console
+
+from ordinal.exchange.telemetry.health import Health
+from ordinal.exchange.telemetry.status import HaltedInstrument, RejectedLogon
+from ordinal.monitor.status import DecoderRow, RetentionRow, VenueStatus, print_status
+
+
+def test_status_does_not_wrap_titles_and_escapes_client_text() -> None:
+    status = VenueStatus(
+        health=Health("ok", ()),
+        processes=[],
+        partitions=[],
+        clocks=[],
+        sessions=[],
+        decoders=[DecoderRow("matcher", "a", "sym-1", position=7, input_end=9, rewinds=0, version="1")],
+        installed_versions={"matcher": "2"},
+        history=[RetentionRow(sequencer="sequencer", history="archive", free_point=5, segments=3)],
+        halted=[HaltedInstrument(symbol="X", partition="p")],
+        rejected_logons=[
+            RejectedLogon(time=1_700_000_000_000_000_000 + 1_000_000_000 * second, session=session, reason="NO ([/x])")
+            for second, session in enumerate(("[red]\x1b[2J", None, "[red]\x1b[2J", "[red]\x1b[2J"))
+        ],
+    )
+    out = StringIO()
+    print_status(status, Console(file=out, width=100))
+    assert [line.rstrip() for line in out.getvalue().splitlines()] == [
+        "health: ok",
+        "decoders",
+        "name     partition  tag  position  lag  version",
+        "matcher  sym-1      a    7         2    1",
+        "installed versions",
+        "decoder  version",
+        "matcher  2",
+        "retention",
+        "sequencer  history  segments",
+        "sequencer  archive  3",
+        "halted instruments",
+        "symbol  partition",
+        "X       p",
+        "rejected logons",
+        "last                         times  session       reason",
+        "2023-11-14T22:13:21.000000Z  1      -             NO ([/x])",
+        r"2023-11-14T22:13:23.000000Z  3      [red]\x1b[2J  NO ([/x])",
+    ]

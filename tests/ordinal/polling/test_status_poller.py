@@ -1,0 +1,46 @@
+"""An invalid status document becomes a health reason, and never stops the monitor."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+from msgspec.json import encode
+
+from ordinal.exchange.hosting.status_client import StatusClient
+from ordinal.exchange.unix_sockets import listen_unix
+from ordinal.gateway.public_api.source import MarketDataSource
+from ordinal.monitor.console.application import build_application
+from ordinal.monitor.monitor import Monitor
+from tests.ordinal.monitor.demo_status import monitor_config, process_status
+
+SEQUENCER = encode(process_status("sequencer", 10))
+MALFORMED = "sequencer sent a malformed status document ({}): check that all processes run the same release"
+
+
+@pytest.mark.parametrize(
+    ("document", "reason"),
+    [
+        (SEQUENCER[:-1], MALFORMED.format("Input data was truncated")),
+        (b"[]", MALFORMED.format("Expected `object`, got `array`")),
+        (b'{"ready": true}', MALFORMED.format("Object missing required field `type`")),
+        (SEQUENCER.replace(b"4096", b'"many"'), MALFORMED.format("Expected `int`, got `str` - at `$.log.bytes`")),
+        (encode(process_status("gateway-1", 10)), "sequencer is not a sequencer"),
+    ],
+    ids=["truncated", "not an object", "missing field", "wrong field type", "wrong kind of process"],
+)
+async def test_invalid_status_fails_health_with_a_reason(tmp_path: Path, document: bytes, reason: str) -> None:
+    class Reply(asyncio.Protocol):
+        def connection_made(self, transport: asyncio.Transport) -> None:
+            transport.write(document)
+            transport.close()
+
+    monitor = Monitor(monitor_config(), StatusClient(tmp_path))
+    async with await listen_unix(Reply, tmp_path / "sequencer.sock"):
+        await monitor.poll_once()
+    async with TestClient(TestServer(build_application(monitor, MarketDataSource(monitor.config)))) as client:
+        ready, metrics, console = [await client.get(path) for path in ("/health/ready", "/metrics", "/")]
+        assert (ready.status, metrics.status, console.status) == (503, 200, 200)
+        assert (await ready.json())["checks"][0] == {
+            "name": "sym-1", "connected": False, "caught_up": False, "current": False, "age_s": 0.0, "reason": reason,
+        }  # fmt: skip

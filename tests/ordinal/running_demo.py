@@ -1,0 +1,150 @@
+"""Runs the demo venue in a subprocess with `ordinal run`."""
+
+import asyncio
+import compileall
+import json
+import os
+import select
+import shutil
+import signal
+import subprocess
+import sys
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from bench.loopback_ports import free_port_base
+from bench.venue_config import PORT_OFFSETS
+from ordinal.exchange.telemetry.status_socket import read_status
+from tests.ordinal.venues import CLUSTER_PORT_OFFSETS, DEMO
+
+ROOT = Path(__file__).parents[2]
+DEADLINE_S = 60
+ORDINAL = str(Path(sys.executable).with_name("ordinal"))
+_LAST_LINE = "Ctrl-C stops it\n"
+
+
+def checkout(directory: Path, *changes: tuple[str, str, str]) -> Path:
+    """Copy the sources to `directory` and apply (file, old, new) patches. Pass the result as `sources`."""
+    for package in ("backoffice", "exchange", "gateway", "operations"):
+        shutil.copytree(ROOT / package, directory / package, ignore=shutil.ignore_patterns("__pycache__"))
+    for name, old, new in changes:
+        file = directory / name
+        text = file.read_text()
+        assert text.count(old) == 1, f"{name} has {old!r} {text.count(old)} times"
+        file.write_text(text.replace(old, new))
+    compileall.compile_dir(directory, quiet=1)  # compile once instead of in every process
+    return directory
+
+
+def environment(sources: Path | None) -> dict[str, str]:
+    """Return the environment for running the checkout `sources`, or this source tree if it is None."""
+    return {**os.environ} if sources is None else os.environ | {"PYTHONPATH": str(sources)}
+
+
+class RunningVenue:
+    """An `ordinal run` process that logs to a file next to its data. `sources` selects another checkout.
+
+    A JetStream venue is started with `ordinal run-cluster`.
+    """
+
+    def __init__(self, data: Path, config: Path = DEMO, sources: Path | None = None, *options: str) -> None:
+        self.data = data
+        self.config = config
+        is_cluster = 'engine = "jetstream"' in config.read_text()
+        self.port_base = free_port_base(CLUSTER_PORT_OFFSETS if is_cluster else PORT_OFFSETS)
+        self.printed = ""
+        self.log = data.with_name(f"{data.name}.log")
+        with self.log.open("ab") as log:
+            run = "run-cluster" if is_cluster else "run"
+            command = [ORDINAL, run, str(config), "--data", str(data), "--port-base", str(self.port_base), *options]
+            self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, env=environment(sources))
+
+    def wait_until_open(self) -> str:
+        """Wait for the complete start-up banner and return it."""
+        assert self.process.stdout is not None
+        text = ""
+        while not text.endswith(_LAST_LINE):
+            ready, _, _ = select.select([self.process.stdout], [], [], DEADLINE_S)
+            assert ready, f"not open within {DEADLINE_S} s"
+            piece = os.read(self.process.stdout.fileno(), 65536).decode()
+            assert piece, f"ended with {self.process.wait()}:\n{self.log.read_text()}"
+            text += piece
+        return text
+
+    def stop(self, number: int = signal.SIGTERM) -> int:
+        """Stop the venue with a signal and return its exit code."""
+        self.process.send_signal(number)
+        return self.process.wait(DEADLINE_S)
+
+    def events(self) -> list[dict[str, Any]]:
+        """Return the logged events."""
+        return [json.loads(line) for line in self.log.read_text().splitlines() if line.startswith("{")]
+
+    def processes(self) -> dict[str, dict[str, Any]]:
+        """Return the supervisor's status of each process, by name."""
+        # Use a thread, because an async test already has a running loop.
+        with ThreadPoolExecutor(1) as thread:
+            status = thread.submit(asyncio.run, read_status(self.data / "run" / "node.sock")).result()
+        return {process["name"]: process for process in json.loads(status)["processes"]}
+
+    def pids(self) -> dict[str, int]:
+        """Return each process's pid, by name."""
+        return {name: process["pid"] for name, process in self.processes().items()}
+
+
+@contextmanager
+def running_demo(data: Path, config: Path = DEMO, sources: Path | None = None, *options: str) -> Iterator[RunningVenue]:
+    """Start a venue and wait until it is open. Stop it on exit unless the test already has."""
+    venue = RunningVenue(data, config, sources, *options)
+    try:
+        venue.printed = venue.wait_until_open()
+        yield venue
+    finally:
+        if venue.process.poll() is None:
+            venue.stop()
+        assert venue.process.stdout is not None
+        venue.process.stdout.close()
+
+
+def ordinal(*arguments: str, stdin: str | None = None, sources: Path | None = None) -> subprocess.CompletedProcess[str]:
+    """Run `ordinal` to completion."""
+    return subprocess.run(
+        [ORDINAL, *arguments], input=stdin, capture_output=True, text=True, timeout=DEADLINE_S, check=False,
+        env=environment(sources),
+    )  # fmt: skip
+
+
+def http(port: int, path: str) -> tuple[int, str]:
+    """Return the monitor's HTTP status and body. The status is 0 if it is not listening."""
+    try:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=DEADLINE_S) as answer:
+            return answer.status, answer.read().decode()
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code, error.read().decode()
+    except OSError as error:
+        return 0, str(error)
+
+
+def wait_for(read: Callable[[], object], expected: object) -> None:
+    """Poll until `read` returns the expected value."""
+    deadline = time.monotonic() + DEADLINE_S
+    while (found := read()) != expected:
+        assert time.monotonic() < deadline, found
+        time.sleep(0.1)
+
+
+def wait_until_healthy(port: int) -> None:
+    """Poll the monitor until health is ok. It needs a few rounds to see positions advance."""
+    deadline = time.monotonic() + DEADLINE_S
+    status, answer = http(port, "/health/ready")
+    while status != 200 or json.loads(answer)["status"] != "ok":
+        assert time.monotonic() < deadline, answer
+        time.sleep(0.05)
+        status, answer = http(port, "/health/ready")

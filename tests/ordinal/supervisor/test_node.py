@@ -1,0 +1,213 @@
+"""`ordinal run` starts and stops processes in order, restarts them after a crash and leaves no orphans."""
+
+import json
+import os
+import select
+import signal
+import stat
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from bench.loopback_ports import free_port_base
+from bench.venue_config import PORT_OFFSETS
+from ordinal.exchange.operating_system import open_pidfd
+from ordinal.exchange.records.partitions import VENUE_PARTITIONS
+from ordinal.exchange.streams.local.storage.log_reader import open_log
+from tests.ordinal.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo, wait_until_healthy
+from tests.ordinal.venues import DEMO, write_demo
+
+
+def test_a_venue_opens_prints_its_endpoints_and_stops_in_order(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data") as venue:
+        base = venue.port_base
+        assert venue.stop() == 0
+    assert venue.printed == (
+        "demo is open\n"
+        f"  FIX order entry  127.0.0.1:{base + 1}  (TargetCompID ORDINAL)\n"
+        f"  FIX drop copy    127.0.0.1:{base + 2}\n"
+        f"  metrics          http://127.0.0.1:{base + 80}/metrics\n"
+        f"  health           http://127.0.0.1:{base + 80}/health/ready\n"
+        f"  console          http://127.0.0.1:{base + 80}/\n"
+        f"  data             {venue.data}\n"
+        "  history          NEW VENUE: no earlier log was found, so IDs start again\n"
+        "Ctrl-C stops it\n"
+    )
+    started = [event["child"] for event in venue.events() if event["event"] == "process started"]
+    assert started == [
+        "sequencer", "clock-a", "clock-b", "matcher-a", "matcher-b", "partitioner-a", "partitioner-b", "gateway-1",
+        "monitor",
+    ]  # fmt: skip
+    stopped = [event["child"] for event in venue.events() if event["event"] == "process stopped"]
+    assert [sorted(stopped[first:last]) for first, last in ((0, 1), (1, 3), (3, 5), (5, 7), (7, 8), (8, 9))] == [
+        ["gateway-1"], ["partitioner-a", "partitioner-b"], ["matcher-a", "matcher-b"], ["clock-a", "clock-b"],
+        ["monitor"], ["sequencer"],
+    ]  # fmt: skip
+    assert {event["how"] for event in venue.events() if event["event"] == "process stopped"} == {"exit code 0"}
+
+
+def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    with running_demo(data) as venue:
+        venue.stop(signal.SIGINT)
+    ends = {name: partition.end for name, partition in open_log(data).partitions.items()}
+    with running_demo(data) as venue:
+        venue.stop()
+        published = [event for event in venue.events() if event["event"] == "reference data published"]
+    assert [(event["partition"], event["records"], event["end"]) for event in published] == [
+        ("sym-1", 18, 18), ("sym-2", 15, 15), ("sym-1", 0, 18), ("sym-2", 0, 15),
+    ]  # fmt: skip
+    continued = open_log(data).partitions
+    assert {name: partition.epochs for name, partition in continued.items()} == {
+        name: [(1, 0), (2, end)] for name, end in ends.items()
+    }
+    assert all(continued[name].end > end for name, end in ends.items() if name not in VENUE_PARTITIONS)
+
+
+def test_changed_reference_data_is_rejected_before_any_port_opens(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data") as venue:
+        venue.stop()
+    changed = write_demo(tmp_path, ('tick = "0.01"', 'tick = "0.05"'))
+    base = str(venue.port_base)
+    rejected = ordinal("run", str(changed), "--data", str(tmp_path / "data"), "--port-base", base)
+    assert (rejected.returncode, rejected.stdout) == (2, "")
+    assert rejected.stderr.splitlines()[-1] == (
+        f'{changed}: instrument[ALFA].tick: changed to "0.05", but the published value is "0.01"; '
+        f"restore it, or start with --defer-changes, then run: ordinal admin {changed} reload"
+    )
+    assert "gateway-1" not in rejected.stderr
+    with running_demo(tmp_path / "data", changed, None, "--defer-changes") as venue:
+        deferred = [event for event in venue.events() if event["event"] == "change deferred until the next reload"]
+    assert [(event["key"], event["published"]) for event in deferred] == [("instrument[ALFA].tick", '"0.01"')]
+
+
+def test_killed_process_is_restarted(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data") as venue:
+        before = venue.pids()
+        for name in ("matcher-a", "sequencer", "gateway-1"):
+            os.kill(before[name], signal.SIGKILL)
+            while True:
+                process = venue.processes()[name]
+                if process["state"] == "running" and process["pid"] != before[name]:
+                    break
+            assert process["last_death"] == "signal SIGKILL"
+        assert [name for name, pid in venue.pids().items() if pid != before[name]] == [
+            "sequencer", "matcher-a", "gateway-1",
+        ]  # fmt: skip
+
+
+def test_hung_processes_are_restarted_and_those_waiting_for_them_are_not(tmp_path: Path) -> None:
+    hung = ["sequencer", "clock-a", "matcher-a", "partitioner-a", "monitor"]
+    with running_demo(tmp_path / "data", write_demo(tmp_path, append="\n[limits]\nhang_timeout_s = 3\n")) as venue:
+        before = venue.pids()
+        for name in hung:
+            os.kill(before[name], signal.SIGSTOP)
+        deadline = time.monotonic() + DEADLINE_S
+        while any(venue.pids()[name] == before[name] for name in hung) and time.monotonic() < deadline:
+            time.sleep(0.1)
+        wait_until_healthy(venue.port_base + 80)
+        killed = {event["child"]: event["reason"] for event in venue.events() if event["event"] == "process killed"}
+    assert killed == dict.fromkeys(hung, "unresponsive for 3 s (hang_timeout_s)")
+
+
+def test_a_data_path_longer_than_a_socket_address_works(tmp_path: Path) -> None:
+    committer = '\n[process.committer-2]\nruns = ["committer"]\ndirectory = "second-disk"\n'
+    config = write_demo(tmp_path, append=committer)
+    with running_demo(tmp_path / ("d" * 200), config) as venue:
+        wait_until_healthy(venue.port_base + 80)
+        for command, *rest in (["status"], ["admin", "instrument", "halt", "ALFA", "--why", "test"]):
+            done = ordinal(command, str(config), *rest, "--data", str(venue.data))
+            assert (done.returncode, done.stderr) == (0, "")
+        assert {stat.S_IMODE(path.stat().st_mode) for path in venue.data.glob("run/*.sock")} == {0o600}
+        assert venue.stop() == 0
+
+
+def test_every_process_dies_with_a_supervisor_that_is_killed(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data") as venue:
+        watched = {open_pidfd(pid) for pid in venue.pids().values()}
+        assert len(watched) == 9
+        venue.process.kill()
+        venue.process.wait()
+        for process in watched:
+            assert select.select([process], [], [], DEADLINE_S)[0] == [process]
+            os.close(process)
+    # The lock, log and sockets can be reused immediately.
+    with running_demo(tmp_path / "data") as venue:
+        assert venue.stop() == 0
+
+
+def test_startup_failure_names_the_process(tmp_path: Path) -> None:
+    segment = tmp_path / "data" / "log" / "segment-00000000.log"
+    segment.parent.mkdir(parents=True)
+    segment.write_bytes(b"no log of ours, and longer than a header")
+    failed = ordinal(
+        "run", str(DEMO), "--data", str(tmp_path / "data"), "--port-base", str(free_port_base(PORT_OFFSETS))
+    )
+    assert (failed.returncode, failed.stdout) == (1, "")
+    *logged, last = failed.stderr.splitlines()
+    assert last == f"sequencer: failed before the venue was open: log cannot be used: {segment}: not a segment"
+    # A permanent error is not retried.
+    assert [json.loads(line)["event"] for line in logged] == [
+        "process started", "log cannot be used", "process failed", "venue stopping", "venue stopped",
+    ]  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
+    """Run one venue for the tests that do not modify it."""
+    with running_demo(tmp_path_factory.mktemp("shared") / "data") as venue:
+        yield venue
+
+
+def test_data_directory_in_use_is_rejected(venue: RunningVenue) -> None:
+    second = ordinal("run", str(DEMO), "--data", str(venue.data))
+    assert (second.returncode, second.stderr) == (
+        2, f"--data {venue.data}: in use by a running venue; stop it, or choose another directory\n",
+    )  # fmt: skip
+
+
+def test_running_process_cannot_be_started_twice(venue: RunningVenue) -> None:
+    second = ordinal("process", str(DEMO), "matcher-a", "--data", str(venue.data))
+    pid = venue.pids()["matcher-a"]
+    assert (second.returncode, second.stderr) == (
+        2, f"{DEMO}: matcher-a is already running with pid {pid}; stop it first\n",
+    )  # fmt: skip
+
+
+def test_two_venues_never_share_a_port(venue: RunningVenue, tmp_path: Path) -> None:
+    base = venue.port_base
+    second = ordinal("run", str(DEMO), "--data", str(tmp_path / "data"), "--port-base", str(base))
+    in_use = "address already in use; choose a free port, or shift all with --port-base"
+    assert (second.returncode, second.stderr.splitlines()) == (
+        2,
+        [
+            f"{DEMO}: process.gateway-1.order_entry_port: {base + 1} on 127.0.0.1: {in_use}",
+            f"{DEMO}: process.gateway-1.drop_copy_port: {base + 2} on 127.0.0.1: {in_use}",
+            f"{DEMO}: process.monitor.http_port: {base + 80} on 127.0.0.1: {in_use}",
+        ],
+    )
+
+
+def test_sockets_and_configs_are_owner_only(venue: RunningVenue) -> None:
+    run = venue.data / "run"
+    assert stat.S_IMODE(run.stat().st_mode) == 0o700
+    assert [path.name for path in run.iterdir() if stat.S_IMODE(path.stat().st_mode) != 0o600] == []
+    assert sorted(path.name for path in run.glob("*.json")) == sorted(f"{name}.json" for name in venue.pids())
+
+
+def test_a_venue_runs_without_linux_only_calls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ORDINAL_PORTABLE", "1")
+    config = write_demo(tmp_path)
+    with running_demo(tmp_path / ("d" * 200), config) as venue:
+        killed = venue.pids()["sequencer"]
+        os.kill(killed, signal.SIGKILL)
+        deadline = time.monotonic() + DEADLINE_S
+        while (process := venue.processes()["sequencer"])["state"] != "running" or process["pid"] == killed:
+            assert time.monotonic() < deadline, process
+            time.sleep(0.05)
+        wait_until_healthy(venue.port_base + 80)
+        assert venue.stop() == 0
+    audit = ordinal("audit", str(config), "--data", str(venue.data))
+    assert (audit.returncode, audit.stderr) == (0, "")

@@ -1,0 +1,153 @@
+"""Instruments and sessions of a running venue change through `reload` and the operator commands."""
+
+import json
+from collections.abc import Iterator
+from unittest.mock import AsyncMock
+
+import pytest
+
+from ordinal.admin.client import Attribution, connect_admin
+from ordinal.config.loader import load_venue
+from ordinal.errors import UsageError
+from ordinal.supervisor.reload import reload
+from tests.gateway.fix_client import values
+from tests.ordinal.admin.test_admin import admin, records, summarize_reports
+from tests.ordinal.members import logged_on
+from tests.ordinal.running_demo import RunningVenue, ordinal, running_demo, wait_for
+from tests.ordinal.venues import write_demo
+
+UNCHANGED = "nothing to change: the venue already matches the config\n"
+SYM_3 = """[partition.sym-3]
+home = "sequencer"
+
+[process.market-3a]
+runs = ["matcher:sym-3:a", "partitioner:sym-3:a", "clock:sym-3:a", "clearer:sym-3:a"]
+
+[process.market-3b]
+runs = ["matcher:sym-3:b", "partitioner:sym-3:b", "clock:sym-3:b", "clearer:sym-3:b"]
+
+"""
+
+
+@pytest.fixture(scope="module")
+def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
+    directory = tmp_path_factory.mktemp("changes")
+    no_expiry = 'day_end = "00:00"', ""
+    config = write_demo(directory, no_expiry, append="[limits]\nstall_timeout_ms = 120_000\n", clearing=True)
+    with running_demo(directory / "data", config) as running:
+        yield running
+
+
+def edit(venue: RunningVenue, old: str, new: str) -> None:
+    text = venue.config.read_text()
+    assert old in text
+    venue.config.write_text(text.replace(old, new, 1))
+
+
+async def test_tick_size_changes_only_during_a_halt(venue: RunningVenue) -> None:
+    acme = await logged_on(venue, "ACME-1")
+    await acme.order("T1", "buy 10 ALFA 9.91")
+    assert summarize_reports(await acme.frames(1)) == [("0", "")]
+    before = records(venue, "sym-1", "refdata")
+    edit(venue, '"ALFA"\npartition = "sym-1"\ntick = "0.01"', '"ALFA"\npartition = "sym-1"\ntick = "0.05"')
+    edit(venue, 'comp_id = "ACME-2"', 'comp_id = "ACME-2"\nthrottle = true')
+    error = (
+        f'{venue.config}: instrument[ALFA].tick: changing "0.01" to "0.05" needs a halt and cancels 1 resting order; '
+        f"first run: ordinal admin {venue.config} instrument halt ALFA --data {venue.data}\n"
+    )
+    assert admin(venue, "reload", "--dry-run") == admin(venue, "reload") == (2, error)
+    assert admin(venue, "instrument", "halt", "ALFA")[0] == 0
+    plan = (
+        'instrument[ALFA].tick: "0.01" -> "0.05"\n'
+        "instrument[ALFA]: cancels 1 resting order\n"
+        "session[ACME-2].throttle: false -> true\n"
+    )
+    assert admin(venue, "reload", "--dry-run") == (0, f"{plan}dry run: nothing was changed\n")
+    assert records(venue, "sym-1", "refdata") == before
+    assert admin(venue, "reload", "--why", "wider") == (0, f"{plan}published: sym-1 position N, sym-1 position N\n")
+    assert [(kind, fields["who"], fields["why"]) for _, kind, fields in records(venue, "sym-1", "refdata")[-2:]] == [
+        ("instrument_changed", "ana", "wider"), ("session_configured", "ana", "wider"),
+    ]  # fmt: skip
+    assert summarize_reports(await acme.frames(1)) == [("4", "INSTRUMENT_CHANGED")]
+    assert admin(venue, "instrument", "resume", "ALFA")[0] == 0
+    await acme.order("T2", "buy 10 ALFA 9.91")
+    await acme.order("T3", "buy 10 ALFA 9.95")
+    assert values(await acme.frames(2), 150) == ["8", "0"]
+    await acme.log_off()
+
+
+async def test_interrupted_move_to_a_new_partition_is_completed(
+    venue: RunningVenue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    acme = await logged_on(venue, "ACME-2")
+    await acme.order("M1", "buy 10 BETA 9.90")
+    assert summarize_reports(await acme.frames(1)) == [("0", "")]
+    edit(venue, '"BETA"\npartition = "sym-1"', '"BETA"\npartition = "sym-3"')
+    edit(venue, "[[instrument]]", f"{SYM_3}[[instrument]]")
+    assert admin(venue, "instrument", "halt", "BETA") == (0, "BETA halted: sym-1 position N\n")
+    monkeypatch.setattr("ordinal.supervisor.reload.carry_cl_ord_ids", AsyncMock(side_effect=InterruptedError))
+    with pytest.raises(InterruptedError):
+        await reload(venue.config, venue.data, "ana", "")
+    assert summarize_reports(await acme.frames(1)) == [("4", "INSTRUMENT_MOVED")]
+    assert admin(venue, "reload") == (0, 'instrument[BETA].partition: none -> "sym-3"\npublished: sym-3 position N\n')
+    assert admin(venue, "instrument", "resume", "BETA") == (0, "BETA resumed: sym-3 position N\n")
+    await acme.order("M1", "buy 10 BETA 9.90")
+    await acme.order("M2", "buy 10 BETA 9.90")
+    assert summarize_reports(await acme.frames(2)) == [("8", "DUPLICATE_CL_ORD_ID"), ("0", "")]
+    await acme.log_off()
+
+
+async def test_delisted_instrument_returns_only_by_command(venue: RunningVenue) -> None:
+    bolt = await logged_on(venue, "BOLT-1")
+    await bolt.order("D1", "buy 10 GAMA 9.90")
+    assert summarize_reports(await bolt.frames(1)) == [("0", "")]
+    async with connect_admin(load_venue(venue.config), venue.data, Attribution("ana", "")) as client:
+        with pytest.raises(UsageError, match="delisting needs a halt and cancels 1 resting order; first run: "):
+            await client.delist("GAMA")
+    assert admin(venue, "instrument", "halt", "GAMA")[0] == 0
+    delisted = "GAMA delisted, 1 resting order canceled: sym-2 position N\n"
+    assert admin(venue, "instrument", "delist", "GAMA") == (0, delisted)
+    assert summarize_reports(await bolt.frames(1)) == [("4", "DELISTED")]
+    assert await reload(venue.config, venue.data, "ana", "") == (
+        f"{UNCHANGED}instrument[GAMA] stays delisted; `instrument add` lists it again"
+    )
+    settings = ("--partition", "sym-2", "--tick", "0.01", "--lot", "1", "--largest-order", "1000000")
+    assert admin(venue, "instrument", "add", "GAMA", *settings) == (0, "GAMA listed again, halted: sym-2 position N\n")
+    await bolt.order("D2", "buy 10 GAMA 9.90")
+    assert summarize_reports(await bolt.frames(1)) == [("8", "INSTRUMENT_HALTED")]
+    await bolt.log_off()
+
+
+def test_lot_that_the_ledger_cannot_book_is_rejected(venue: RunningVenue) -> None:
+    before = venue.config.read_text()
+    edit(venue, '"sym-2"\ntick = "0.01"\nlot = "1"', '"sym-2"\ntick = "0.01"\nlot = "0.1"')
+    outcome = admin(venue, "reload")
+    venue.config.write_text(before)
+    problem = "1 decimals are finer than asset GAMA; allowed: at most 0, the scale of the asset"
+    assert outcome == (2, f"{venue.config}: instrument[GAMA].lot: {problem}\n")
+
+
+def list_disabled(venue: RunningVenue) -> list[str]:
+    status = json.loads(ordinal("status", str(venue.config), "--data", str(venue.data), "--json").stdout)
+    return [session["name"] for session in status["sessions"] if session["disabled"]]
+
+
+async def test_session_is_disabled_then_removed_and_killed(venue: RunningVenue) -> None:
+    assert admin(venue, "session", "disable", "CRUX-2") == (0, "CRUX-2 disabled: sym-2 position N\n")
+    wait_for(lambda: list_disabled(venue), ["CRUX-2"])  # a status poll omits a gateway that is slow to respond
+    assert admin(venue, "session", "enable", "CRUX-2") == (0, "CRUX-2 enabled: sym-2 position N\n")
+    crux = await logged_on(venue, "CRUX-2")
+    await crux.order("R1", "buy 10 DLTA 9.90")
+    assert summarize_reports(await crux.frames(1)) == [("0", "")]
+    table = next(part for part in venue.config.read_text().split("\n\n") if 'comp_id = "CRUX-2"' in part)
+    edit(venue, table, "")
+    credentials = venue.config.parent / "demo.credentials.toml"
+    credentials.write_text("".join(line for line in credentials.read_text().splitlines(True) if "CRUX-2" not in line))
+    plan = "session[CRUX-2] removed: logs out its client\ndry run: nothing was changed\n"
+    wait_for(lambda: admin(venue, "reload", "--dry-run"), (0, plan))
+    code, output = admin(venue, "reload")
+    assert (code, output.splitlines()[1:]) == (0, ["published: sym-2 position N"])
+    assert values(await crux.frames(1), 58) == ["SESSION_REMOVED: the operator revoked the session or its password"]
+    crux.close()
+    code, output = admin(venue, "kill", "session", "CRUX-2")
+    assert (code, output.splitlines()[0]) == (0, "kill switch of session CRUX-2 active, canceled orders: 1")

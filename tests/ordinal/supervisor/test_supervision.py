@@ -1,0 +1,164 @@
+"""Supervision of one process: readiness, restarts, the crash limit and hang detection."""
+
+import asyncio
+import os
+import signal
+import sys
+import textwrap
+import time
+from pathlib import Path
+
+import pytest
+from msgspec import to_builtins
+
+from ordinal.exchange.telemetry.status import ProcessState
+from ordinal.supervisor.restarts import RestartPolicy
+from ordinal.supervisor.supervision import SupervisedProcess
+from tests.gateway.in_process_venue import until
+
+STATUS_SERVER = """
+    import asyncio, signal, sys
+    from pathlib import Path
+    from ordinal.exchange.telemetry.status import ProcessStatus
+    from ordinal.exchange.telemetry.status_socket import serve_status
+
+    async def main():
+        server = await serve_status(Path(sys.argv[1]), "child", lambda: ProcessStatus(ready=True))
+        stop = asyncio.Event()
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+        await stop.wait()
+
+    asyncio.run(main())
+"""
+IGNORES_SIGTERM = STATUS_SERVER.replace("stop.set", "lambda: None")
+
+
+def supervised(socket: Path, program: str, crashes_per_minute: int = 5, hang_s: float = 60) -> SupervisedProcess:
+    command = [sys.executable, "-c", textwrap.dedent(program), str(socket)]
+    policy = RestartPolicy(crashes_per_minute)
+    return SupervisedProcess("child", command, socket, socket.with_suffix(".reason"), policy, hang_s)
+
+
+async def test_process_is_running_once_ready_and_stops_on_request(tmp_path: Path) -> None:
+    process = supervised(tmp_path / "s.sock", STATUS_SERVER)
+    assert process.state is ProcessState.WAITING
+    task = asyncio.ensure_future(process.keep_running())
+    await asyncio.wait_for(process.became_ready.wait(), 30)
+    assert process.state is ProcessState.RUNNING
+    await process.stop(30, asyncio.Event())
+    await task
+    assert to_builtins(process.status) == {
+        "name": "child",
+        "pid": None,
+        "state": "stopped",
+        "deaths": 0,
+        "last_death": None,
+    }
+
+
+async def test_process_fails_at_the_crash_limit(tmp_path: Path) -> None:
+    process = supervised(tmp_path / "s.sock", "raise SystemExit(3)", crashes_per_minute=3)
+    await process.keep_running()
+    assert process.gave_up.is_set()
+    assert to_builtins(process.status) == {
+        "name": "child", "pid": None, "state": "failed", "deaths": 3, "last_death": "exit code 3",
+    }  # fmt: skip
+
+
+async def test_permanent_error_fails_the_process_at_once_with_its_reason(tmp_path: Path) -> None:
+    program = """
+        import sys
+        from pathlib import Path
+        Path(sys.argv[1]).with_suffix(".reason").write_text("log cannot be used: it is damaged")
+        raise SystemExit(78)
+    """
+    process = supervised(tmp_path / "s.sock", program)
+    await process.keep_running()
+    assert process.gave_up.is_set()
+    assert process.reason == "log cannot be used: it is damaged"
+    assert to_builtins(process.status) == {
+        "name": "child", "pid": None, "state": "failed", "deaths": 1, "last_death": "exit code 78",
+    }  # fmt: skip
+
+
+async def test_forced_stop_kills_a_process_that_ignores_sigterm(tmp_path: Path) -> None:
+    process = supervised(tmp_path / "s.sock", IGNORES_SIGTERM)
+    task = asyncio.ensure_future(process.keep_running())
+    await asyncio.wait_for(process.became_ready.wait(), 30)
+    force = asyncio.Event()
+    stopping = asyncio.ensure_future(process.stop(3600, force))
+    force.set()
+    await stopping
+    await task
+    assert process.state is ProcessState.STOPPED
+
+
+async def test_a_process_waiting_for_its_restart_stops_at_once(tmp_path: Path) -> None:
+    process = supervised(tmp_path / "s.sock", "raise SystemExit(3)")
+    task = asyncio.ensure_future(process.keep_running())
+    async with asyncio.timeout(60):
+        while process.state is not ProcessState.RESTARTING:  # noqa: ASYNC110 - no event signals this state
+            await asyncio.sleep(0)
+    await process.stop(30, asyncio.Event())
+    await task
+    assert process.state is ProcessState.STOPPED
+
+
+BEFORE_LISTENING, BEFORE_READY = "server = await", "stop = asyncio.Event()"
+
+
+def program_with(statement: str, before: str) -> str:
+    return "    import os, time" + STATUS_SERVER.replace(before, f"{statement}\n        {before}")
+
+
+@pytest.mark.parametrize(
+    ("statement", "before"),
+    [("os.kill(os.getpid(), signal.SIGSTOP)", BEFORE_LISTENING), ("time.sleep(3_600)", BEFORE_READY)],
+)
+async def test_a_process_that_hangs_during_its_start_is_killed(tmp_path: Path, statement: str, before: str) -> None:
+    process = supervised(tmp_path / "s.sock", program_with(statement, before), crashes_per_minute=1, hang_s=0.5)
+    await asyncio.wait_for(process.keep_running(), 30)
+    assert (process.last_death, process.became_ready.is_set()) == ("signal SIGKILL", False)
+
+
+async def test_a_process_in_an_endless_loop_is_restarted(tmp_path: Path) -> None:
+    program = program_with("signal.signal(signal.SIGUSR1, lambda *_: any(iter(int, 1)))", BEFORE_LISTENING)
+    process = supervised(tmp_path / "s.sock", program, hang_s=1)
+    task = asyncio.ensure_future(process.keep_running())
+    await asyncio.wait_for(process.became_ready.wait(), 30)
+    os.kill(process.status.pid, signal.SIGUSR1)
+    await until(lambda: process.deaths and process.state is ProcessState.RUNNING)
+    assert process.last_death == "signal SIGKILL"
+    await process.stop(30, asyncio.Event())
+    await task
+
+
+@pytest.mark.parametrize(
+    ("statement", "before"),
+    [
+        pytest.param("await asyncio.sleep(2)", BEFORE_LISTENING, id="waiting for a peer"),
+        pytest.param("t = time.time()\n        while time.time() < t + 2: pass", BEFORE_READY, id="restoring"),
+    ],
+)
+async def test_a_long_start_is_not_a_hang(tmp_path: Path, statement: str, before: str) -> None:
+    process = supervised(tmp_path / "s.sock", program_with(statement, before), hang_s=1)
+    task = asyncio.ensure_future(process.keep_running())
+    await until(lambda: process.deaths or process.state is ProcessState.RUNNING)
+    await process.stop(30, asyncio.Event())
+    await task
+    assert process.deaths == 0
+
+
+async def test_a_pause_of_both_supervisor_and_process_is_not_a_hang(tmp_path: Path) -> None:
+    process = supervised(tmp_path / "s.sock", STATUS_SERVER, hang_s=1)
+    task = asyncio.ensure_future(process.keep_running())
+    await asyncio.wait_for(process.became_ready.wait(), 30)
+    pid = process.status.pid
+    os.kill(pid, signal.SIGSTOP)
+    time.sleep(1.5)  # noqa: ASYNC251 - pauses the supervisor
+    await asyncio.sleep(0.25)  # the supervisor resumes first
+    os.kill(pid, signal.SIGCONT)
+    await asyncio.sleep(0.25)
+    await process.stop(30, asyncio.Event())
+    await task
+    assert process.deaths == 0

@@ -1,0 +1,203 @@
+"""Clearing in a running venue: earlier trades, outages, operator commands and the inspection tools."""
+
+import asyncio
+import json
+import os
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from ordinal.admin.activation import check_input_retained
+from ordinal.client.ledger import connect
+from ordinal.errors import CheckFailedError
+from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.records.ledger.statuses import AlertReason
+from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
+from ordinal.exchange.streams.retention import REMOVE
+from ordinal.gateway.ledger_schemas.operations import CallFunction, Chain, RegisterFunction
+from tests.exchange.ledger.functions.modules import OK, build_module, call
+from tests.exchange.streams.local.storage import test_retention
+from tests.ordinal.admin.test_admin import admin
+from tests.ordinal.members import logged_on
+from tests.ordinal.running_demo import (
+    DEADLINE_S,
+    RunningVenue,
+    checkout,
+    http,
+    ordinal,
+    running_demo,
+    wait_until_healthy,
+)
+from tests.ordinal.supervisor.test_reload import trade
+from tests.ordinal.venues import CLEARING_DEMO, LEDGER, demo_venue, write_demo
+
+SECOND_SEQUENCER = """
+[process.sequencer-2]
+runs = ["sequencer"]
+
+[process.auditor-1]
+runs = ["auditor:sym-1", "auditor:clearing"]
+"""
+
+
+def read_transactions(venue: RunningVenue) -> list[Transaction]:
+    records = open_local_history(venue.data).stream_records("clearing", "transactions")
+    return [decode_transaction(record.payload) for record in records]
+
+
+def read_totals(venue: RunningVenue) -> dict[str, int | str]:
+    """Return ACME's totals in minor units."""
+    entries = (entry for transaction in read_transactions(venue) for entry in transaction.entries)
+    return {entry.asset: entry.total for entry in entries if entry.account == "ACME"}
+
+
+def read_health(venue: RunningVenue) -> str:
+    return json.loads(http(venue.port_base + 80, "/health/ready")[1])["status"]
+
+
+def run_tool(venue: RunningVenue, command: str, *arguments: str) -> str:
+    done = ordinal(command, str(venue.config), *arguments, "--data", str(venue.data))
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+async def wait_for(read: Callable[[RunningVenue], object], venue: RunningVenue, expected: object) -> None:
+    for _ in range(DEADLINE_S * 20):
+        if read(venue) == expected:
+            return
+        await asyncio.sleep(0.05)
+    assert read(venue) == expected
+
+
+@contextmanager
+def clearing_suspended(venue: RunningVenue) -> Iterator[None]:
+    pids = [venue.pids()[name] for name in ("clearing-a", "clearing-b")]
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
+
+
+async def test_ledger_added_by_reload_clears_earlier_and_later_trades(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data", write_demo(tmp_path)) as venue:
+        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+        await trade(acme, bolt, 1, "ALFA")
+        write_demo(tmp_path, ("scale = 2", "scale = 4"), clearing=True)
+        code, printed = admin(venue, "reload")
+        assert (code, "asset[USD]" in printed) == (0, True), printed
+        add = ("instrument", "add", "X/EUR", "--partition", "sym-2", "--tick", "0.01", "--largest-order", "9999")
+        problem = "3 decimals are finer than asset ALFA; allowed: at most 0, the scale of the asset"
+        assert admin(venue, *add, "--lot", "0.001", "--base", "ALFA") == (
+            2, f"{venue.config}: instrument[X/EUR].lot: {problem}\n",
+        )  # fmt: skip
+        assert admin(venue, *add, "--lot", "0.001", "--base", "X", "--quote", "EUR")[0] == 0
+        await trade(bolt, acme, 2, "X/EUR")
+        await wait_for(read_totals, venue, {"ALFA": -1, "USD": 99_000, "X": 1_000, "EUR": -990})
+        for member in (acme, bolt):
+            await member.log_off()
+    booked = [transaction for transaction in read_transactions(venue) if transaction.entries][-1]
+    trace = run_tool(venue, "trace", f"sym-2-{booked.operation.cause}")
+    assert [row.split()[-2:] for row in trace.splitlines() if row.startswith("clearing")] == [
+        [f"id={booked.id}", "status=OK"]
+    ]
+
+
+@pytest.mark.long
+async def test_trading_continues_while_clearing_is_down(tmp_path: Path) -> None:
+    moved = ('[partition.clearing]\nhome = "sequencer"', '[partition.clearing]\nhome = "sequencer-2"')
+    with running_demo(tmp_path / "data", write_demo(tmp_path, moved, append=SECOND_SEQUENCER, clearing=True)) as venue:
+        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+        wait_until_healthy(venue.port_base + 80)
+        with clearing_suspended(venue):
+            await trade(acme, bolt, 1, "ALFA")
+            await wait_for(count_disconnected_transactors, venue, 2)
+            assert (read_health(venue), read_totals(venue)) == ("degraded", {})
+        os.kill(venue.pids()["sequencer-2"], signal.SIGKILL)
+        await trade(acme, bolt, 2, "GAMA")
+        await wait_for(read_totals, venue, {"ALFA": -1, "GAMA": -1, "USD": 1_980})
+        assert "clearing trades/sym-2: 6 records match the replay of sym-2\n" in run_tool(venue, "audit")
+        wait_until_healthy(venue.port_base + 80)  # the auditor has found no difference
+        metrics = http(venue.port_base + 80, "/metrics")[1]
+        assert 'ordinal_decoder_position{decoder="transactor",partition="clearing",tag="b"}' in metrics
+        for member in (acme, bolt):
+            await member.log_off()
+
+
+def count_disconnected_transactors(venue: RunningVenue) -> int:
+    checks = json.loads(http(venue.port_base + 80, "/health/ready")[1])["checks"]
+    return sum(check["name"].startswith("transactor") and not check["connected"] for check in checks)
+
+
+@pytest.mark.long
+async def test_ledger_runs_without_a_market(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data", LEDGER) as venue:
+        wait_until_healthy(venue.port_base + 80)
+        assert "transactor" in run_tool(venue, "status")
+        assert "asset=BTC scale=8" in run_tool(venue, "tail", "clearing", "--stream", "transactions")
+        assert f"clearing transactions: {len(read_transactions(venue))} records match" in run_tool(venue, "audit")
+        assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
+        with clearing_suspended(venue):
+            await wait_for(read_health, venue, "failed")
+
+
+@pytest.mark.soak
+async def test_long_batch_does_not_get_the_transactors_killed(tmp_path: Path) -> None:
+    limits = "\n[limits]\nhang_timeout_s = 3\nledger_batch_operations = 30000\nledger_timeout_ms = 60000\n"
+    slow = build_module(f"(drop {call('get_state', -1, -1, 0)})" * 128 + OK)
+    with running_demo(tmp_path / "data", write_demo(tmp_path, append=limits, clearing=True)) as venue:
+        async with connect(f"http://127.0.0.1:{venue.port_base + 70}", "demo", timeout_s=60) as ledger:
+            await ledger.submit(RegisterFunction("f", slow))
+            outcomes = await ledger.submit_batch([Chain((CallFunction("f"),) * 30)] * 1000)
+        assert {outcome.status for outcome in outcomes} == {"ok"}
+        assert [event for event in venue.events() if event["event"] == "process killed"] == []
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("decoder", "file"),
+    [
+        ("clearer", "exchange/partitioners/clearing_partitioner.py"),
+        ("transactor", "exchange/ledger/transactor/transactor.py"),
+    ],
+)
+async def test_quarantined_trade_raises_an_alert(tmp_path: Path, decoder: str, file: str) -> None:
+    """The trades precede the ledger, and the BETA trade crashes the decoder. A new version then takes over."""
+    with running_demo(tmp_path / "data") as venue:
+        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+        await trade(acme, bolt, 1, "BETA")
+        await trade(acme, bolt, 2, "ALFA")
+    crashing = """    def apply(self, *record):
+        assert not all(name in record[-1] for name in (b"BETA", b"ACME", b"BOLT"))
+        return self.apply_unchecked(*record)
+
+    def apply_unchecked("""
+    sources = checkout(tmp_path / "crashing", (file, "    def apply(", crashing))
+    with running_demo(tmp_path / "data", CLEARING_DEMO, sources) as venue:
+        await wait_for(lambda venue: sum(event["event"] == "decoder crashed" for event in venue.events()), venue, 2)
+        crash = next(event for event in venue.events() if event["event"] == "decoder crashed")
+        target = (crash["partition"], str(crash["position"]), "--decoder", decoder)
+        code, printed = admin(venue, "quarantine", *target, "--why", "crashes")
+        assert code == 0, printed
+        await wait_for(read_totals, venue, {"ALFA": -1, "USD": 990})
+        source = sources / file
+        source.write_text(source.read_text().replace("\nVERSION = ", "\nVERSION = 99 or "))
+        activate = ("activate", decoder, crash["partition"], "--version", "99", "--why", "release")
+        done = ordinal("admin", str(venue.config), *activate, "--data", str(venue.data), sources=sources)
+        assert done.returncode == 0, done.stderr
+    reasons = [alert.reason for transaction in read_transactions(venue) for alert in transaction.details.alerts]
+    assert reasons.count(AlertReason.NOT_BOOKED) == 1
+    run_tool(venue, "audit")
+
+
+async def test_new_decoder_is_not_activated_if_its_input_was_removed(tmp_path: Path) -> None:
+    await test_retention.write(tmp_path)
+    check_input_retained(demo_venue(clearing=True), tmp_path)
+    await test_retention.retain(tmp_path, REMOVE, test_retention.SEALED)
+    with pytest.raises(CheckFailedError, match=r"must read sym-1 from position 0, but .*segment-00000001\.archive"):
+        check_input_retained(demo_venue(clearing=True), tmp_path)

@@ -1,0 +1,140 @@
+"""A venue with two sequencers behaves as one venue, for members and for every tool."""
+
+import json
+import os
+import signal
+from pathlib import Path
+
+import pytest
+
+from bench.loopback_ports import free_port_base
+from bench.venue_config import PORT_OFFSETS
+from ordinal.config.loader import load_venue
+from tests.ordinal.admin.test_admin import admin, summarize_reports
+from tests.ordinal.config.test_config import config_errors
+from tests.ordinal.members import logged_on
+from tests.ordinal.running_demo import ordinal, running_demo, wait_until_healthy
+from tests.ordinal.supervisor.test_reload import trade
+from tests.ordinal.venues import write_demo
+
+SEQUENCER_2 = """
+[process.sequencer-2]
+runs = ["sequencer"]
+
+[process.auditor-1]
+runs = ["auditor:sym-1", "auditor:sym-2", "auditor:user-1", "auditor:user-2"]
+"""
+SPREAD = tuple(
+    (f'[partition.{name}]\nhome = "sequencer"', f'[partition.{name}]\nhome = "sequencer-2"')
+    for name in ("sym-2", "user-1")
+)
+"""Places the partitions so that one side of every trade is matched on one sequencer and reported on the other."""
+
+
+async def test_trading_and_tools_work_across_two_sequencers(tmp_path: Path) -> None:
+    config = write_demo(tmp_path, *SPREAD, append=SEQUENCER_2)
+    data = tmp_path / "data"
+    with running_demo(data, config) as venue:
+        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+        for number, symbol in enumerate(["ALFA", "GAMA"] * 3):
+            await trade(acme, bolt, number, symbol)
+        wait_until_healthy(venue.port_base + 80)
+        os.kill(venue.pids()["sequencer-2"], signal.SIGKILL)
+        for number, symbol in enumerate(["GAMA", "ALFA"] * 3, 10):
+            await trade(bolt, acme, number, symbol)
+        await acme.order("A1", "buy 7 GAMA 1.05")
+        assert summarize_reports(await acme.frames(1)) == [("0", "")]
+        assert admin(venue, "instrument", "halt", "GAMA") == (0, "GAMA halted: sym-2 position N\n")
+        status = json.loads(ordinal("status", str(config), "--data", str(data), "--json").stdout)
+        assert {entry["name"]: entry["epoch"] for entry in status["partitions"]} == {
+            "sym-1": 1, "user-2": 1, "command": 1, "state": 1, "session": 1, "sym-2": 2, "user-1": 2,
+        }  # fmt: skip
+        tail = ordinal(
+            "tail", str(config), "sym-2", "--stream", "orders/ACME/ACME-1", "--last", "1", "--data", str(data)
+        )
+        assert "cl_ord_id=A1" in tail.stdout
+        for member in (acme, bolt):
+            await member.log_off()
+        running = ordinal("audit", str(config), "--data", str(data))
+        assert (running.returncode, running.stderr) == (0, "")
+        wait_until_healthy(venue.port_base + 80)  # the auditor has found no difference
+        venue.stop()
+    audit = ordinal("audit", str(config), "--data", str(data))
+    assert audit.returncode == 0, audit.stdout + audit.stderr
+    assert {"sym-1 tape", "sym-2 tape", "user-1 sym-1/ACME", "user-1 sym-2/ACME", "user-2 sym-2/BOLT"} <= {
+        line.split(":")[0] for line in audit.stdout.splitlines()
+    }
+    book = ordinal("book", str(config), "GAMA", "--data", str(data), "--json")
+    assert json.loads(book.stdout)["bids"] == [{"price": "1.05", "quantity": "7", "orders": 1}]
+    order_id = json.loads(tail_of(config, data, "sym-1", "tape"))["payload"]["taker"]["order_position"]
+    trace = ordinal("trace", str(config), f"sym-1-{order_id}", "--data", str(data), "--json")
+    kinds = [(line["partition"], line["kind"]) for line in map(json.loads, trace.stdout.splitlines())]
+    assert kinds == [
+        ("sym-1", "new_order"), ("sym-1", "order_accepted"), ("sym-1", "trade"), ("user-1", "order_accepted"),
+        ("user-1", "fill"),
+    ]  # fmt: skip
+
+
+def tail_of(config: Path, data: Path, partition: str, stream: str) -> str:
+    return ordinal(
+        "tail", str(config), partition, "--stream", stream, "--last", "1", "--data", str(data), "--json"
+    ).stdout
+
+
+def test_partition_cannot_move_to_another_sequencer(tmp_path: Path) -> None:
+    with running_demo(tmp_path / "data", write_demo(tmp_path)):
+        pass
+    moved = write_demo(tmp_path, *SPREAD, append=SEQUENCER_2)
+    port_base = str(free_port_base(PORT_OFFSETS))
+    done = ordinal("run", str(moved), "--data", str(tmp_path / "data"), "--port-base", port_base)
+    assert (done.returncode, done.stderr.splitlines()[-1]) == (
+        1,
+        "sequencer: failed before the venue was open: log cannot be used: "
+        "partition.sym-2.home: changed to sequencer-2; allowed: sequencer, which holds its log; "
+        "partition.user-1.home: changed to sequencer-2; allowed: sequencer, which holds its log",
+    )
+
+
+def test_loss_of_only_one_log_cannot_be_accepted(tmp_path: Path) -> None:
+    config, data = write_demo(tmp_path, *SPREAD, append=SEQUENCER_2), tmp_path / "data"
+    with running_demo(data, config):
+        pass
+    lost, left = data / "sequencers" / "sequencer-2" / "log", data / "log"
+    lost.rename(tmp_path / "lost")
+    port_base = str(free_port_base(PORT_OFFSETS))
+    rejected = ordinal("run", str(config), "--data", str(data), "--port-base", port_base)
+    accept = f"restore the log, or accept the loss: ordinal admin CONFIG accept-loss --data {data} --why TEXT"
+    assert (rejected.returncode, rejected.stderr.splitlines()[-1].endswith(accept)) == (1, True)
+    command = ("admin", str(config), "accept-loss", "--why", "it burnt", "--data", str(data), "--by", "ana")
+    alone = ordinal(*command)
+    assert (alone.returncode, alone.stderr) == (
+        2, f"{lost}: lost, but {left} has records derived from it; move that log away too\n",
+    )  # fmt: skip
+    left.rename(tmp_path / "left")
+    assert ordinal(*command).returncode == 0
+    with running_demo(data, config) as venue:
+        wait_until_healthy(venue.port_base + 80)
+
+
+@pytest.mark.parametrize("replicates", ["", 'replicates = "sequencer-2"\n'])
+def test_every_sequencer_needs_enough_committers(tmp_path: Path, replicates: str) -> None:
+    two = ("settle_level = 1 ", "settle_level = 2 ")
+    committers = [f'[process.committer-{number}]\nruns = ["committer"]\ndirectory = "{number}"\n' for number in (2, 3)]
+    assert config_errors(tmp_path, two, *SPREAD, append=SEQUENCER_2 + committers[0] + replicates) == [
+        "venue.toml: durability.settle_level: 2 is not allowed; allowed: 1 to the number of committers, 1",
+    ]
+    both = write_demo(tmp_path, two, *SPREAD, append=SEQUENCER_2 + "".join(committers) + 'replicates = "sequencer-2"\n')
+    assert load_venue(both).settle_level == 2
+
+
+def test_several_sequencers_require_history_keep(tmp_path: Path) -> None:
+    archive = ("settle_level = 1 ", 'history = "archive"\nsettle_level = 1 ')
+    assert config_errors(tmp_path, archive, *SPREAD, append=SEQUENCER_2) == [
+        'venue.toml: durability.history: "archive" is not allowed with several sequencers; allowed: "keep"',
+    ]
+
+
+def test_a_sequencer_without_a_partition_is_rejected(tmp_path: Path) -> None:
+    assert config_errors(tmp_path, append=SEQUENCER_2) == [
+        "venue.toml: process.sequencer-2: hosts no partition; make it the home of at least one"
+    ]

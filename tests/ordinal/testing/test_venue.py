@@ -1,0 +1,93 @@
+"""The temporary venue, as a context manager and through the pytest plugin."""
+
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from ordinal.errors import ConfigError
+from ordinal.supervisor.node import lock_data_dir
+from ordinal.testing.faults import DelayReports, Disconnect, RejectOrder, SkipReport
+from ordinal.testing.venue import TemporaryVenue
+from tests.gateway.fix_client import FixClient, numbers, values
+from tests.ordinal.running_demo import ROOT
+
+
+async def log_on(port: int, comp_id: str, number: int = 1) -> FixClient:
+    client = await FixClient.connect(port, comp_id, number)
+    await client.log_on("98=0|108=300|554=secret|")
+    await client.until("35=A|")
+    return client
+
+
+async def test_faults_affect_one_session_and_agree_with_the_drop_copy_and_the_audit() -> None:
+    with TemporaryVenue() as venue:
+        book = json.loads(venue.run_command("book", "BTC/USD", "--json"))
+        assert [[(level["quantity"], level["price"]) for level in book[side]] for side in ("bids", "asks")] == [
+            [("1.0000", "59990.00"), ("2.0000", "59980.00")],
+            [("1.0000", "60010.00"), ("2.0000", "60020.00")],
+        ]
+        acme, drop_copy = await log_on(venue.order_entry_port, "ACME-1"), await log_on(venue.drop_copy_port, "ACME-DC")
+        await log_on(venue.market_data_port, "ACME-MD")
+        venue.inject("ACME-1", RejectOrder(2), SkipReport(1), Disconnect(3), DelayReports(0.05))
+        for cl_ord_id in "ABC":
+            await acme.order(cl_ord_id, "buy 1 BTC/USD 60000")
+        received = await acme.until_closed()
+        assert (numbers(received), values(received, 11), values(received, 103)) == ([3], ["B"], ["11"])
+        assert venue.list_pending_faults("ACME-1") == []
+
+        acme = await log_on(venue.order_entry_port, "ACME-1", acme.number)
+        await acme.send(acme.frame("2", "7=2|16=4|"))
+        assert values(await acme.until("|11=C|"), 150) == ["0", "8", "0"]
+        venue.enter_orders("sell 1 BTC/USD 60000")
+        copies = await drop_copy.until("|150=F|")
+        assert list(zip(values(copies, 11), values(copies, 150), strict=True)) == [
+            ("A", "0"), ("B", "8"), ("C", "0"), ("A", "F"),
+        ]  # fmt: skip
+        assert "no difference" in venue.run_command("audit")
+
+        with pytest.raises(ValueError, match=r"^sell 1 BTC/USD 0\.001: PRICE_OFF_TICK"):
+            venue.enter_orders("sell 1 BTC/USD 70000", "sell 1 BTC/USD 0.001")
+        with pytest.raises(ValueError, match="no report after the Reject"):
+            venue.enter_orders(f"sell 1 {'X' * 2000} 1")
+        with pytest.raises(ValueError, match=r"^no session HOUSE; allowed: ACME-1, ACME-DC, ACME-MD, BOLT-1$"):
+            venue.inject("HOUSE", SkipReport(1))
+        with pytest.raises(ValueError, match=r"^ACME-DC sends no orders"):
+            venue.inject("ACME-DC", RejectOrder(1))
+    assert not venue.directory.exists()
+    await acme.until_closed()
+
+
+def test_venue_is_stopped_if_its_book_is_rejected(tmp_path: Path) -> None:
+    instruments = [{"symbol": "ALFA", "tick": "0.01", "lot": "1", "largest_order": 10}]
+    venue = TemporaryVenue(instruments=instruments, book=["buy 11 ALFA 1"], directory=tmp_path)
+    with pytest.raises(ValueError, match=r"^buy 11 ALFA 1: QUANTITY_TOO_LARGE"), venue:
+        pass
+    with lock_data_dir(tmp_path / "data" / "venue"):  # a running venue holds this lock
+        pass
+
+
+def test_invalid_table_is_reported_by_key() -> None:
+    venue = TemporaryVenue(sessions=[{"comp_id": "A"}])
+    with pytest.raises(ConfigError, match=r"session\[A\]\.participant: missing"), venue:
+        pass
+    assert not venue.directory.exists()
+
+
+def test_plugin_loads_no_other_module_of_the_venue() -> None:
+    program = "import sys, ordinal.pytest_plugin; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
+    assert sorted(name for name in loaded if name.startswith(("exchange", "gateway", "operations"))) == [
+        "operations", "ordinal.testing", "ordinal.pytest_plugin",
+    ]  # fmt: skip
+
+
+@pytest.mark.long
+def test_quickfix_example_passes_in_another_project(tmp_path: Path) -> None:
+    shutil.copy(ROOT / "examples" / "test_quickfix_member.py", tmp_path)
+    command = [sys.executable, "-m", "pytest", "-q", "--strict-markers", f"--basetemp={tmp_path / 'runs'}"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=600, check=False)
+    assert (done.returncode, "2 passed" in done.stdout) == (0, True), done.stdout + done.stderr

@@ -1,0 +1,85 @@
+"""Builds test configs by modifying the demo config.
+
+Most tests use the demo without its optional sections (market data, bots and clearing), which starts faster. For
+the same reason, its clocks tick every 100 ms unless a test sets `tick_interval_ms`.
+"""
+
+import os
+import shutil
+import time
+from functools import cache
+from pathlib import Path
+
+from ordinal.config.loader import load_venue
+from ordinal.config.venue import Venue
+
+CONFIGS = Path(__file__).parents[2] / "config"
+CLEARING_DEMO = CONFIGS / "demo.toml"
+"""The demo as shipped."""
+LEDGER = CONFIGS / "ledger.toml"
+CLUSTER = CONFIGS / "cluster.toml"
+CLUSTER_PORT_OFFSETS = (1, 2, 3, 11, 12, 13, 41, 42, 43, 51, 52, 53, 70, 71, 80, 81, 82)
+NO_FEED_HEARTBEATS = ("feed_heartbeat_s = 1", "feed_heartbeat_s = 0")
+"""A replacement for tests that assert every message that ACME-DC receives."""
+DISTANT_DAY_END = ('day_end = "00:00"', f'day_end = "{(time.gmtime().tm_hour + 12) % 24:02}:00"')
+"""A replacement that keeps the trading day from ending during a test."""
+_CREDENTIALS = "demo.credentials.toml"
+_FAST_CLOCK = "[limits]\ntick_interval_ms = 100\n"
+_SECTION = "\n# --- "
+
+
+def write_demo(
+    directory: Path,
+    *replacements: tuple[str, str],
+    append: str = "",
+    clearing: bool = False,
+    market_data: bool = False,
+    bots: bool = False,
+) -> Path:
+    """Write the demo config and its credentials to `directory`, applying each (old, new) replacement once."""
+    wanted = {"Market data": market_data, "Bots": bots, "Clearing": clearing}
+    text, credentials = (_select_sections(file, wanted) for file in (CLEARING_DEMO, CONFIGS / _CREDENTIALS))
+    for old, new in replacements:
+        assert old in text, f"the demo config no longer says {old!r}"
+        text = text.replace(old, new, 1)
+    text += append
+    if "tick_interval_ms" not in text:
+        text = text.replace("[limits]\n", _FAST_CLOCK) if "[limits]\n" in text else f"{text}\n{_FAST_CLOCK}"
+    directory.mkdir(parents=True, exist_ok=True)
+    _write_atomically(directory / _CREDENTIALS, credentials)
+    return _write_atomically(directory / "venue.toml", text)
+
+
+def write_cluster(directory: Path, *replacements: tuple[str, str], append: str = "") -> Path:
+    """Write the cluster's config and its credentials to `directory`, applying each (old, new) replacement once."""
+    text = CLUSTER.read_text()
+    for old, new in replacements:
+        assert old in text, f"the cluster's config no longer says {old!r}"
+        text = text.replace(old, new, 1)
+    directory.mkdir(parents=True, exist_ok=True)
+    shutil.copy(CLUSTER.with_suffix(".credentials.toml"), directory)
+    return _write_atomically(directory / "venue.toml", text + append)
+
+
+def _select_sections(file: Path, wanted: dict[str, bool]) -> str:
+    """Return a file's text without the unwanted sections. A section starts with a line `# --- NAME: ...`."""
+    base, *sections = file.read_text().split(_SECTION)
+    return _SECTION.join([base, *(section for section in sections if wanted[section.partition(":")[0]])])
+
+
+def _write_atomically(file: Path, text: str) -> Path:
+    """Replace a file in one step, because parallel test workers share DEMO."""
+    temporary = file.with_suffix(f".{os.getpid()}")
+    temporary.write_text(text)
+    return temporary.replace(file)
+
+
+DEMO = write_demo(CONFIGS.parent / "build" / "demo")
+"""The demo without clearing. The path is fixed, because it appears in test ids, on which all workers must agree."""
+
+
+@cache
+def demo_venue(clearing: bool = False, market_data: bool = False) -> Venue:
+    """Load the demo config with the given optional sections."""
+    directory = DEMO.parent.with_name("demo" + "-clearing" * clearing + "-market-data" * market_data)
+    return load_venue(write_demo(directory, clearing=clearing, market_data=market_data))

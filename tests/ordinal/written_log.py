@@ -1,0 +1,40 @@
+"""Writes test records to a log through a real in-process sequencer."""
+
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+
+from ordinal.exchange.streams.access import Access, AccessTable
+from ordinal.exchange.streams.address import SequencerAddress
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.client import LocalClient
+from ordinal.exchange.streams.local.replication.repair import open_own_log
+from ordinal.exchange.streams.local.sequencer import Sequencer
+from ordinal.exchange.streams.local.sequencer_peer import Peer
+from tests.ordinal.venues import demo_venue
+
+Writes = Sequence[tuple[str, str, str | None, list[bytes]]]
+"""(partition, stream, replica tag, payloads), in the order in which they are to be sequenced."""
+
+
+async def write_log(data_dir: Path, writes: Writes, clearing: bool = False) -> None:
+    """Sequence `writes` in order, waiting for each to settle."""
+    access = [Access("author", name, ("*",), ("*",)) for name in demo_venue(clearing).partitions]
+    log, partitions = open_own_log(data_dir, StreamLimits()), tuple(demo_venue(clearing).partitions)
+    sequencer = Sequencer(log, partitions, AccessTable(access), StreamLimits(), None)
+    path = data_dir / "s.sock"
+    server = await asyncio.get_running_loop().create_unix_server(lambda: Peer(sequencer), str(path))
+    client = LocalClient(SequencerAddress(unix_path=str(path)), "author", StreamLimits())
+    client.start()
+    try:
+        for partition, stream, tag, payloads in writes:
+            writer = client.publication(partition, stream, tag)
+            writer.stage(payloads)
+            async with asyncio.timeout(60):
+                while writer.settled < writer.next:  # noqa: ASYNC110 - no event signals this level
+                    await asyncio.sleep(0.001)
+    finally:
+        await client.close()
+        server.close()
+        sequencer.close()
+        await asyncio.sleep(0)
