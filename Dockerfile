@@ -3,12 +3,11 @@ FROM python:3.11-slim-bookworm
 
 WORKDIR /opt/ordinal
 COPY pyproject.toml README.md LICENSE ./
-COPY backoffice backoffice
 COPY exchange exchange
 COPY gateway gateway
-COPY operations operations
+COPY ordinal ordinal
 RUN pip install --no-cache-dir --disable-pip-version-check '.[postgresql]' \
-    && rm -rf backoffice exchange gateway operations build \
+    && rm -rf exchange gateway ordinal build \
     && useradd --system --uid 10001 ordinal \
     && install --directory --owner ordinal --mode 0700 /data
 COPY config config

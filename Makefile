@@ -103,7 +103,7 @@ vendor:
 
 # Precompile, so that a dozen processes starting together do not each compile the same modules.
 bytecode: | $(BIN)/pip
-	@$(BIN)/python -m compileall -q backoffice exchange gateway operations
+	@$(BIN)/python -m compileall -q exchange gateway ordinal
 
 clean:
 	rm -rf $(VENV) build ./*.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis

@@ -78,7 +78,7 @@ def run(
         try:
             module = import_module(part.module)
         except ModuleNotFoundError as error:
-            if str(error.name).startswith(("bench", "backoffice", "exchange", "gateway", "operations")):
+            if str(error.name).startswith(("bench", "ordinal")):
                 raise
             console.print(f"{error.name} is not installed; `make bench ONLY={name}` installs what it needs")
             raise typer.Exit(1) from error

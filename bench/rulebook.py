@@ -76,7 +76,10 @@ def measure(options: Options) -> dict[str, Any]:
 
 
 def _time_matcher(tree: Path, file: Path) -> tuple[float, int]:
-    command = [sys.executable, "-P", str(Path(__file__).with_name("timed_matcher.py")), str(file)]
+    # An older baseline has no `ordinal` package, and that name would load the installed matcher in its place.
+    has_one_name = (tree / "ordinal").is_dir()
+    module = "ordinal.exchange.matching.matcher" if has_one_name else "exchange.symbol_partition.matching.matcher"
+    command = [sys.executable, "-P", str(Path(__file__).with_name("timed_matcher.py")), module, str(file)]
     seconds, outputs = subprocess.check_output(command, env=os.environ | {"PYTHONPATH": str(tree)}).split()
     return float(seconds), int(outputs)
 

@@ -8,7 +8,7 @@ import queue
 import pytest
 import quickfix as fix
 
-from ordinal.testing.faults import DelayReports, Disconnect, RejectOrder, SkipReport
+from ordinal.testing import DelayReports, Disconnect, RejectOrder, SkipReport
 
 TIMEOUT_S = 60
 SETTINGS = """

@@ -1,1 +1,1 @@
-"""Tools for operating a venue: config, supervisor, monitoring, audit and the command line."""
+"""Ordinal, a FIX exchange. pytest loads this module in every run, so it imports nothing."""

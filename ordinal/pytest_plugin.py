@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from ordinal.testing.venue import TemporaryVenue
+    from ordinal.testing import TemporaryVenue
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -19,7 +19,7 @@ def ordinal_venue(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator["TemporaryVenue"]:
     """Run an Ordinal venue with a preset book for one test. The `ordinal` marker takes TemporaryVenue's arguments."""
-    from ordinal.testing.venue import TemporaryVenue
+    from ordinal.testing import TemporaryVenue
 
     marker = request.node.get_closest_marker("ordinal")
     arguments, keywords = (marker.args, marker.kwargs) if marker else ((), {})

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.exchange.telemetry.log import structlog
 from tests.gateway.fix_client import close_all
 
 
@@ -28,3 +29,10 @@ def close_clients() -> Iterator[None]:
     """Close all FIX clients after each test, even if it fails."""
     yield
     close_all()
+
+
+@pytest.fixture(autouse=True)
+def restore_logging() -> Iterator[None]:
+    """Restore the logging config, which commands change when they run in the test process."""
+    yield
+    structlog.reset_defaults()

@@ -3,7 +3,7 @@
 from hashlib import sha256
 from pathlib import Path
 
-import exchange
+from ordinal import exchange
 
 
 def digest_sources(root: Path) -> str:

@@ -1,1 +1,1 @@
-"""The clearing ledger: double-entry accounts, fed by submitted operations and by trades."""
+"""The ledger: double-entry accounts, fed by submitted operations and by trades."""

@@ -1,1 +1,1 @@
-"""The HTTP/JSON API of the ledger."""
+"""The ledger process, its HTTP/JSON API and daily statements."""

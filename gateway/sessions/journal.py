@@ -1,7 +1,7 @@
 """The journalled state of an owned FIX session, and the records from which another gateway recovers it. Sans-I/O.
 
-The records are defined in ordinal.exchange.records.platform.session_journal. `feeds` maps the stream numbers that the FIX
-session uses to user stream names.
+The records are defined in ordinal.exchange.records.platform.session_journal. `feeds` maps the stream numbers that the
+FIX session uses to user stream names.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""The `ordinal dropcopy` commands. They import `backoffice` lazily, because SQLAlchemy would slow every command."""
+"""The `ordinal dropcopy` commands. They import their package lazily, because SQLAlchemy would slow every command."""
 
 import getpass
 import json
@@ -356,7 +356,7 @@ def _serve(config: "DropCopyConfig", roles: Sequence[str], http: bool) -> None:
     handler = logging.StreamHandler()
     handler.setFormatter(LogFormatter())
     logging.basicConfig(handlers=[handler])
-    logging.getLogger("backoffice").setLevel(logging.INFO)
+    logging.getLogger("ordinal.dropcopy").setLevel(logging.INFO)
     with _translate_errors():
         uvloop.run(run_until_signal(config, {name: create_role(name, config) for name in roles}, http))
 

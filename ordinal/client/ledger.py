@@ -3,7 +3,7 @@
     async with connect("http://127.0.0.1:9070", "demo") as ledger:
         await ledger.submit(Transfer("ACME", "BOLT", "10.50", "USD"), reference="invoice-17")
 
-The operations are in `ordinal.gateway.ledger_schemas.operations`. Every method raises ApiError if its request fails.
+The operations are in `ordinal.client`. Every method raises ApiError if its request fails.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""The validated venue config, as used by the rest of `operations`."""
+"""The validated venue config, as used by the rest of `ordinal`."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -69,7 +69,7 @@ class Venue:
     """A validated config.
 
     `limits` has every `[limits]` key. `password_hashes` is keyed by session and `secrets` by process. `day_end` is in
-    seconds after midnight in `time_zone`. `session_reset` is a ordinal.gateway.sessions.reset_schedule, or empty for none.
+    seconds after midnight in `time_zone`. `session_reset` is a schedule of sequence resets, or empty for none.
     `jetstream` is None, and `nodes` empty, on the local engine. On JetStream, `host` is empty unless `--host` sets it.
     """
 

@@ -1,1 +1,1 @@
-"""FIX client tools and generated FIX reference pages."""
+"""FIX clients: the terminal, certification, the bots and the replay of recorded order flow."""

@@ -1,1 +1,1 @@
-"""Read-only access to the log of a venue."""
+"""Read-only access to the log of a venue, and the commands `book`, `tail`, `trace` and `messages`."""

@@ -1,1 +1,1 @@
-"""Health checks and metrics."""
+"""The monitor process and `ordinal status`: health checks, metrics and the web console."""

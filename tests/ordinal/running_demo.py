@@ -22,6 +22,7 @@ from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
 from ordinal.exchange.telemetry.status_socket import read_status
 from tests.ordinal.venues import CLUSTER_PORT_OFFSETS, DEMO
+from tests.tidy.sources import PACKAGES
 
 ROOT = Path(__file__).parents[2]
 DEADLINE_S = 60
@@ -31,8 +32,10 @@ _LAST_LINE = "Ctrl-C stops it\n"
 
 def checkout(directory: Path, *changes: tuple[str, str, str]) -> Path:
     """Copy the sources to `directory` and apply (file, old, new) patches. Pass the result as `sources`."""
-    for package in ("backoffice", "exchange", "gateway", "operations"):
-        shutil.copytree(ROOT / package, directory / package, ignore=shutil.ignore_patterns("__pycache__"))
+    for package in PACKAGES:
+        shutil.copytree(
+            ROOT / package, directory / package, symlinks=True, ignore=shutil.ignore_patterns("__pycache__")
+        )
     for name, old, new in changes:
         file = directory / name
         text = file.read_text()

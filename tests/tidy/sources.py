@@ -5,14 +5,15 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PACKAGES = ("backoffice", "exchange", "gateway", "operations")
+PACKAGES = ("exchange", "gateway", "ordinal")
+"""The product's directories. The first two are imported through their symbolic links in the third."""
 
 
 @cache
 def modules() -> dict[str, Path]:
     """Map the name of every product module to its file."""
     return {
-        ".".join(path.relative_to(ROOT).with_suffix("").parts): path
+        "ordinal." + ".".join(path.relative_to(ROOT).with_suffix("").parts).removeprefix("ordinal."): path
         for package in PACKAGES
         for path in sorted((ROOT / package).rglob("*.py"))
         if path.name != "__init__.py"

@@ -13,7 +13,7 @@ import pytest
 from tests.tidy.sources import ROOT, imports, modules, tree, within
 
 BANNED_MODULES = (
-    "asyncio", "datetime", "gateway", "logging", "operations", "os", "pathlib", "random", "secrets", "select",
+    "asyncio", "datetime", "logging", "os", "pathlib", "random", "secrets", "select",
     "signal", "socket", "ssl", "structlog", "subprocess", "sys", "tempfile", "threading", "time", "uuid", "uvloop",
 )  # fmt: skip
 BANNED_CALLS = ("eval", "exec", "float", "hash", "id", "input", "open", "print")
@@ -22,6 +22,12 @@ BANNED_CALLS = ("eval", "exec", "float", "hash", "id", "input", "open", "print")
 def decoder_files() -> list[Path]:
     packages = (
         "ordinal.exchange.matching",
+        "ordinal.exchange.partitioners",
+        "ordinal.exchange.reference.drop_copy_scope",
+        "ordinal.exchange.reference.phase_schedule",
+        "ordinal.exchange.reference.session_directory",
+        "ordinal.exchange.reference.trading_calendar",
+        "ordinal.exchange.hosting.clock_pair",
         "ordinal.exchange.records",
         "ordinal.exchange.ledger.transactor",
         "ordinal.exchange.ledger.state",

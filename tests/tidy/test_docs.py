@@ -123,4 +123,4 @@ def test_architecture_lists_every_package() -> None:
     ]
     assert [str(path) for path in files if not path.exists()] == []
     packages = {path.parent for path in ROOT.glob("*/**/__init__.py") if path.relative_to(ROOT).parts[0] in PACKAGES}
-    assert packages - set(files) == {ROOT / "exchange"}
+    assert packages - set(files) == set()

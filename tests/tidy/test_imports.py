@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.tidy.sources import imports, modules, within
+from tests.tidy.sources import ROOT, imports, modules, within
 
 SANS_IO_MODULES = (
     "ordinal.exchange.records",
@@ -43,7 +43,7 @@ def test_sans_io_modules_import_no_event_loop_or_socket() -> None:
 
 
 def packages_loaded_by(entry: str) -> set[str]:
-    program = f"import sys, {entry}; print(*{{name.partition('.')[0] for name in sys.modules}})"
+    program = f"import sys, {entry}; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout
     return set(loaded.split())
 
@@ -55,8 +55,10 @@ CLI_AND_CONFIG_LIBRARIES = {"typer", "click", "rich", "pydantic", "tomllib"}
     "entry", [f"ordinal.exchange.hosting.run_{kind}" for kind in ("decoders", "sequencer", "committer")]
 )
 def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> None:
-    banned = CLI_AND_CONFIG_LIBRARIES | {"aiohttp", "prometheus_client", "argon2", "gateway", "operations"}
-    assert banned & packages_loaded_by(entry) == set()
+    banned = CLI_AND_CONFIG_LIBRARIES | {"aiohttp", "prometheus_client", "argon2"}
+    loaded = packages_loaded_by(entry)
+    assert banned & loaded == set()
+    assert {name.split(".")[1] for name in loaded if name.startswith("ordinal.")} == {"exchange"}
 
 
 @pytest.mark.parametrize(
@@ -67,11 +69,13 @@ def test_process_imports_no_cli_or_config_library(entry: str) -> None:
 
 
 def test_supervisor_imports_no_other_command() -> None:
-    assert {"rich", "backoffice", "xml"} & packages_loaded_by("ordinal.cli.venue_command") == set()
+    assert {"rich", "ordinal.dropcopy", "xml"} & packages_loaded_by("ordinal.cli.venue_command") == set()
 
 
 def test_healthcheck_imports_no_config_or_other_command() -> None:
-    assert {"rich", "pydantic", "backoffice", "aiohttp"} & packages_loaded_by("ordinal.cli.health_command") == set()
+    assert {"rich", "pydantic", "ordinal.dropcopy", "aiohttp"} & packages_loaded_by(
+        "ordinal.cli.health_command"
+    ) == set()
 
 
 @pytest.mark.parametrize(
@@ -86,6 +90,14 @@ def test_jetstream_engine_does_not_import_aiohttp(module: str) -> None:
     assert "aiohttp" not in packages_loaded_by(f"ordinal.exchange.streams.jetstream.{module}")
 
 
+@pytest.mark.parametrize("name", ["exchange", "gateway"])
+def test_a_checkout_cannot_load_a_package_under_a_second_name(name: str) -> None:
+    done = subprocess.run(
+        [sys.executable, "-c", f"import {name}"], cwd=ROOT, capture_output=True, text=True, check=False
+    )
+    assert done.stderr.endswith(f"ImportError: import this package as ordinal.{name}\n")
+
+
 def test_only_the_log_module_imports_structlog() -> None:
     users = [name for name, path in modules().items() if any(within(i, "structlog") for i in imports(path))]
     assert users == ["ordinal.exchange.telemetry.log"]
@@ -98,8 +110,6 @@ ENTRY_MODULES = {
     "ordinal.gateway.run_gateway",
 } | {
     "ordinal.gateway.fix.dictionary.quickfix_xml",  # for users of the FIX engine as a library
-    "docs.generators.messages_page",
-    "docs.generators.rejects_page",
     "ordinal.history.audit.run_auditor",
     "ordinal.gateway.ledger_api.run_ledger",
     "ordinal.monitor.console.run_log_query",

@@ -57,9 +57,10 @@ def test_simulator_and_product_share_no_class_name() -> None:
 
 def test_every_module_that_reads_a_clock_is_given_the_simulated_one() -> None:
     found = {
-        name for name, path in modules().items() if within(name, "exchange", "gateway") and "time" in imports(path)
+        name
+        for name, path in modules().items()
+        if within(name, "ordinal.exchange", "ordinal.gateway") and "time" in imports(path)
     }
-    # No venue process runs the initiator, and the simulator runs the local engine.
-    assert {
-        name for name in found if not within(name, "ordinal.gateway.initiator", "ordinal.exchange.streams.jetstream")
-    } == CLOCK_READERS
+    # No venue process runs the initiator, and the simulator runs the local engine and no HTTP server.
+    not_simulated = ("ordinal.gateway.initiator", "ordinal.exchange.streams.jetstream", "ordinal.gateway.public_api")
+    assert {name for name in found if not within(name, *not_simulated)} == CLOCK_READERS

@@ -54,7 +54,8 @@ class SessionState(Payload, frozen=True, tag=Kind.SESSION_STATE.value):
     `poss_resend_below_position`: by user stream. Earlier reports may be duplicates and carry PossResend(97)=Y.
     `poss_resend_below_cause`: the same, by symbol partition and position of the report's cause.
     `requeued_range`: the journal records whose stored messages must be sent under new sequence numbers.
-    `applied_resets`: by cause (ordinal.gateway.sessions.journal.Resets), the value below which resets have been applied.
+    `applied_resets`: by cause (`Resets` in gateway/sessions/journal.py), the value below which resets have been
+    applied.
     `announced_resets`: resets for which the member was logged out. The next owner applies them regardless of its clock.
     `old_logons_from`: 0, or the lowest MsgSeqNum of a Logon that is answered with 141=Y because of a venue-side reset.
     `begin_string`, `dialect`, `time_decimals`: the wire format of subsequent messages.

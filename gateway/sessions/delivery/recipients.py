@@ -21,8 +21,8 @@ from ordinal.exchange.records.trading.user_feed import Fill, UserFeedPayload
 ControlReport = MassCanceled | MassStatusReported | ConnectionStateReported
 """The records that the gateway consumes instead of rendering.
 
-They contribute to a mass request's response (ordinal.gateway.sessions.delivery.mass_requests) or update the connection state
-(ordinal.gateway.order_entry.connection_state).
+They contribute to a mass request's response (ordinal.gateway.sessions.delivery.mass_requests) or update the
+connection state (ordinal.gateway.order_entry.connection_state).
 """
 
 RejectReport = OrderRejected | CancelRejected | ReplaceRejected | StatusUnknown

@@ -1,1 +1,1 @@
-"""The monitor process and its HTTP port: metrics, health, the public API and the web console."""
+"""The monitor's HTTP port: access control, the operator endpoints and the web console."""

@@ -80,9 +80,7 @@ def test_invalid_table_is_reported_by_key() -> None:
 def test_plugin_loads_no_other_module_of_the_venue() -> None:
     program = "import sys, ordinal.pytest_plugin; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
-    assert sorted(name for name in loaded if name.startswith(("exchange", "gateway", "operations"))) == [
-        "operations", "ordinal.testing", "ordinal.pytest_plugin",
-    ]  # fmt: skip
+    assert sorted(name for name in loaded if name.startswith("ordinal")) == ["ordinal", "ordinal.pytest_plugin"]
 
 
 @pytest.mark.long

@@ -25,7 +25,7 @@ from tests.ordinal.monitor.console.traded_venue import HOSTILE, TradedVenue, tra
 from tests.ordinal.running_demo import DEADLINE_S, ORDINAL, ROOT, http
 from tests.ordinal.venues import DEMO
 
-STATIC = ROOT / "operations" / "console" / "static"
+STATIC = ROOT / "ordinal" / "monitor" / "console" / "static"
 
 
 @pytest.fixture(scope="module")
