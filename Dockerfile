@@ -3,6 +3,7 @@ FROM python:3.11-slim-bookworm
 
 WORKDIR /opt/ordinal
 COPY pyproject.toml README.md LICENSE ./
+COPY config config
 COPY exchange exchange
 COPY gateway gateway
 COPY ordinal ordinal
@@ -10,7 +11,6 @@ RUN pip install --no-cache-dir --disable-pip-version-check '.[postgresql]' \
     && rm -rf exchange gateway ordinal build \
     && useradd --system --uid 10001 ordinal \
     && install --directory --owner ordinal --mode 0700 /data
-COPY config config
 
 USER ordinal
 VOLUME /data

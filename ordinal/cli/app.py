@@ -21,6 +21,7 @@ from ordinal.cli import completion
 from ordinal.cli.admin_commands import admin_app
 from ordinal.cli.backup_commands import backup, restore
 from ordinal.cli.cluster_commands import nats_config, run_cluster
+from ordinal.cli.demo_command import demo
 from ordinal.cli.dropcopy_commands import dropcopy_app
 from ordinal.cli.fix_commands import certify, client, dictionary
 from ordinal.cli.health_command import health
@@ -101,6 +102,7 @@ def ordinal(
     """A FIX exchange built on sequenced streams."""
 
 
+app.command()(demo)
 app.command()(init)
 app.command()(run)
 app.command()(run_cluster)

@@ -105,7 +105,7 @@ def init(directory: Annotated[Path, typer.Argument(metavar="DIR", help="Created 
     # Hexadecimal text needs no quoting in a shell or in a FIX engine's settings.
     passwords = {session["comp_id"]: secrets.token_hex(12) for session in tomllib.loads(_CONFIG)["session"]}
     hashes, token = {name: hashed_password(password) for name, password in passwords.items()}, generate_token()
-    _create_files(
+    create_files(
         directory,
         {
             config: (_CONFIG, 0o666),
@@ -121,12 +121,12 @@ def _format_keys(values: Mapping[str, str]) -> str:
     return "".join(f'{key} = "{value}"\n' for key, value in values.items())
 
 
-def _create_files(directory: Path, files: Mapping[Path, tuple[str, int]]) -> None:
+def create_files(directory: Path, files: Mapping[Path, tuple[str, int]]) -> None:
     """Create all files, each with its text and mode, or none of them. Raise UsageError if one cannot be created."""
     created: list[Path] = []
     try:
-        directory.mkdir(parents=True, exist_ok=True)
         for path, (text, mode) in files.items():
+            path.parent.mkdir(parents=True, exist_ok=True)
             with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w") as file:
                 created.append(path)
                 file.write(text)

@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -14,7 +13,8 @@ import pytest
 
 from bench.loopback_ports import free_port_base
 from bench.venue_config import PORT_OFFSETS
-from tests.tidy.sources import PACKAGES, ROOT
+from tests.processes.wheel import build_wheel
+from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
 
@@ -62,16 +62,6 @@ class Terminal:
             finally:
                 process.send_signal(signal.SIGINT)
         assert process.returncode == 0, log.read_text()
-
-
-def build_wheel(scratch: Path, destination: Path) -> None:
-    """Build from a copy, because setuptools would pack stale files from the repository's `build/`."""
-    for package in PACKAGES:
-        shutil.copytree(ROOT / package, scratch / package, ignore=shutil.ignore_patterns("__pycache__"))
-    for name in ("pyproject.toml", "README.md", "LICENSE"):
-        shutil.copy(ROOT / name, scratch)
-    command = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", str(destination), "."]
-    subprocess.run(command, cwd=scratch, check=True, timeout=TIMEOUT_S)
 
 
 @pytest.fixture

@@ -117,6 +117,7 @@ ENTRY_MODULES = {
     "ordinal.fix_tools.bots.run_bots",
     "ordinal.cli.console_script",
     "ordinal.pytest_plugin",
+    "ordinal.testing.venue",  # exported by its package
     "ordinal.supervisor.run_program",
     "ordinal.exchange.hosting.run_committer",
 }

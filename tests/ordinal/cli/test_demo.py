@@ -1,0 +1,27 @@
+"""`ordinal demo` leaves other files alone. tests/processes/test_wheel.py runs it."""
+
+from pathlib import Path
+
+import pytest
+
+from ordinal.cli.app import run_command
+
+
+def test_demo_does_not_start_another_venue(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert run_command(["init", "."]) == 0
+    assert run_command(["demo"]) == 2
+    error = 'venue.toml: is the venue "venue", not the demo; run ordinal demo in an empty directory\n'
+    assert capsys.readouterr().err == error
+
+
+def test_demo_overwrites_no_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("dropcopy.toml").write_text("mine")
+    assert run_command(["demo"]) == 2
+    assert capsys.readouterr().err == "dropcopy.toml: file exists; nothing was written, choose another directory\n"
+    assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {"dropcopy.toml": "mine"}
