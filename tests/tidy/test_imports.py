@@ -10,6 +10,9 @@ from tests.tidy.sources import ROOT, imports, modules, within
 SANS_IO_MODULES = (
     "ordinal.exchange.records",
     "ordinal.exchange.matching",
+    "ordinal.exchange.partitioners",
+    "ordinal.exchange.reference",
+    "ordinal.exchange.hosting.clock_pair",
     "ordinal.exchange.decoding.decoder",
     "ordinal.exchange.decoding.runner",
     "ordinal.exchange.streams.positional_rule",

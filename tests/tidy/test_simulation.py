@@ -61,6 +61,11 @@ def test_every_module_that_reads_a_clock_is_given_the_simulated_one() -> None:
         for name, path in modules().items()
         if within(name, "ordinal.exchange", "ordinal.gateway") and "time" in imports(path)
     }
-    # No venue process runs the initiator, and the simulator runs the local engine and not the ledger API.
-    not_simulated = ("ordinal.gateway.initiator", "ordinal.exchange.streams.jetstream", "ordinal.gateway.ledger_api")
+    # No venue process runs the initiator, and the simulator runs the local engine and no HTTP server.
+    not_simulated = (
+        "ordinal.gateway.initiator",
+        "ordinal.exchange.streams.jetstream",
+        "ordinal.gateway.ledger_api",
+        "ordinal.gateway.public_api",
+    )
     assert {name for name in found if not within(name, *not_simulated)} == CLOCK_READERS

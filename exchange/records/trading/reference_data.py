@@ -197,7 +197,7 @@ class SessionOptions(Options, frozen=True):
     - `scope_participants`, `scope_accounts`, `scope_sessions`: their union is a drop-copy session's scope.
       `scope_projections` is the alternative to these three.
     - `default_account`: applied to orders that have no account.
-    - `dialect`: a ordinal.gateway.messages.dictionary.dialect.Dialect.
+    - `dialect`: an ordinal.gateway.messages.dictionary.dialect.Dialect.
     - `addresses`: the allowed client networks, such as `10.1.0.0/16`. Empty allows any.
     - `versions`: the allowed ordinal.gateway.fix.dictionary.version.Version values. Empty allows any.
     - `time_decimals`: fractional-second digits in outbound timestamps. None means the FIX version's precision.

@@ -9,7 +9,7 @@ from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 
 Fields = dict[bytes, bytes]
-"""Raw tags and values. The value of a group's count tag is a ordinal.gateway.fix.codec.groups.Group."""
+"""Raw tags and values. The value of a group's count tag is an ordinal.gateway.fix.codec.groups.Group."""
 
 SOH = b"\x01"
 
