@@ -6,8 +6,9 @@ import logging
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager, redirect_stdout
+from contextlib import ExitStack, closing, contextmanager, redirect_stdout, suppress
 from dataclasses import asdict
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -15,7 +16,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 import uvloop
 
-from ordinal.cli.dropcopy_output import LogFormatter, format_time, print_health, print_rebuild, print_table
+from ordinal.cli.dropcopy_output import (
+    LogFormatter,
+    format_time,
+    print_health,
+    print_log_check,
+    print_rebuild,
+    print_table,
+)
 from ordinal.cli.parameters import Json, progress_bars
 from ordinal.dropcopy.errors import DatabaseUnavailableError, IngestionError, InvalidInputError
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
@@ -152,6 +160,10 @@ def reconcile(
         list[int] | None, typer.Option(metavar="ID", help="A hole that the file covers. Repeatable.")
     ] = None,
     who: Annotated[str, typer.Option(help="The person responsible. Required with --hole.")] = "",
+    covers: Annotated[
+        tuple[str, str] | None,
+        typer.Option(metavar="FROM TO", help="The file has every fill of this period, such as 2026-01-05T00:00Z."),
+    ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Compare, but change nothing.")] = False,
     db: Db = None,
     as_json: Json = False,
@@ -160,13 +172,17 @@ def reconcile(
 
     Example: ordinal dropcopy reconcile config/dropcopy.toml clearing.csv --hole 1 --who ann
     """
+    from ordinal.dropcopy.booking.coverage import Period
     from ordinal.dropcopy.booking.reconcile import reconcile
 
     if hole and not who.strip():
         raise UsageError("--who: missing; name the person who confirms that the file covers the hole")
+    period = Period(*map(_parse_covered_time, covers)) if covers else None
+    if period and period.start > period.end:
+        raise UsageError(f"--covers: {period} is not a period; give the earlier time first")
     with _open(file, db) as (config, database), progress_bars() as progress:
         result = reconcile(
-            database, config, csv, hole or (), who, time.time_ns(), partial(progress, "reconciling"), dry_run
+            database, config, csv, hole or (), who, time.time_ns(), partial(progress, "reconciling"), dry_run, period
         )
     summary = (
         f"{result.booked} {'to book' if dry_run else 'booked'}, {result.matched} matched,"
@@ -178,8 +194,7 @@ def reconcile(
         raise CheckFailedError(f"{csv}: conflicts with the fill journal; no hole was resolved")
     if hole and not result.confirms_books:
         raise CheckFailedError(
-            f"{csv}: is empty or lacks booked fills, so no hole was resolved; add the fills or their busts,"
-            " or run `accept-loss`"
+            f"{csv}: lacks booked fills, so no hole was resolved; add the fills or their busts, or run `accept-loss`"
         )
 
 
@@ -308,6 +323,28 @@ def rebuild(
     raise typer.Exit(0 if result.swapped or dry_run else 1)
 
 
+@dropcopy_app.command()
+def check(
+    file: ConfigFile,
+    log: Annotated[Path, typer.Argument(metavar="LOGFILE", help="FIX messages, delimited by SOH, | or ^A.")],
+    as_json: Json = False,
+) -> None:
+    """Book a FIX log into a scratch database, and show positions and stops. Exits with 1 if anything stops.
+
+    Example: ordinal dropcopy check config/dropcopy.toml yesterday.log
+    """
+    from ordinal.dropcopy.log_check import check_log
+
+    config = _load(file, None)
+    with _translate_errors(), progress_bars() as progress:
+        result = check_log(config, log, time.time_ns(), partial(progress, "checking"))
+    if as_json:
+        print(json.dumps(asdict(result)))
+    else:
+        print_log_check(result)
+    raise typer.Exit(1 if result.stops or result.gate_reasons else 0)
+
+
 @dropcopy_app.command("rebuild-reporting")
 def rebuild_reporting(file: ConfigFile, db: Db = None) -> None:
     """Rewrite the Parquet reporting copy from the log.
@@ -319,6 +356,16 @@ def rebuild_reporting(file: ConfigFile, db: Db = None) -> None:
     with _open(file, db) as (config, database), progress_bars() as progress:
         files = rebuild_reporting(database, config, partial(progress, "rebuilding"))
     print(f"wrote {files} {'file' if files == 1 else 'files'}")
+
+
+def _parse_covered_time(text: str) -> int:
+    from ordinal.dropcopy.config.model import to_nanoseconds
+
+    with suppress(ValueError):
+        moment = datetime.fromisoformat(text)
+        if moment.tzinfo and 1970 < moment.year < 2262:  # the range of stored times
+            return to_nanoseconds(moment)
+    raise UsageError(f"--covers: {text!r} is not allowed; expected a time with an offset, such as 2026-01-05T00:00Z")
 
 
 def _find_login_name() -> str:

@@ -13,6 +13,7 @@ from ordinal.exchange.record_text import printable
 
 if TYPE_CHECKING:
     from ordinal.dropcopy.consumers.rebuild import Rebuild
+    from ordinal.dropcopy.log_check import LogCheck
     from ordinal.dropcopy.monitoring.health import Health
 
 _NUMBERS = {"quantity", "price", "average_price", "realized_pnl", "fee", "fees", "age_s", "watermark", "lag"}
@@ -95,6 +96,25 @@ def print_rebuild(result: "Rebuild") -> None:
     print(f"booked log positions {positions}; the present books reach {result.watermark_before}", flush=True)
     if result.stop:
         print(f"the consumer will stop: {printable(result.stop)}", flush=True)
+
+
+def print_log_check(result: "LogCheck") -> None:
+    """Print the output of `check`."""
+    print_table(("account", "symbol", "quantity", "average_price", "realized_pnl", "fees"), result.positions)
+    print()
+    for stop in result.stops:
+        lines = ", ".join(map(str, stop.lines))
+        if more := stop.count - len(stop.lines):
+            lines += f" and {more} more"
+        print(f"{'line' if stop.count == 1 else 'lines'} {lines}: {stop.code}: {printable(stop.detail)}")
+    for gap in result.gaps:
+        print(f"line {gap.line}: MsgSeqNum {gap.first_seq_num} to {gap.last_seq_num} is not in the file")
+    for reason in result.gate_reasons:
+        print(f"the order gate would stay closed: {printable(reason)}")
+    print(
+        f"{result.messages} messages from the venue, of which {result.stopped_messages} would stop booking;"
+        f" {result.other_messages} other messages ignored"
+    )
 
 
 def _format_cell(value: object) -> str:

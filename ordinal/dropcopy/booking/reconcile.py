@@ -12,6 +12,7 @@ from sqlalchemy import Connection, func, select
 
 from ordinal.dropcopy.booking.bookkeeper import Bookkeeper
 from ordinal.dropcopy.booking.clearing import read_clearing_records
+from ordinal.dropcopy.booking.coverage import Coverage, Period
 from ordinal.dropcopy.booking.entry import (
     BookingError,
     Entry,
@@ -73,21 +74,25 @@ def reconcile(
     now: int,
     progress: Callable[[int, int], object] = lambda done, total: None,
     dry_run: bool = False,
+    covers: Period | None = None,
 ) -> Reconciliation:
     """Book the missing records of a CSV file, and resolve the given holes if no difference remains.
 
     Each page is a transaction, so the service keeps running and an interrupted call can be repeated. Raise
-    InvalidInputError, before any change, for an invalid file or hole, and IngestionError for an unbookable record.
+    InvalidInputError, before any change, for an invalid file or hole, and IngestionError for an unbookable record
+    or a file that does not cover a hole. `covers` is the operator's statement of the period for which it is complete.
     """
     settings = BookingSettings(config)
     with database.read() as connection:
         _check_settings(connection, settings)
         if unknown := set(hole_ids).difference(connection.scalars(select(holes.c.id))):
             raise InvalidInputError(f"hole {min(unknown)} does not exist; `ordinal dropcopy status` lists open holes")
-        # A file that covers a hole overlaps the books before it.
-        is_open = any(hole.id in hole_ids for hole in read_open_holes(connection))
-        last_fill_time = connection.scalar(_LAST_FILL_TIME) if is_open else None
-    total, start, end = 0, last_fill_time or 2**63, last_fill_time or 0
+        last_fill_time = None
+        if open_holes := [hole for hole in read_open_holes(connection) if hole.id in hole_ids]:
+            Coverage(connection, config, path, open_holes).check(covers)
+            # The file must also overlap the books before the hole, unless its period is stated.
+            last_fill_time = connection.scalar(_LAST_FILL_TIME)
+    total, (start, end) = 0, covers or (last_fill_time or 2**63, last_fill_time or 0)
     for _, record, _ in read_clearing_records(path, config):
         total += 1
         if record.action == "fill":
@@ -113,6 +118,8 @@ def reconcile(
         with path.open("rb") as file:
             digest = hashlib.file_digest(file, "sha256").hexdigest()
         why = f"{path.name} (SHA-256 {digest}): {result.booked} booked, {result.matched} matched"
+        if covers:
+            why += f"; stated to cover {covers}"
         with database.write(exclude="trades") as connection:
             result.resolved_holes = [hole.id for hole in read_open_holes(connection) if hole.id in hole_ids]
             for hole_id in result.resolved_holes:

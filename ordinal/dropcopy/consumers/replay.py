@@ -1,6 +1,7 @@
 """Books the log, the reconciled records and the operator's decisions again, into a scratch database."""
 
 import json
+import logging
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
@@ -150,9 +151,13 @@ class Replay:
 def sweep_all(consumer: TradeConsumer, connection: Connection, now: int) -> None:
     """Repeat the consumer's sweep, which handles one page, until it books nothing."""
     last_id, before = select(func.max(fill_journal.c.id)), -1
-    while (after := connection.scalar(last_id) or 0) != before:
-        before = after
-        consumer.sweep(connection, now)
+    logging.disable(logging.WARNING)  # a replay would warn again about every placeholder in history
+    try:
+        while (after := connection.scalar(last_id) or 0) != before:
+            before = after
+            consumer.sweep(connection, now)
+    finally:
+        logging.disable(logging.NOTSET)
 
 
 def describe_execution(entry: Entry | Row[Any]) -> tuple[object, ...]:

@@ -10,6 +10,7 @@ from sqlalchemy import select
 from ordinal.cli.app import run_command
 from ordinal.dropcopy.consumers.trades import TradeConsumer
 from ordinal.dropcopy.database.schema import resolutions
+from tests.ordinal.dropcopy.booking.books import fill
 from tests.ordinal.dropcopy.rig import CONFIG, add_hole, append, drain, make_config
 from tests.tidy.test_imports import packages_loaded_by
 
@@ -31,7 +32,10 @@ def test_reconciled_fills_appear_in_positions_and_fills(database, command, tmp_p
     )
     hole = add_hole(database, 1)
     assert command("reconcile", csv, "--dry-run")[1].startswith("2 to book,")
-    assert command("reconcile", csv, "--hole", hole, "--who", "ann") == (
+    options = "--hole", hole, "--who", "ann"
+    code, _, err = command("reconcile", csv, *options)
+    assert (code, "does not cover hole 1 (2026-01-05T12:00:00Z to" in err) == (1, True)
+    assert command("reconcile", csv, *options, "--covers", "2026-01-05T00:00Z", "2026-01-05T13:00Z") == (
         0,
         "2 booked, 0 matched, 0 in conflict, 0 not in the file\nresolved hole 1\n",
         "",
@@ -57,6 +61,23 @@ def test_reconciled_fills_appear_in_positions_and_fills(database, command, tmp_p
     assert "raise --limit" in err
     csv.write_text(csv.read_text().replace("100.5", "99"))
     assert command("reconcile", csv)[0] == 1
+
+
+def test_rebuild_shows_the_differences_before_it_swaps(database, command, monkeypatch):
+    append(database, fill("1", 1, 100), fill("2", -1, 101))
+    drain(database, TradeConsumer(make_config(instrument=[{"symbol": "ALFA", "multiplier": 50}])))
+    document = json.loads(command("rebuild", "--dry-run", "--json")[1])
+    assert (document["changed"], document["swapped"]) == (2, False)
+    with monkeypatch.context() as terminal:
+        terminal.setattr("sys.stdin.isatty", lambda: True)
+        terminal.setattr("typer.confirm", lambda *arguments, **options: False)
+        assert command("rebuild")[0] == 1
+    code, out, _ = command("rebuild")
+    assert (code, [line.split()[:6] for line in out.splitlines()[1:3]]) == (
+        0,
+        [["before", "ACME", "ALFA", "0", "0", "50"], ["after", "ACME", "ALFA", "0", "0", "1"]],
+    )
+    assert command("rebuild", "--dry-run")[1].startswith("no net position changes")
 
 
 def test_empty_file_fails_and_an_unmatched_bust_can_be_discarded(database, command, tmp_path):

@@ -99,7 +99,8 @@ def test_hole_that_hides_a_bust_stays_open(database, run):
 
 def test_empty_or_outdated_file_resolves_no_hole(database, run):
     books, hole = Books(database), add_hole(database, 3)
-    assert run(books, holes=[hole]).resolved_holes == []
+    with pytest.raises(IngestionError, match="it has no records"):
+        run(books, holes=[hole])
     books.consume(fill("A"), fill("B", time=NEXT_WEEK))
     result = run(books, record("A"), holes=[hole])
     assert result.resolved_holes == []

@@ -1,0 +1,222 @@
+"""Tries a config on a plain FIX log, in a scratch database."""
+
+import re
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from sqlalchemy import insert, update
+
+from ordinal.dropcopy.booking.queries import PositionRow, read_positions
+from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.consumers.loop import PAGE_ROWS, UNREADABLE_MESSAGE, ConsumerStopError
+from ordinal.dropcopy.consumers.replay import sweep_all
+from ordinal.dropcopy.consumers.trades import TradeConsumer
+from ordinal.dropcopy.database.log import LogRow
+from ordinal.dropcopy.database.schema import consumer_watermarks, source
+from ordinal.dropcopy.database.scratch import ScratchDatabase
+from ordinal.dropcopy.errors import InvalidInputError, reason_of
+from ordinal.dropcopy.log_file import MAX_MESSAGE_BYTES, LoggedMessage, read_messages
+from ordinal.dropcopy.monitoring.facts import read_facts
+from ordinal.dropcopy.monitoring.health import assess_health
+from ordinal.gateway.fix.codec.fields import parse_timestamp
+
+MAX_GROUPS = 100
+MAX_LINES = 20
+MAX_GAPS = 100
+_LONGEST_TIMEOUT = 7 * 86_400 * SECOND
+_HEADER_FIELD = re.compile(rb"\x01(35|34|49|56|52|43|36|123|141)=([^\x01]*)")
+_VARYING = re.compile(r"(?<=ExecID )\S+|(?<![\w('])-?\d[\d.]*")
+"""What differs between two stops with one cause. A tag in parentheses and a quoted value are part of the cause."""
+
+
+@dataclass
+class StopGroup:
+    """Messages at which the consumer would stop for the same cause. `detail` describes the first."""
+
+    code: str
+    detail: str
+    count: int = 0
+    lines: list[int] = field(default_factory=list)
+    """The first MAX_LINES line numbers."""
+
+
+@dataclass
+class Gap:
+    """MsgSeqNums that the file has nowhere, first noticed at `line`."""
+
+    line: int
+    first_seq_num: int
+    last_seq_num: int
+
+
+@dataclass
+class LogCheck:
+    """The document of `check --json`."""
+
+    messages: int = 0
+    """The venue's messages on the configured session."""
+    other_messages: int = 0
+    positions: list[PositionRow] = field(default_factory=list)
+    stopped_messages: int = 0
+    stops: list[StopGroup] = field(default_factory=list)
+    """The first MAX_GROUPS causes."""
+    gaps: list[Gap] = field(default_factory=list)
+    """The first MAX_GAPS gaps."""
+    gate_reasons: list[str] = field(default_factory=list)
+    """What would keep the order gate closed after the last message, besides the stops and gaps."""
+
+
+def check_log(
+    config: DropCopyConfig, path: Path, now: int, progress: Callable[[int, int], object] = lambda done, total: None
+) -> LogCheck:
+    """Book the venue's messages in a file, leaving out each one at which the consumer stops.
+
+    Raises InvalidInputError if the file is unreadable or has no message from the venue.
+    """
+    with closing(ScratchDatabase()) as scratch:
+        trial = _Trial(scratch, config, now)
+        try:
+            with path.open("rb") as file:
+                size = path.stat().st_size  # 0 for a pipe
+                for number, message in enumerate(read_messages(file)):
+                    trial.add(message)
+                    if size and number % PAGE_ROWS == 0:
+                        progress(file.tell(), size)
+        except OSError as error:
+            raise InvalidInputError(f"{path}: {reason_of(error)}; expected a readable FIX log") from error
+        if not trial.result.messages:
+            expected = f"49={config.source.target_comp_id} and 56={config.source.sender_comp_id}"
+            if not trial.other_session:
+                raise InvalidInputError(f"{path}: no FIX message; expected 8=FIX..., delimited by SOH, | or ^A")
+            raise InvalidInputError(
+                f"{path}: no message is from the venue, with {expected}; the first has {trial.other_session};"
+                " check source.sender_comp_id and source.target_comp_id"
+            )
+        return trial.finish()
+
+
+class _Trial:
+    def __init__(self, scratch: ScratchDatabase, config: DropCopyConfig, now: int) -> None:
+        self._scratch, self._config, self._now = scratch, config, now
+        self._consumer = TradeConsumer(config)
+        self._comp_ids = config.source.target_comp_id.encode(), config.source.sender_comp_id.encode()
+        self._rows: list[LogRow] = []
+        self._lines: dict[int, int] = {}
+        """The line of each waiting row, by its position."""
+        self._page_rows = PAGE_ROWS
+        self._groups: dict[tuple[str, str], StopGroup] = {}
+        self._next_seq_num: int | None = None
+        self._epoch_start = 0
+        """The index of the first gap that a resend can still fill."""
+        self.result = LogCheck()
+        self.other_session = ""
+
+    def add(self, message: LoggedMessage) -> None:
+        header = dict(reversed(_HEADER_FIELD.findall(message.raw)))  # not those of a message in a data field
+        sender, target = header.get(b"49"), header.get(b"56")
+        if (sender, target) != self._comp_ids and (message.is_complete or (sender and target)):
+            self.result.other_messages += 1
+            self.other_session = self.other_session or f"49={_show(sender)} and 56={_show(target)}"
+            return
+        self.result.messages += 1
+        if not message.is_complete:
+            self._book_rows()  # keeps the stops in the order of the file
+            detail = f"the message has no CheckSum(10) within {MAX_MESSAGE_BYTES} bytes; it may be truncated"
+            self._add_stop(message.line, UNREADABLE_MESSAGE, detail)
+            return
+        number = _parse_seq_num(header.get(b"34"))
+        if number:
+            self._follow_sequence(message.line, number, header)
+        sent_at = parse_timestamp(header.get(b"52", b""))
+        received_at = sent_at if 0 < sent_at < self._now else self._now
+        msg_type = header.get(b"35", b"").decode("latin-1") or None
+        self._rows.append(LogRow(self.result.messages, 1, number, msg_type, received_at, message.raw))
+        self._lines[self.result.messages] = message.line
+        if len(self._rows) >= self._page_rows:
+            self._book_rows()
+
+    def finish(self) -> LogCheck:
+        self._book_rows()
+        # Judge the books as a live, idle pipeline would after every timeout.
+        now, end = self._now + _LONGEST_TIMEOUT, self.result.messages
+        times = {"updated_at": now, "current_at": now}
+        with self._scratch.write() as connection:
+            connection.execute(update(source).values(last_position=end, connected=True, in_sync_at=now, **times))
+            connection.execute(insert(consumer_watermarks).values(name="trades", watermark=end, **times))
+            sweep_all(self._consumer, connection, now)
+            self.result.positions = read_positions(connection, self._config)
+            facts = read_facts(connection)
+        # Health gives one reason per component, and an unmatched amendment hides the others.
+        for variant in (facts, replace(facts, pending_amendment=None)) if facts.pending_amendment else (facts,):
+            checks = assess_health(variant, self._config, now).checks
+            self.result.gate_reasons += (f"{it.code}: {it.reason}" for it in checks if it.code and it.name == "trades")
+        self.result.stops = list(self._groups.values())
+        return self.result
+
+    def _book_rows(self) -> None:
+        """Book the waiting rows. Pages shrink after a stop, so that many stops do not repeat much work."""
+        rows, size = self._rows, self._page_rows
+        while page := rows[:size]:
+            try:
+                with self._scratch.write() as connection:
+                    self._consumer.process(connection, page, self._now)
+                size = min(2 * size, PAGE_ROWS)
+            except ConsumerStopError as stop:
+                size = max(1, stop.position - page[0].position)
+                if len(page) > 1:
+                    continue
+                self._add_stop(self._lines[stop.position], stop.code, stop.detail)
+            del rows[: len(page)]
+        self._page_rows = size
+        self._lines.clear()
+
+    def _add_stop(self, line: int, code: str, detail: str) -> None:
+        self.result.stopped_messages += 1
+        cause = code, _VARYING.sub("", detail)
+        if cause in self._groups or len(self._groups) < MAX_GROUPS:
+            group = self._groups.setdefault(cause, StopGroup(code, detail))
+            group.count += 1
+            if len(group.lines) < MAX_LINES:
+                group.lines.append(line)
+
+    def _follow_sequence(self, line: int, number: int, header: dict[bytes, bytes]) -> None:
+        expected, msg_type = self._next_seq_num or number, header.get(b"35")
+        if msg_type == b"4":
+            new_seq_num = _parse_seq_num(header.get(b"36")) or number + 1
+            if header.get(b"123") == b"Y" and self._config.profile.gap_fills_only_admin:
+                self._account_for(line, expected, number, new_seq_num - 1)
+            elif new_seq_num > expected:
+                self._account_for(line, expected, new_seq_num, new_seq_num - 1)
+        elif number < expected and msg_type == b"A" and (number == 1 or header.get(b"141") == b"Y"):
+            self._next_seq_num, self._epoch_start = number + 1, len(self.result.gaps)
+        else:
+            self._account_for(line, expected, number, number)
+
+    def _account_for(self, line: int, expected: int, first: int, last: int) -> None:
+        """Note that the MsgSeqNums from `first` to `last` are not missing."""
+        gaps = self.result.gaps
+        if first > expected:
+            gaps.append(Gap(line, expected, first - 1))
+        elif first < expected:
+            gaps[self._epoch_start :] = [
+                Gap(gap.line, low, high)
+                for gap in gaps[self._epoch_start :]
+                for low, high in (
+                    (gap.first_seq_num, min(gap.last_seq_num, first - 1)),
+                    (max(gap.first_seq_num, last + 1), gap.last_seq_num),
+                )
+                if low <= high
+            ]
+        del gaps[MAX_GAPS:]
+        self._next_seq_num = max(expected, last + 1)
+
+
+def _parse_seq_num(value: bytes | None) -> int | None:
+    return int(value) if value and value.isdigit() and len(value) < 19 else None
+
+
+def _show(value: bytes | None) -> str:
+    return repr(value[:64])[2:-1] if value else "(none)"
