@@ -1,8 +1,10 @@
 """Runs the recorder and the consumers, each under its role lock, and restarts them after a failure."""
 
 import asyncio
+import gc
 import logging
 import signal
+import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, ExitStack, closing
@@ -24,6 +26,7 @@ TRADES_POLL_S = 0.05
 REPORTING_POLL_S = 1.0  # each page rewrites a file
 MIN_BACKOFF_S = 0.1
 MAX_BACKOFF_S = 2.0
+_YOUNG_OBJECTS = 50_000
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 _log = logging.getLogger(__name__)
 
@@ -54,6 +57,11 @@ async def run_consumer(consumer: Consumer, poll_s: float, lock: RoleLock, stop: 
 
 async def run_until_signal(config: DropCopyConfig, roles: Mapping[str, Role], http: bool) -> None:
     """Run the service until SIGINT or SIGTERM. A second signal ends the process at once, which loses nothing."""
+    # A page holds many objects without cycles. At the default threshold, the collector would scan them many times.
+    gc.freeze()
+    gc.set_threshold(_YOUNG_OBJECTS)
+    # After each reply from the database, a thread waits this long for the GIL if another is busy. The default is 5 ms.
+    sys.setswitchinterval(0.001)
     stop = asyncio.Event()
 
     def request_stop() -> None:

@@ -20,6 +20,7 @@ _MAX_VIOLATIONS = 64
 """Parsing stops after this many violations, because each costs more than a valid field."""
 _TAG_DIGITS = 9
 """The maximum length of a tag. FIX engines store tags and RefTagID(371) in 32 bits."""
+_VALID_TAGS = re.compile(rb"(?:[1-9]\d{0,%d}+\x01)*+" % (_TAG_DIGITS - 1))
 _VALID_FIELD = re.compile(rb"\x01([1-9]\d{0,%d})=([^\x01]+)" % (_TAG_DIGITS - 1))
 
 
@@ -35,10 +36,21 @@ def split_fields(body: bytes, dictionary: DataDictionary) -> Fields | FieldViola
         # The pairing above is correct only if = and SOH strictly alternate.
         body.translate(None, _TEXT) == _DELIMITERS * len(fields)
         and all(fields.values())
-        and dictionary.simple_tags.issuperset(fields)
+        and (dictionary.simple_tags.issuperset(fields) or _has_only_plain_tags(fields, dictionary))
     ):
         return fields
     return _read_fields(body, dictionary) if dictionary.messages else _read_fields_leniently(body, dictionary)
+
+
+def _has_only_plain_tags(fields: Fields, dictionary: DataDictionary) -> bool:
+    """Return whether a dictionary without message definitions reads each of these tags as one value."""
+    return (
+        not dictionary.messages
+        and Tag.MSG_TYPE in fields
+        and fields.keys().isdisjoint(dictionary.groups.keys())
+        and fields.keys().isdisjoint(dictionary.data_tags.keys())
+        and _VALID_TAGS.fullmatch(SOH.join(fields) + SOH) is not None
+    )
 
 
 class _InvalidFieldError(Exception):  # internal control flow; callers get a FieldViolation

@@ -147,12 +147,6 @@ class GarbledResend(NamedTuple):
     frame: bytes
 
 
-class GarbledBeforeReset(NamedTuple):
-    """The peer is resetting after garbled input, if `report_gaps` is set. MsgSeqNum `expected` may be lost."""
-
-    expected: int
-
-
 Event = (
     ApplicationMessage
     | MessageReceived
@@ -160,7 +154,6 @@ Event = (
     | SeqNumsSkipped
     | SeqNumTooLow
     | GarbledResend
-    | GarbledBeforeReset
     | ResetReceived
     | LoggedOn
     | LoggedOut

@@ -23,7 +23,6 @@ from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import (
     ExpectedSeqNumAdvanced,
-    GarbledBeforeReset,
     GarbledResend,
     RejectReceived,
     SeqNumsSkipped,
@@ -68,8 +67,6 @@ class MessageReceiver:
         self._layouts = Layouts(settings.dictionary, comp_ids, settings.policy.value_dependent_tags)
         self._garbled_before = 0
         """The number of garbled messages that are known to have left no gap, or whose gap was requested."""
-        self._garbled_before_live = 0
-        """The number of garbled messages before the last message that was no resend, and so revealed any gap."""
 
     @property
     def garbled(self) -> int:
@@ -80,7 +77,7 @@ class MessageReceiver:
         """Read from a new connection's frame parser."""
         self.framing = framing
         framing.garbled_frames = [] if self._settings.report_gaps else None
-        self._garbled_before = self._garbled_before_live = framing.garbled
+        self._garbled_before = framing.garbled
 
     def receive(self, data: bytes, now: Instant) -> None:
         """Process all complete frames, unless a Logon awaits its answer: no reply may precede our own Logon."""
@@ -188,8 +185,6 @@ class MessageReceiver:
             self._reject(msg_seq_num, violation, now)
         else:
             self._sequence(msg_seq_num, message, now)
-            if message.fields.get(Tag.POSS_DUP_FLAG) != b"Y":
-                self._garbled_before_live = self.garbled
             self.process_gap(now)
             if state.next_in > expected and not state.gap.highest:
                 self._garbled_before = self.garbled  # any garbled message has been recovered
@@ -202,8 +197,6 @@ class MessageReceiver:
         if msg_type == SEQUENCE_RESET and fields.get(Tag.GAP_FILL_FLAG, b"N") == b"N":
             self._on_sequence_reset(msg_seq_num, message, now)
         elif is_reset_logon and fields.get(Tag.POSS_DUP_FLAG) != b"Y":
-            if self.garbled > self._garbled_before_live:
-                state.report_gap(GarbledBeforeReset(state.next_in))
             self._handshake.on_reset_logon(message, now)
         elif msg_seq_num > state.next_in:
             self._on_seq_num_too_high(msg_seq_num, msg_type, message, now)

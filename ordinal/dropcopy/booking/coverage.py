@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 from sqlalchemy import Connection, Row, select
 
 from ordinal.dropcopy.booking.clearing import read_clearing_records
-from ordinal.dropcopy.booking.entry import BookingError, Entry
+from ordinal.dropcopy.booking.entry import BookingError, Entry, Identity
 from ordinal.dropcopy.booking.messages import MessageReader
-from ordinal.dropcopy.booking.rules import BookingRules, Identity
+from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.config.calendar import SECOND
 from ordinal.dropcopy.config.model import DropCopyConfig
 from ordinal.dropcopy.database.bulk import is_among

@@ -24,6 +24,8 @@ CONFLICTING_CONTRACT = "CONFLICTING_CONTRACT"
 MULTIPLIER_CHANGED = "MULTIPLIER_CHANGED"
 
 Action = Literal["fill", "bust", "correction", "placeholder", "status"]
+Identity = tuple[str, int, str, str]
+"""ExecID, trade generation, side and symbol. The last two are empty unless the profile scopes ExecIDs by them."""
 Multileg = Literal["leg", "summary"]
 _COMPARED = ("action", "ref_exec_id", "account", "symbol", "side", "liquidity", "quantity", "price", "multileg")
 _get_compared = attrgetter(*_COMPARED)
@@ -88,7 +90,9 @@ class Entry(Struct, eq=False, gc=False):
     """`waiting` or `placeholder` for a lone half; None if no counterpart has arrived and none is required."""
     waiting_since: int | None = None
 
-    # Only a report has the remaining fields.
+    # The remaining fields are not stored.
+    identity: Identity | None = None
+    """The result of `BookingRules.identify`, once it is known."""
     contract: dict[str, str] | None = None
     """The values of `profile.contract_tags` by tag; None for a clearing record or a bust."""
     order_lifetime: int | None = DAY

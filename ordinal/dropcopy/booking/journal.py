@@ -8,10 +8,10 @@ from operator import attrgetter
 from sqlalchemy import ColumnElement, Connection, TextClause, bindparam, func, select, text, update
 
 from ordinal.dropcopy.booking.contracts import Contracts
-from ordinal.dropcopy.booking.entry import Entry
+from ordinal.dropcopy.booking.entry import Entry, Identity
 from ordinal.dropcopy.booking.orders import Orders
 from ordinal.dropcopy.booking.positions import update_positions
-from ordinal.dropcopy.booking.rules import BookingRules, Identity
+from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.config.calendar import DAY
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import fill_journal

@@ -44,16 +44,16 @@ _LIFETIMES = {"3": 0, "4": 0, "1": None, "6": None}
 _FEE_REMEDY = 'this fee cannot be valued; set booking.fees = "configured"'
 
 
-def unwrap_report(fields: Fields) -> str:
-    """Return the FIX message in XmlData(213), without any XML tags around it; an empty string if there is none."""
-    data = fields.get("213", "")
-    start = data.find("8=FIX") if "8=FIX" in data else data.find("35=")
+def unwrap_report(fields: Fields) -> bytes:
+    """Return the FIX message in XmlData(213), without any XML tags around it. It is empty if there is none."""
+    data = fields.get("213", "").encode("latin-1")
+    start = data.find(b"8=FIX") if b"8=FIX" in data else data.find(b"35=")
     if start < 0:
-        return ""
+        return b""
     message = data[start:]
-    if message.rstrip().endswith(">"):
-        message = message.rpartition("</")[0]
-    return message if message.endswith("\x01") else f"{message}\x01"
+    if message.rstrip().endswith(b">"):
+        message = message.rpartition(b"</")[0]
+    return message if message.endswith(b"\x01") else message + b"\x01"
 
 
 class MessageReader:
@@ -71,7 +71,7 @@ class MessageReader:
         """Return a message's reports. Raise BookingError if it may carry a trade but is not understood."""
         if msg_type in self._ignored:
             return []
-        fields, sides = split_message(raw.decode("latin-1"))
+        fields, sides = split_message(raw)
         if msg_type == "n":
             if not (message := unwrap_report(fields)) and "n" in self._profile.ignored_msg_types:
                 return []
@@ -234,11 +234,10 @@ class MessageReader:
             raise build_error("Symbol(55)", entry.symbol, "set profile.symbol_tag to the tag that names the instrument")
         entry.quantity = parse_quantity("LastQty(32)", side.get("1009") or fields.get("32"), entry.action)
         entry.price = parse_amount("LastPx(31)", fields.get("31"))
-        entry.contract = {
-            tag: _read_contract_field(tag, value)
-            for tag in self._contract_tags.intersection(fields)
-            if (value := side.get(tag) or fields[tag])
-        }
+        entry.contract = {}
+        for tag in self._contract_tags.intersection(fields):
+            if value := side.get(tag) or fields[tag]:
+                entry.contract[tag] = _read_contract_field(tag, value)
         if ("12" in side or "137" in side or "2640" in side) and self._booking.fees == "reported":
             entry.reported_fee = _read_fees(side, entry.quantity, side.get("15") or fields.get("15", ""))
             if entry.multileg == "summary" and entry.reported_fee:

@@ -261,7 +261,7 @@ class Orders:
             spread.last_time = max(spread.last_time, fill.transact_time)
 
     def _build_key(self, report: Entry, order_id: str) -> str:
-        generation = self._rules.find_generation(report.transact_time)
+        generation = self._rules.identify(report)[1]
         if report.multileg == "leg":
             return f"{order_id} {generation} legs"
         return f"{order_id} {generation} {report.side} {report.symbol}"

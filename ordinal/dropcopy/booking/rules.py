@@ -2,11 +2,9 @@
 
 from decimal import Decimal
 
-from ordinal.dropcopy.booking.entry import ONE, ZERO, BookingError, Entry
+from ordinal.dropcopy.booking.entry import ONE, ZERO, BookingError, Entry, Identity
 from ordinal.dropcopy.config.model import DropCopyConfig, Instrument, to_nanoseconds
 
-Identity = tuple[str, int, str, str]
-"""ExecID, trade generation, side and symbol. The last two are empty unless the profile scopes ExecIDs by them."""
 _PER_UNIT, _PERCENT = "2", "1"  # PriceType(423)
 
 
@@ -43,12 +41,10 @@ class BookingRules:
         It omits liquidity, which some sources lack. It derives the generation again instead of using the stored one,
         so that a change of the calendar cannot make a booked fill look new.
         """
-        return (
-            entry.exec_id,
-            self.find_generation(entry.transact_time),
-            entry.side if self._per_side else "",
-            entry.symbol if self._per_symbol else "",
-        )
+        if entry.identity is None:
+            side, symbol = entry.side if self._per_side else "", entry.symbol if self._per_symbol else ""
+            entry.identity = entry.exec_id, self.find_generation(entry.transact_time), side, symbol
+        return entry.identity
 
     def may_amend(self, amendment: Entry, target: Entry) -> bool:
         """Return whether an amendment may refer to `target`, whose ExecID equals its ExecRefID."""

@@ -28,7 +28,15 @@ from ordinal.dropcopy.database.schema import (
 )
 
 CONFIG_CHANGED = "CONFIG_CHANGED"
-READING_KEYS = ("symbol_tag", "trade_capture_id_tag", "account_party_role", "fees", "default_account", "accounts")
+READING_KEYS = (
+    "symbol_tag",
+    "trade_capture_id_tag",
+    "account_party_role",
+    "fees",
+    "default_account",
+    "accounts",
+    "ignored_msg_types",
+)
 """The keys of [profile] and [booking] that determine which entries a message or clearing record yields."""
 _PAGE_ROWS = 2000
 _REBUILD = "restore the value, or run `ordinal dropcopy rebuild` to book the log again"

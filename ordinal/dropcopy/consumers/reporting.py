@@ -130,7 +130,7 @@ def _build_table(rows: Sequence[LogRow]) -> Any:
 
 def _extract_tags(frame: bytes) -> list[str | None]:
     try:
-        fields, _ = split_message(frame.decode("latin-1"))
+        fields, _ = split_message(frame)
         if fields.get("35") == "n":
             fields, _ = split_message(unwrap_report(fields))
     except BookingError:

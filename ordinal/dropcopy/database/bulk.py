@@ -1,42 +1,57 @@
 """Bulk statements that bypass SQLAlchemy's per-row work."""
 
+import json
 from collections.abc import Callable, Collection, Sequence
+from itertools import chain
 from typing import Any
 
-from sqlalchemy import ColumnElement, Connection, Table, any_, func
+from sqlalchemy import ColumnElement, Connection, Table, any_, func, select
 
 from ordinal.dropcopy.database.amount import Amount, FeesText, format_amount, format_fees
 
 _ENCODERS: dict[type, Callable[[Any], str]] = {Amount: format_amount, FeesText: format_fees}
-
 _COPIED_ROWS = 5000
+_STATEMENT_ROWS = 100
+"""Rows per INSERT on SQLite. Its driver gives up the GIL for each statement, and then waits for the other threads."""
+_Columns = dict[str, Sequence[Any]]
 
 
 def insert_rows(connection: Connection, table: Table, rows: Sequence[tuple[Any, ...]]) -> None:
     """Insert tuples that hold every column of `table` in order, with COPY on PostgreSQL. A duplicate key raises."""
     if not rows:
         return
-    if any(encoders := [_ENCODERS.get(type(column.type)) for column in table.columns]):
-        columns = [
-            [None if value is None else encode(value) for value in values] if encode else values
-            for encode, values in zip(encoders, zip(*rows, strict=True), strict=True)
-        ]
-        rows = list(zip(*columns, strict=True))
-    _insert_encoded(connection, table, rows)
+    columns = _transpose(table, rows)
+    for name, values in columns.items():
+        if encode := _ENCODERS.get(type(table.c[name].type)):
+            texts = {value: None if value is None else encode(value) for value in set(values)}
+            columns[name] = list(map(texts.__getitem__, values))
+    _insert_columns(connection, table, columns)
 
 
 def copy_table(scratch: Connection, target: Connection, table: Table) -> None:
     """Insert all rows of a SQLite table into the same table of another database, in bounded memory."""
     result = scratch.exec_driver_sql(f"SELECT * FROM {table.name}")  # as stored, without decoding amounts
     while rows := result.fetchmany(_COPIED_ROWS):
-        _insert_encoded(target, table, list(map(tuple, rows)))
+        _insert_columns(target, table, _transpose(table, rows))
 
 
-def _insert_encoded(connection: Connection, table: Table, rows: Sequence[tuple[Any, ...]]) -> None:
-    names = ", ".join(f'"{column.name}"' for column in table.columns)
+def _transpose(table: Table, rows: Sequence[Sequence[Any]]) -> _Columns:
+    """Return the values by column name. Columns that are NULL throughout are left out, because NULL is slow to bind."""
+    columns = zip(table.columns.keys(), zip(*rows, strict=True), strict=True)
+    return {name: values for name, values in columns if values[0] is not None or values.count(None) < len(values)}
+
+
+def _insert_columns(connection: Connection, table: Table, columns: _Columns) -> None:
+    names = ", ".join(f'"{name}"' for name in columns)
+    rows = list(zip(*columns.values(), strict=True))
     if connection.dialect.name == "sqlite":
-        markers = ", ".join("?" * len(table.columns))
-        connection.exec_driver_sql(f"INSERT INTO {table.name} ({names}) VALUES ({markers})", list(rows))
+        statement, markers = f"INSERT INTO {table.name} ({names}) VALUES ", f"({', '.join('?' * len(columns))})"
+        # Only two lengths of statement, so that the driver's cache has both.
+        whole = len(rows) - len(rows) % _STATEMENT_ROWS
+        if batches := [tuple(chain(*rows[at : at + _STATEMENT_ROWS])) for at in range(0, whole, _STATEMENT_ROWS)]:
+            connection.exec_driver_sql(statement + ", ".join([markers] * _STATEMENT_ROWS), batches)
+        if rest := rows[whole:]:
+            connection.exec_driver_sql(statement + markers, rest)
         return
     driver: Any = connection.connection.driver_connection
     with driver.cursor() as cursor, cursor.copy(f"COPY {table.name} ({names}) FROM STDIN") as copy:
@@ -45,7 +60,7 @@ def _insert_encoded(connection: Connection, table: Table, rows: Sequence[tuple[A
 
 
 def is_among(connection: Connection, column: ColumnElement[str], values: Collection[str]) -> ColumnElement[bool]:
-    """Return `column IN values`, for texts without SOH. PostgreSQL gets one parameter, which is much faster."""
+    """Return `column IN values`, for texts without SOH. All values go into one parameter, which is much faster."""
     if connection.dialect.name == "sqlite":
-        return column.in_(values)
+        return column.in_(select(func.json_each(json.dumps(list(values))).table_valued("value")))
     return column == any_(func.string_to_array("\x01".join(values), "\x01"))

@@ -30,7 +30,6 @@ from ordinal.gateway.fix.dictionary.tags import (
 )
 from ordinal.gateway.fix.session.events import (
     Event,
-    GarbledBeforeReset,
     GarbledResend,
     LoggedOn,
     LoggedOut,
@@ -131,7 +130,7 @@ class Recording:
         """Process the events of one read."""
         state = self._state
         if self._is_reset_due:
-            self._on_reset_while_down("the session was down at the venue's reset", now)
+            self._on_announced_reset("the session was down at the venue's reset", now)
         elif events and not state.epoch:
             self._start_epoch("first connection", None, now)
         state.next_out = max(state.next_out, numbers.next_out) if self.must_reconnect else numbers.next_out
@@ -314,8 +313,6 @@ class Recording:
                     self._witness(number, now)
             case SeqNumsSkipped():
                 self._on_skipped(event, now)
-            case GarbledBeforeReset(expected):
-                self._highest_queued = max(self._highest_queued, expected)
             case GarbledResend(number, frame):
                 problem = "the resend has a wrong BodyLength or CheckSum"
                 self._append(number, b"", self._logon.mask_frame(frame), problem, now)
@@ -389,17 +386,15 @@ class Recording:
         is_ours = self._profile.resets_at_logon and not self._has_logged_on
         if self._is_epoch_unused or (is_ours and state.next_in == 1 and not self._witnessed and not state.in_sync_at):
             return  # there was no session to lose messages from
-        if state.connected and self._highest_queued < state.next_in:
-            self._start_epoch("the venue reset the sequence numbers in session", None, now)
-        else:
-            cause = (
-                "our Logon reset the sequence numbers, so the venue"
-                if is_ours
-                else "the venue reset the sequence numbers, and"
-            )
-            self._on_reset_while_down(f"{cause} cannot resend from MsgSeqNum {state.next_in}", now)
+        # Even in session, no later MsgSeqNum can show whether the last messages before the reset arrived.
+        cause = (
+            "our Logon reset the sequence numbers, so the venue"
+            if is_ours
+            else "the venue reset the sequence numbers, and"
+        )
+        self._on_announced_reset(f"{cause} cannot resend from MsgSeqNum {state.next_in}", now)
 
-    def _on_reset_while_down(self, reason: str, now: int) -> None:
+    def _on_announced_reset(self, reason: str, now: int) -> None:
         if self._is_trading_paused(now) and not self._has_logged_on:
             self._start_epoch("the venue's scheduled reset, during its no-trading period", None, now)
         else:

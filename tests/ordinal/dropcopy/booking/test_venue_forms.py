@@ -124,7 +124,7 @@ def test_wrapped_reports(database, tags):
     books = Books(database, ignored_msg_types=["n"])
     assert books.consume(frame("35=n|212=4|213=<a/>"), *frames) == (1, "UNBOOKABLE_MESSAGE")
     assert books.stop_detail() == "MsgType(35) is 'n'; it wraps a FIX message; set profile.wrapped_reports = true"
-    assert Books(database, wrapped_reports=True).book() == ["ACME ALFA 5 100 0 0"]
+    assert Books(database, wrapped_reports=True, ignored_msg_types=["n"]).book() == ["ACME ALFA 5 100 0 0"]
 
 
 def test_spread_is_booked_by_its_legs_and_needs_them(database):

@@ -51,8 +51,10 @@ def test_sequence_reset_is_a_hole_even_if_gap_fills_are_trusted() -> None:
     assert venue.holes == [(2, "sequence_reset", 2, 999_999_999)]
 
 
-@pytest.mark.parametrize(("number", "holes"), [(2, []), (3, [(2, "session_reset", 2, None)])])
-def test_reset_in_session_is_a_hole_only_during_a_gap(number: int, holes: list) -> None:
+@pytest.mark.parametrize(
+    ("number", "holes"), [(2, [(3, "session_reset", 3, None)]), (3, [(2, "session_reset", 2, None)])]
+)
+def test_reset_in_session_is_a_hole(number: int, holes: list) -> None:
     venue = Harness().log_on()
     venue.send("0", number=number)
     venue.send("A", LOGON + "141=Y|", 1)
@@ -150,17 +152,6 @@ def test_logout_that_rejects_a_logon_does_not_excuse_a_gap_fill() -> None:
     venue.send("5", "58=try later|", 2)  # the venue then uses 2 for a fill
     venue.log_on(3).gap_fill(4)
     assert venue.holes == [(3, "gap_fill", 2, 2)]
-
-
-@pytest.mark.parametrize(("is_repeated", "holes"), [(True, []), (False, [(4, "session_reset", 4, None)])])
-def test_reset_in_session_after_a_garbled_message_is_a_hole(is_repeated: bool, holes: list) -> None:
-    venue = Harness().log_on().log_on(3)
-    venue.receive(venue.frame("8", "17=A|", 4).replace(b"17=A", b"17=B"))
-    venue.send("8", POSS_DUP)
-    if is_repeated:
-        venue.send("8", "17=A|")
-    venue.send("A", LOGON + "141=Y|", 1)
-    assert venue.holes == holes
 
 
 def test_declared_reset_restarts_the_sequence_numbers_once() -> None:
