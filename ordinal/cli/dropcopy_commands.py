@@ -47,7 +47,7 @@ Db = Annotated[
 Connect = Annotated[str | None, typer.Option(metavar="HOST:PORT", help="The venue's address. Overrides the config.")]
 Http = Annotated[str | None, typer.Option(metavar="HOST:PORT", help="Serve health and metrics on this address.")]
 
-dropcopy_app = typer.Typer(no_args_is_help=True, help="Record a member's drop copy from any FIX venue, and book it.")
+dropcopy_app = typer.Typer(no_args_is_help=True, help="Record a member's drop copy from a FIX venue, and book it.")
 
 
 @dropcopy_app.command()

@@ -1,1 +1,1 @@
-"""The member side: records a drop copy from any FIX venue and books its fills."""
+"""The member side: records a drop copy from a FIX venue and books its fills."""

@@ -20,7 +20,7 @@ from ordinal.dropcopy.booking.entry import (
 from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.orders import Order
 from ordinal.dropcopy.booking.rules import BookingRules
-from ordinal.dropcopy.config.calendar import DAY, SECOND
+from ordinal.dropcopy.config.calendar import SECOND
 from ordinal.dropcopy.database.amount import Fees
 
 _ASK_VENUE = "ask the venue which is right"
@@ -56,6 +56,8 @@ class Bookkeeper:
         self._journal.contracts.add(report, self._rules.contract_tags)
         self._journal.add(report)
         if report.action == "fill":
+            if report.log_position is None and self._orders.is_spread(report):
+                report.multileg = "leg"
             report.account = report.account or self._find_account(report)
             report.status = "summary" if report.multileg == "summary" else "booked"
             report.sort_key = build_sort_key(report)
@@ -73,7 +75,7 @@ class Bookkeeper:
 
     def _find_account(self, fill: Entry) -> str:
         """Return the account of a fill that reports none: that of its order's earlier reports, or the default."""
-        order = self._orders.find(fill, fill.order_id) if fill.cum_qty else None
+        order = self._orders.find(fill, fill.order_id)
         return order.account if order and order.account else self._rules.booking.default_account
 
     def _is_new_fill(self, report: Entry) -> bool:
@@ -82,9 +84,14 @@ class Bookkeeper:
             return False
         order, cum_qty = self._orders.find(report, report.order_id), report.cum_qty
         if report.action == "fill":
-            if order is None or cum_qty is None or order.describe_mismatch():
+            if order is None or cum_qty is None:
                 return True
-            return not report.quantity <= cum_qty - order.earlier_qty <= order.booked
+            if order.is_restarted and cum_qty <= order.first_qty:
+                return False
+            if order.find_shortfall():  # any earlier fill may be the missing one
+                return cum_qty != order.highest_qty
+            repeats_booked_fill = report.quantity <= cum_qty - order.earlier_qty <= order.booked
+            return not repeats_booked_fill
         if order is None or cum_qty is None or cum_qty > max(order.highest_qty, order.earlier_qty + order.booked):
             raise BookingError(
                 f"status report {report.exec_id} has a LastQty(32) of {report.quantity:f} that is not booked; if the"
@@ -97,9 +104,8 @@ class Bookkeeper:
         with localcontext(EXACT):
             if order.first_time is None or (shortfall := order.find_shortfall()) <= 0:
                 return
-            lacks_start = order.first_qty > order.earlier_qty
-            since = order.first_time - (DAY if lacks_start else SECOND)
-            until = max(order.first_time, order.last_time) + SECOND
+            # An earlier record may belong to any order. The margin allows for a file with times in whole seconds.
+            since, until = order.first_time - SECOND, min(max(order.first_time, order.last_time) + SECOND, 2**63 - 1)
             fills = self._journal.load_fills_without_order(order.symbol, order.side, since, until, _MAX_CANDIDATES)
             fills = [fill for fill in fills if order.account in ("", fill.account)]
             for fill in sorted(fills, key=lambda fill: fill.quantity != shortfall):
@@ -118,7 +124,7 @@ class Bookkeeper:
         self._journal.load_dependents(fill).append(placeholder)
         self._journal.edit(fill)
         fill.pairing, fill.waiting_since = "placeholder", None
-        self._restate(fill)
+        self._derive_state(fill)
 
     def _merge_duplicate(self, known: Entry, report: Entry, received_at: int) -> None:
         """Keep the details that only the duplicate has, as if it had arrived first."""
@@ -144,7 +150,7 @@ class Bookkeeper:
             known.transact_time, known.is_time_estimated = timed.transact_time, timed.is_time_estimated
             known.reported_fee = fee
             if known.status not in ("pending", "discarded"):
-                self._restate(self._journal.load_fill(known))
+                self._derive_state(self._journal.load_fill(known))
 
     def _count_duplicate(self, known: Entry, report: Entry) -> None:
         """Let the order learn from a duplicate. The report of a reconciled fill is the first to give its CumQty."""
@@ -191,7 +197,7 @@ class Bookkeeper:
             had_placeholder = other.pairing == "placeholder"
             fill.pairing, other.pairing, other.waiting_since = "paired", "paired", None
             if had_placeholder:
-                self._restate(other)
+                self._derive_state(other)
         if profile.both_halves and not fill.pairing:
             fill.pairing, fill.waiting_since = "waiting", received_at
 
@@ -209,14 +215,14 @@ class Bookkeeper:
                 self._journal.edit(amendment)
                 amendment.fill_id, amendment.account = fill.id, amendment.account or target.account
                 amendment.multileg = fill.multileg
-                self._restate(fill)
+                self._derive_state(fill)
                 self._count_amendment(amendment, fill, self._find_quantity(fill) - before, is_next_version)
                 remaining += self._journal.by_ref_exec_id.get(amendment.exec_id, ())
 
     def _count_amendment(self, amendment: Entry, fill: Entry, change: Decimal, is_exact: bool) -> None:
         # After a replace, the fill's CumQty may continue under another OrderID. A clearing file has its own OrderIDs.
         order_id = amendment.order_id if amendment.log_position else None
-        report = replace(amendment, order_lifetime=None if order_id not in (None, fill.order_id) else 0)
+        report = replace(amendment, may_inherit_cum_qty=order_id not in (None, fill.order_id))
         if is_same_time(amendment.transact_time, fill.transact_time):  # it repeats the time of the trade
             report.is_time_estimated = True
         self._orders.add_trade(report, order_id or fill.order_id, change, is_exact)
@@ -238,7 +244,7 @@ class Bookkeeper:
             detail += f"; to discard the {amendment.action}, run `accept-loss --amendment {amendment.id}`"
         raise BookingError(detail, CONFLICTING_AMENDMENT)
 
-    def _restate(self, fill: Entry) -> None:
+    def _derive_state(self, fill: Entry) -> None:
         """Derive the status, place and value of a fill and its dependents from their reports."""
         entries = [fill, *self._journal.load_dependents(fill)]
         versions = {entry.exec_id: entry for entry in entries if entry.action in ("fill", "correction")}
@@ -247,7 +253,7 @@ class Bookkeeper:
         if busted_at is not None and latest is not fill and _is_later(latest.transact_time, busted_at):
             detail = f"correction {latest.exec_id} follows the bust of ExecID {fill.exec_id}; {_ASK_VENUE}"
             raise BookingError(detail, CONFLICTING_AMENDMENT)
-        sort_key = build_sort_key(fill)
+        sort_key, was_in_force = build_sort_key(fill), latest.is_in_force
         for entry in entries:
             self._journal.edit(entry)
             entry.sort_key, entry.multiplier = sort_key, fill.multiplier
@@ -263,8 +269,10 @@ class Bookkeeper:
         version = latest
         while version.reported_fee is None and version.ref_exec_id in versions:
             version = versions.pop(version.ref_exec_id)
-        if latest is not fill or fill.reported_fee is not None:
-            latest.fee = _compute_fee(latest, version.reported_fee, self._rules.find_terms(fill)[1])
+        if version.reported_fee is not None:
+            latest.fee = version.reported_fee
+        elif latest is not fill and not was_in_force:
+            latest.fee = _compute_fee(latest, None, self._rules.find_terms(fill)[1])
 
 
 def _find_latest(versions: list[Entry]) -> Entry:

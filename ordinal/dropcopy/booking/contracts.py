@@ -9,7 +9,6 @@ from ordinal.dropcopy.booking.entry import CONFLICTING_CONTRACT, BookingError, E
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import contracts
 
-CURRENCY = "15"
 _SECURITY_ID = "48"
 _DISTINGUISHING_TAGS = ("65", "201", "202")
 """SymbolSfx, PutOrCall and StrikePrice. A fill that lacks one is in another contract than a fill that has it."""
@@ -23,17 +22,11 @@ class Contracts:
         self._known: dict[str, dict[str, str]] = {}
         self._changed: set[str] = set()
 
-    def load(self, symbols: Collection[str] | None = None) -> None:
-        """Load the symbols that the other methods will be asked about, or all of them."""
-        query = select(contracts)
-        if symbols is not None:
-            query = query.where(is_among(self._connection, contracts.c.symbol, symbols))
+    def load(self, symbols: Collection[str]) -> None:
+        """Load the symbols of the reports that will be added."""
+        query = select(contracts).where(is_among(self._connection, contracts.c.symbol, symbols))
         for symbol, fields in self._connection.execute(query):
             self._known.setdefault(symbol, msgspec.json.decode(fields))
-
-    def find_currency(self, symbol: str) -> str:
-        """Return the Currency(15) of a symbol's fills, or an empty string if none has reported it."""
-        return self._known.get(symbol, {}).get(CURRENCY, "")
 
     def add(self, report: Entry, compared_tags: Collection[str]) -> None:
         """Remember what a report says about its contract. Raise BookingError if earlier fills said otherwise."""

@@ -14,7 +14,7 @@ from ordinal.dropcopy.booking.clearing import read_clearing_records
 from ordinal.dropcopy.booking.entry import BookingError, Entry, Identity
 from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.booking.rules import BookingRules
-from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config.calendar import DAY, SECOND
 from ordinal.dropcopy.config.model import DropCopyConfig
 from ordinal.dropcopy.database.bulk import is_among
 from ordinal.dropcopy.database.log import read_log
@@ -93,6 +93,8 @@ class Coverage:
             return None
         if file.start > period.end:
             return "it begins after the hole"
+        if file.start // DAY > (period.start + TOLERANCE) // DAY:
+            return "it lacks the UTC day on which the hole began"
         if file.end >= period.end:
             return None
         if later:

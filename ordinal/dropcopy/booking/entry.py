@@ -29,7 +29,7 @@ Identity = tuple[str, int, str, str]
 Multileg = Literal["leg", "summary"]
 _COMPARED = ("action", "ref_exec_id", "account", "symbol", "side", "liquidity", "quantity", "price", "multileg")
 _get_compared = attrgetter(*_COMPARED)
-_NUMBER = re.compile(rb"[0-9]+")
+_NUMBER = re.compile(rb"([0-9]+)")
 
 
 class BookingError(IngestionError):
@@ -97,6 +97,11 @@ class Entry(Struct, eq=False, gc=False):
     """The values of `profile.contract_tags` by tag; None for a clearing record or a bust."""
     order_lifetime: int | None = DAY
     """How long before this report its order may have had fills, in nanoseconds; None if there is no limit."""
+    may_inherit_cum_qty: bool = False
+    """Whether its OrderID may be new, and continue the CumQty of the order that it replaces."""
+    cl_ord_id: str | None = None
+    """ClOrdID(11), which is empty if not reported; None if the order has ended."""
+    orig_cl_ord_id: str | None = None
     may_repeat_fill: bool = False
     """Whether it is a status report with a LastQty."""
     legs: int = 2
@@ -128,8 +133,10 @@ def decode_time(sort_key: bytes) -> int:
 
 def build_sort_key(entry: Entry) -> bytes:
     """Order by TransactTime, then by ExecID with runs of digits compared as numbers, then buys first."""
-    exec_id = _NUMBER.sub(lambda number: b"0%c%b" % (len(number[0]), number[0]), entry.exec_id.encode())
-    return b"%b%b\0%d" % (encode_time(entry.transact_time), exec_id, entry.side == "sell")
+    parts = _NUMBER.split(entry.exec_id.encode())
+    for index in range(1, len(parts), 2):  # a longer number is a greater one
+        parts[index] = b"0%c%b" % (len(parts[index]), parts[index])
+    return b"%b%b\0%d" % (encode_time(entry.transact_time), b"".join(parts), entry.side == "sell")
 
 
 def infer_resolution(time: int) -> int:

@@ -39,6 +39,7 @@ _ACCOUNT_ROLES = ("24", "38", "83")  # PartyRole(452): customer, position and cl
 _DECIMAL_TAGS = ("202", "231")  # StrikePrice, ContractMultiplier: 4500 equals 4500.0
 _UNCONFIRMED_EXEC_TYPES = ("6", "8", "A", "E")
 """Pending and rejected requests. A gateway may answer them without knowing the order's CumQty."""
+_ENDED_STATUSES = ("2", "4", "C")  # OrdStatus(39): filled, canceled, expired
 _LIFETIMES = {"3": 0, "4": 0, "1": None, "6": None}
 """By TimeInForce(59): IOC, FOK, GTC and GTD. Other orders last a day."""
 _FEE_REMEDY = 'this fee cannot be valued; set booking.fees = "configured"'
@@ -125,15 +126,13 @@ class MessageReader:
     def _build_status(self, fields: Fields, exec_id: str, last_qty: Decimal) -> Entry:
         side = parse_choice("Side(54)", fields.get("54"), _SPREAD_SIDES)
         entry = Entry("status", exec_id, side, "", self._find_account(fields), self._read_symbol(fields), last_qty)
-        entry.order_id = parse_optional_text("OrderID(37)", fields.get("37"))
         if "60" in fields:
             entry.transact_time = parse_time("TransactTime(60)", fields["60"])
         # An acknowledgement shows only that the order began, and a venue may stamp it after the first fill.
         entry.is_time_estimated = "60" not in fields or fields.get("150") == "0"
         if fields.get("14"):
             entry.cum_qty = parse_quantity("CumQty(14)", fields["14"], "status")
-        # A replace may assign a new OrderID, which inherits the CumQty of the old one.
-        entry.order_lifetime = None if fields.get("150") == "5" else _LIFETIMES.get(fields.get("59", ""), DAY)
+        _read_order(entry, fields)
         return entry
 
     def _read_trade_capture_report(self, fields: Fields, sides: list[Fields]) -> list[Entry]:
@@ -172,7 +171,7 @@ class MessageReader:
         self, action: Action, exec_id: str | None, reference: str | None, fields: Fields, side: Fields
     ) -> Entry:
         """Build one side's entry. `side` holds its fields, and is `fields` itself unless the message has several."""
-        multileg = self._read_multileg(fields, side) if "442" in fields or "752" in side else None
+        multileg = self._read_multileg(fields, side) if "442" in fields or "752" in side or "167" in fields else None
         entry = Entry(
             action,
             parse_text("ExecID(17)", exec_id),
@@ -180,10 +179,9 @@ class MessageReader:
             _read_liquidity(side),
             self._find_account(side),
             self._read_symbol(fields),
-            order_id=parse_optional_text("OrderID(37)", side.get("37")),
             multileg=multileg,
-            order_lifetime=_LIFETIMES.get(side.get("59", ""), DAY),
         )
+        _read_order(entry, side)
         self._read_time(entry, fields)
         if action != "bust":
             self._read_terms(entry, fields, side)
@@ -205,6 +203,8 @@ class MessageReader:
 
     def _read_multileg(self, fields: Fields, side: Fields) -> Multileg | None:
         multileg = parse_choice("MultiLegReportingType(442)", side.get("752") or fields.get("442"), _MULTILEG)
+        if "442" not in fields and fields.get("167") == "MLEG" and self._profile.legs_reported:
+            return multileg or "summary"
         if multileg == "summary" and not self._profile.legs_reported:
             remedy = "if the venue also reports each leg with 442=2, set profile.legs_reported = true"
             raise build_error("MultiLegReportingType(442)", "3", remedy)
@@ -259,6 +259,17 @@ class MessageReader:
             if reported in _ACCOUNT_ROLES:
                 remedy = f"Parties(453) names an account; set profile.account_party_role = {reported}"
                 raise build_error("Account(1)", None, remedy)
+
+
+def _read_order(entry: Entry, side: Fields) -> None:
+    """Read the IDs of a report's order, and what shows where its CumQty may come from."""
+    entry.order_id = parse_optional_text("OrderID(37)", side.get("37"))
+    entry.order_lifetime = _LIFETIMES.get(side.get("59", ""), DAY)
+    entry.may_inherit_cum_qty = side.get("150") == "5"
+    if side.get("39") not in _ENDED_STATUSES and "14" in side:
+        entry.cl_ord_id = parse_optional_text("ClOrdID(11)", side.get("11")) or ""
+    if "41" in side and "14" in side:
+        entry.orig_cl_ord_id = parse_optional_text("OrigClOrdID(41)", side["41"])
 
 
 def _read_contract_field(tag: str, value: str) -> str:

@@ -19,6 +19,9 @@ from ordinal.dropcopy.database.schema import epochs, orders
 
 _UNBOUNDED = Decimal("Infinity")
 _LOG_START = select(epochs.c.started_at).filter_by(epoch=1)
+_MAX_NAMESAKES = 100
+"""The most orders with one ClOrdID that are read. A ClOrdID may be reused on another day."""
+_MAX_LEGS = 100
 _NO_ORDER = (None, "NONE")
 
 
@@ -51,8 +54,20 @@ class Order(msgspec.Struct, array_like=True, gc=False):
     """
     missing_legs: int = 0
     """In the record of a spread order, which has no symbol: the leg fills that its summaries still call for."""
+    legs: list[str] = []
+    """There too: the sides and symbols of the legs that have been filled."""
+    leg_count: int = 0
+    has_counted_fill: bool = False
+    has_uncounted_fill: bool = False
+    """Whether a report of a fill had a CumQty, and whether one had none."""
     accepted: tuple[int, Decimal] | None = None
     """The time and CumQty up to which an operator has accepted the books as they are."""
+    is_restarted: bool = False
+    """Whether a later report has arrived since. The totals then begin at `accepted`."""
+    cl_ord_id: str | None = None
+    """The latest ClOrdID(11) while the order is open, by which a replace with a new OrderID finds it."""
+    totals_key: str | None = None
+    """For such a new OrderID: the key of the record that has the totals. This one has none."""
 
     @property
     def earlier_qty(self) -> Decimal:
@@ -61,13 +76,26 @@ class Order(msgspec.Struct, array_like=True, gc=False):
 
     @property
     def idle_since(self) -> int | None:
-        """The time of the last report if the order has never traded, which lets `prune` delete the record."""
-        has_traded = self.booked or self.removed or self.highest_qty or self.missing_legs or self.accepted
-        return None if has_traded else max(self.last_time, self.first_time or 0)
+        """The time of the last report if the order has ended without a trade, which lets `prune` delete the record."""
+        has_traded = self.booked or self.removed or self.highest_qty or self.missing_legs or self.legs or self.accepted
+        return (
+            None
+            if has_traded or self.totals_key or self.cl_ord_id is not None
+            else max(self.last_time, self.first_time or 0)
+        )
 
-    def is_accepted(self, time: int, cum_qty: Decimal | None) -> bool:
-        """Return whether an operator's decision covers a report."""
-        return self.accepted is not None and (time, cum_qty or ZERO) <= self.accepted
+    def admit(self, time: int, cum_qty: Decimal | None) -> bool:
+        """Return whether a report counts. The first one beyond an operator's decision restarts the totals."""
+        if self.accepted is None:
+            return True
+        if (time, cum_qty or ZERO) <= self.accepted:
+            return not self.is_restarted
+        if not self.is_restarted:
+            self.is_restarted = self.may_predate_log = True
+            self.first_time, self.first_qty = -1, self.accepted[1]
+            self.booked = self.removed = self.highest_qty = self.checksum = ZERO
+            self.last_qtys, self.missing_legs, self.leg_count, self.has_uncounted_fill = None, 0, 0, False
+        return True
 
     def add_cum_qty(self, time: int, before: Decimal, after: Decimal) -> None:
         """Note the CumQty before and after a report, ahead of `add_change` for the same report."""
@@ -106,17 +134,23 @@ class Order(msgspec.Struct, array_like=True, gc=False):
             return ZERO
         total = self.earlier_qty + self.booked
         low, high = self.last_qtys or (total, total)
+        if self.has_counted_fill and self.has_uncounted_fill:  # two kinds of report may give one fill two IDs
+            high = min(high, self.highest_qty)
         shortfall = max(self.highest_qty - self.removed, low) - total
         return shortfall if shortfall > 0 else min(high - total, ZERO)
 
     def describe_mismatch(self) -> str | None:
         """Say how the venue's reports contradict the books, if they do."""
-        if self.missing_legs > 0:
-            return f"order {self.order_id} has a spread summary, but lacks {self.missing_legs} of its leg fills"
+        if self.accepted and not self.is_restarted:
+            return None
+        if (missing_legs := max(self.missing_legs, self.leg_count - len(self.legs))) > 0:
+            return f"order {self.order_id} has a spread summary, but lacks {missing_legs} of its leg fills"
         earlier = self.earlier_qty
         total = earlier + self.booked
         if shortfall := self.find_shortfall():
-            cause = f"{format_amount(shortfall)} is missing" if shortfall > 0 else "a bust may be missing"
+            cause = (
+                f"{format_amount(shortfall)} is missing" if shortfall > 0 else "a bust is missing or a fill has two IDs"
+            )
             reported, explained = format_amount(total + shortfall), format_amount(total)
             problem = f"CumQty is {reported}, but the books explain {explained}, so {cause}"
         elif self.checksum is not None and self.checksum != total * total - earlier * earlier:
@@ -125,19 +159,12 @@ class Order(msgspec.Struct, array_like=True, gc=False):
             return None
         return f"order {self.order_id} ({self.side} {self.symbol}): {problem}"
 
-    def accept(self) -> "Order":
-        """Return a record that compares only the reports after this one's last."""
+    def accept(self) -> None:
+        """Excuse the reports so far."""
         cum_qty = self.highest_qty
         if self.last_qtys and self.last_qtys[1] != _UNBOUNDED:
             cum_qty = self.last_qtys[1]
-        return replace(self, accepted=(max(self.last_time, self.first_time or 0), cum_qty)).restart()
-
-    def restart(self) -> "Order":
-        """Return a record without any report, which begins where an operator has accepted this one."""
-        order = Order(self.order_id, self.symbol, self.side, self.account, accepted=self.accepted)
-        if self.accepted:
-            order.first_time, order.first_qty, order.may_predate_log = -1, self.accepted[1], True
-        return order
+        self.accepted, self.is_restarted = (max(self.last_time, self.first_time or 0), cum_qty), False
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -157,6 +184,7 @@ class Orders:
         """The totals by key, with None for an order that is known to have no record."""
         self._used: dict[str, Order] = {}
         """The orders that `flush` writes."""
+        self._keys_by_cl_ord_id: dict[str, str] = {}
 
     def load(self, reports: Iterable[Entry]) -> None:
         """Load the reports' orders in one query. Any other order is loaded when it is needed."""
@@ -181,23 +209,54 @@ class Orders:
         if order_id is None or order_id in _NO_ORDER or not self._is_checked:
             return None
         key = self._build_key(report, order_id)
+        if (order := self._find_by_key(key)) is None:
+            symbol, side = ("", "") if report.multileg == "leg" else (report.symbol, report.side)
+            order = self._used[key] = Order(order_id, symbol, side)
+            if report.orig_cl_ord_id and (report.cum_qty or ZERO) > report.quantity:
+                order.totals_key = self._find_replaced_key(report, report.orig_cl_ord_id)
+        if order.totals_key:
+            key = order.totals_key
+            order = self._find_by_key(key) or order
+        if report.log_position and (report.transact_time >= order.last_time or report.is_time_estimated):
+            order.cl_ord_id = report.cl_ord_id
+            if report.cl_ord_id:
+                self._keys_by_cl_ord_id[report.cl_ord_id] = key
+        return order
+
+    def is_spread(self, record: Entry) -> bool:
+        """Return whether a clearing record's order has reported a spread or legs, so that the record is a leg."""
+        if not record.order_id or not self._rules.profile.legs_reported:
+            return False
+        return self._find_by_key(self._build_key(replace(record, multileg="leg"), record.order_id)) is not None
+
+    def _find_by_key(self, key: str) -> Order | None:
         if key not in self._used:
             if key not in self._stored:
                 self._load_keys({key})
-            if totals := self._stored[key]:
-                self._used[key] = _decode(totals)
-            elif report.multileg == "leg":
-                self._used[key] = Order(order_id, "", "")
-            else:
-                self._used[key] = Order(order_id, report.symbol, report.side)
+            if not (totals := self._stored[key]):
+                return None
+            self._used[key] = _decode(totals)
         return self._used[key]
+
+    def _find_replaced_key(self, report: Entry, cl_ord_id: str) -> str | None:
+        """Return the key of the order whose CumQty a new OrderID continues, if that order is known."""
+        if cl_ord_id in self._keys_by_cl_ord_id:
+            keys = [self._keys_by_cl_ord_id[cl_ord_id]]
+        else:
+            keys = list(self._load(orders.c.cl_ord_id == cl_ord_id, _MAX_NAMESAKES))
+        candidates = [
+            (order.last_time, key)
+            for key in keys
+            if (order := self._find_by_key(key)) and (order.symbol, order.side) == (report.symbol, report.side)
+        ]
+        return max(candidates)[1] if candidates else None
 
     def add_status(self, report: Entry, last_qty: Decimal = ZERO) -> None:
         """Add a report that changes nothing in the books. `last_qty` is that of a fill that it repeats."""
         cum_qty, time = report.cum_qty, report.transact_time
         if cum_qty is None or report.multileg == "leg" or not (order := self.find(report, report.order_id)):
             return
-        if order.is_accepted(time, cum_qty):
+        if not order.admit(time, cum_qty):
             return
         self._note_origin(order, report)
         order.add_cum_qty(time, max(ZERO, cum_qty - last_qty), cum_qty)
@@ -215,18 +274,21 @@ class Orders:
         if not is_counted or not (order := self.find(report, order_id)):
             return
         cum_qty, time = report.cum_qty, report.transact_time
-        if order.is_accepted(time, cum_qty):
+        if not order.admit(time, cum_qty):
             return
         self._note_origin(order, report)
         qtys = None
         if cum_qty is not None:
             order.add_cum_qty(time, cum_qty - change, cum_qty)
             qtys = cum_qty, cum_qty
+            order.has_counted_fill |= report.action == "fill"
         elif report.log_position is None or self._rules.profile.feed_heartbeats:
             # A clearing record or a trade replay supplies a lost report, which may follow all others of its time.
             qtys = ZERO, _UNBOUNDED
             if 0 <= order.last_time - time < infer_resolution(time):
                 time = order.last_time
+        elif report.action == "fill" and is_exact:
+            order.has_uncounted_fill = True
         order.add_last_qtys(time, qtys, report.is_time_estimated)
         order.add_change(report.transact_time, change, cum_qty if is_exact else None)
         if not is_exact:
@@ -239,16 +301,25 @@ class Orders:
             connection.execute(delete(orders).where(is_among(connection, orders.c.key, outdated)))
         with localcontext(EXACT):
             rows = [
-                (key, _encode(order), order.describe_mismatch(), order.accepted is not None, order.idle_since)
+                (
+                    key,
+                    _encode(order),
+                    order.describe_mismatch(),
+                    order.accepted is not None,
+                    order.idle_since,
+                    order.cl_ord_id,
+                )
                 for key, order in self._used.items()
             ]
         insert_rows(connection, orders, rows)
 
     def _note_origin(self, order: Order, report: Entry) -> None:
-        order.account = report.account or order.account
+        if report.account and report.cum_qty is not None:
+            order.account = report.account
         if not order.may_predate_log:
             lifetime, log_start = report.order_lifetime, self._log_start
-            if lifetime is None or self._has_generations:
+            is_first = order.first_time is None or report.transact_time < order.first_time
+            if lifetime is None or self._has_generations or (report.may_inherit_cum_qty and is_first):
                 order.may_predate_log = True
             else:
                 order.may_predate_log = report.transact_time - lifetime < (log_start or report.transact_time)
@@ -256,9 +327,15 @@ class Orders:
     def _count_legs(self, fill: Entry, order_id: str | None) -> None:
         """Count a fill or bust in the record that the legs of a spread order share."""
         spread = self.find(replace(fill, multileg="leg"), order_id)
-        if spread and not spread.is_accepted(fill.transact_time, None):
-            spread.missing_legs += fill.legs if fill.multileg == "summary" else -1
+        if spread and spread.admit(fill.transact_time, None):
             spread.last_time = max(spread.last_time, fill.transact_time)
+            if fill.multileg == "summary":
+                spread.missing_legs += fill.legs
+                spread.leg_count = max(spread.leg_count, fill.legs)
+            else:
+                spread.missing_legs -= 1
+                if (leg := f"{fill.side} {fill.symbol}") not in spread.legs and len(spread.legs) < _MAX_LEGS:
+                    spread.legs.append(leg)
 
     def _build_key(self, report: Entry, order_id: str) -> str:
         generation = self._rules.identify(report)[1]

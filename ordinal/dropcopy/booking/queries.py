@@ -1,12 +1,10 @@
 """Reads the books. Amounts are decimal text and times are nanoseconds since 1970 UTC, ready for JSON."""
 
-from collections.abc import Iterable
 from typing import TypedDict
 
 from sqlalchemy import Connection, select, text
 
-from ordinal.dropcopy.booking.contracts import Contracts
-from ordinal.dropcopy.booking.entry import Action, Entry, sum_fees
+from ordinal.dropcopy.booking.entry import Action, Entry
 from ordinal.dropcopy.booking.positions import NetPosition
 from ordinal.dropcopy.config.calendar import SECOND
 from ordinal.dropcopy.config.model import DropCopyConfig
@@ -29,7 +27,7 @@ class PositionRow(TypedDict):
     fees: str | None
     """None if they are in several currencies."""
     fees_by_currency: dict[str, str]
-    """The key is empty for fees whose currency no fill has reported."""
+    """The key is empty for fees whose currency was not reported."""
 
 
 class FillRow(TypedDict):
@@ -56,31 +54,25 @@ class FillRow(TypedDict):
 def read_positions(connection: Connection, config: DropCopyConfig) -> list[PositionRow]:
     """Return the member's net positions by account and symbol, including flat ones. `realized_pnl` is before fees."""
     query = select(net_positions).where(net_positions.c.account != config.booking.placeholder_account)
-    positions = [NetPosition(*row) for row in sorted(connection.execute(query)) if row.fills]
-    contracts = Contracts(connection)
-    contracts.load()
-    rows: list[PositionRow] = []
-    for position in positions:
-        total, by_currency = _format_fees(position.fees, contracts.find_currency(position.symbol))
-        rows.append(
-            {
-                "account": position.account,
-                "symbol": position.symbol,
-                "quantity": format_amount(position.quantity),
-                "average_price": format_amount(position.average_price),
-                "realized_pnl": format_amount(position.realized_pnl),
-                "fees": total,
-                "fees_by_currency": by_currency,
-            }
-        )
-    return rows
+    return [
+        {
+            "account": position.account,
+            "symbol": position.symbol,
+            "quantity": format_amount(position.quantity),
+            "average_price": format_amount(position.average_price),
+            "realized_pnl": format_amount(position.realized_pnl),
+            "fees": _format_total(position.fees),
+            "fees_by_currency": {currency: format_amount(amount) for currency, amount in position.fees},
+        }
+        for position in (NetPosition(*row) for row in sorted(connection.execute(query)))
+        if position.fills
+    ]
 
 
-def _format_fees(fees: Fees, trade_currency: str) -> tuple[str | None, dict[str, str]]:
-    """Return the total, unless there are several currencies, and the amount in each."""
-    named = sum_fees((currency or trade_currency, amount) for currency, amount in fees)
-    by_currency = {currency: format_amount(amount) for currency, amount in named}
-    return None if len(named) > 1 else next(iter(by_currency.values()), "0"), by_currency
+def _format_total(fees: Fees) -> str | None:
+    if len(fees) > 1:
+        return None
+    return format_amount(fees[0][1]) if fees else "0"
 
 
 def read_fills(
@@ -98,7 +90,7 @@ def read_fills(
         rows = connection.execute(query.order_by(fill_journal.c.sort_key.desc()).limit(limit))
         entries += (Entry(*row) for row in rows)
         entries = sorted(entries, key=lambda entry: (entry.sort_key, entry.id), reverse=True)[:limit]
-    return _format_entries(connection, reversed(entries))
+    return list(map(_format_entry, reversed(entries)))
 
 
 def read_lost_fills(connection: Connection, hole_id: int) -> list[FillRow]:
@@ -113,18 +105,10 @@ def read_lost_fills(connection: Connection, hole_id: int) -> list[FillRow]:
     since = min(loss.after for loss in losses) - SECOND
     query = select(fill_journal).filter_by(status="booked").where(fill_journal.c.transact_time >= since)
     entries = (Entry(*row) for row in connection.execute(query.order_by(fill_journal.c.sort_key)))
-    lost = (entry for entry in entries if any(loss.includes(entry.exec_id) for loss in losses))
-    return _format_entries(connection, lost)
+    return [_format_entry(entry) for entry in entries if any(loss.includes(entry.exec_id) for loss in losses)]
 
 
-def _format_entries(connection: Connection, entries: Iterable[Entry]) -> list[FillRow]:
-    contracts = Contracts(connection)
-    contracts.load()
-    return [_format_entry(entry, contracts.find_currency(entry.symbol)) for entry in entries]
-
-
-def _format_entry(entry: Entry, trade_currency: str) -> FillRow:
-    total, by_currency = _format_fees(entry.fee, trade_currency)
+def _format_entry(entry: Entry) -> FillRow:
     return {
         "transact_time": entry.transact_time,
         "exec_id": entry.exec_id,
@@ -134,8 +118,8 @@ def _format_entry(entry: Entry, trade_currency: str) -> FillRow:
         "side": entry.side,
         "quantity": format_amount(entry.quantity),
         "price": format_amount(entry.price),
-        "fee": total,
-        "fees_by_currency": by_currency,
+        "fee": _format_total(entry.fee),
+        "fees_by_currency": {currency: format_amount(amount) for currency, amount in entry.fee},
         "order_id": entry.order_id,
         "liquidity": entry.liquidity or None,
         "trade_id": entry.trade_id,

@@ -92,7 +92,9 @@ def reconcile(
             Coverage(connection, config, path, open_holes).check(covers)
             # The file must also overlap the books before the hole, unless its period is stated.
             last_fill_time = connection.scalar(_LAST_FILL_TIME)
-    total, (start, end) = 0, covers or (last_fill_time or 2**63, last_fill_time or 0)
+    total, start, end = 0, last_fill_time or 2**63, last_fill_time or 0
+    if covers:
+        start, end = covers
     for _, record, _ in read_clearing_records(path, config):
         total += 1
         if record.action == "fill":

@@ -5,6 +5,7 @@ from decimal import Decimal
 from ordinal.dropcopy.booking.entry import ONE, ZERO, BookingError, Entry, Identity
 from ordinal.dropcopy.config.model import DropCopyConfig, Instrument, to_nanoseconds
 
+_FX_TYPES = ("FOR", "FXSPOT", "FXFWD", "FXNDF", "FXSWAP")  # SecurityType(167)
 _PER_UNIT, _PERCENT = "2", "1"  # PriceType(423)
 
 
@@ -15,7 +16,7 @@ class BookingRules:
         self.profile, self.booking = config.profile, config.booking
         self._calendar = config.profile.reset if config.profile.exec_ids == "reused" else None
         self._per_side, self._per_symbol = config.profile.exec_ids_per_side, config.profile.exec_ids_per_symbol
-        self._generations: list[range] = []
+        self._generations: list[tuple[int, int]] = []
         self.contract_tags = [str(tag) for tag in config.profile.contract_tags]
         self._terms: dict[str, list[tuple[int, Instrument]]] = {}
         for terms in sorted(config.instrument, key=lambda terms: -terms.effective_at):
@@ -26,13 +27,13 @@ class BookingRules:
         """Return the start of the trade generation that contains `time`, or 0 if ExecIDs never repeat."""
         if self._calendar is None:
             return 0
-        for generation in self._generations:
-            if time in generation:
-                return generation.start
+        for start, end in self._generations:
+            if start <= time < end:
+                return start
         resets = [self._calendar.previous_reset(time), self._calendar.next_reset(time)]
         resets += map(to_nanoseconds, self.profile.unscheduled_resets)
         start, end = max(reset for reset in resets if reset <= time), min(reset for reset in resets if reset > time)
-        self._generations = [range(start, end), *self._generations[:31]]  # the calendar is slow
+        self._generations = [(start, end), *self._generations[:31]]  # the calendar is slow
         return start
 
     def identify(self, entry: Entry) -> Identity:
@@ -65,15 +66,17 @@ class BookingRules:
         """Return the multiplier and fee rate at a fill's time. Raise BookingError if they are not known."""
         if fill.multileg == "summary":
             return ONE, ZERO
+        terms = self._find_instrument(fill) if self._terms else None
         if fill.contract:
-            self._check_units(fill, fill.contract)
-        if not self._terms:
-            return ONE, ZERO
+            _check_units(fill, fill.contract, terms)
+        return (terms.multiplier, terms.fee_rate) if terms else (ONE, ZERO)
+
+    def _find_instrument(self, fill: Entry) -> Instrument:
         if not (history := self._list_terms(fill.symbol)):
             raise BookingError(f"ExecID {fill.exec_id} is in {fill.symbol}, which has no [[instrument]]; add one")
         for effective_at, terms in history:
             if effective_at <= fill.transact_time:
-                return terms.multiplier, terms.fee_rate
+                return terms
         raise BookingError(f"ExecID {fill.exec_id} precedes every [[instrument]] of {fill.symbol}; add an earlier one")
 
     def find_open_position_rule(self, symbol: str, after: int, until: int) -> str | None:
@@ -89,11 +92,16 @@ class BookingRules:
             return self._terms[symbol]
         return next((self._terms[name] for name in self._patterns if symbol.startswith(name[:-1])), [])
 
-    def _check_units(self, fill: Entry, contract: dict[str, str]) -> None:
-        """Raise BookingError if a report shows that its value is not quantity times price times our multiplier."""
-        price_type, multiplier = contract.get("423", _PER_UNIT), contract.get("231", "1")
-        if price_type not in (_PER_UNIT, _PERCENT):
-            raise BookingError(f"PriceType(423) is {price_type[:64]!a}; supported: 1 (percent) and 2 (per unit)")
-        if not self._terms and (price_type == _PERCENT or multiplier not in ("0", "1")):
-            field = "PriceType(423) 1" if price_type == _PERCENT else f"ContractMultiplier(231) {multiplier}"
-            raise BookingError(f"ExecID {fill.exec_id} has {field}; add an [[instrument]] for {fill.symbol}")
+
+def _check_units(fill: Entry, contract: dict[str, str], terms: Instrument | None) -> None:
+    """Raise BookingError if a report shows that its value is not quantity times price times the default multiplier."""
+    price_type, multiplier = contract.get("423", _PER_UNIT), contract.get("231", "1")
+    if price_type not in (_PER_UNIT, _PERCENT):
+        raise BookingError(f"PriceType(423) is {price_type[:64]!a}; supported: 1 (percent) and 2 (per unit)")
+    if contract.get("167") in _FX_TYPES and fill.symbol.partition(" ")[0].endswith(f"/{contract.get('15')}"):
+        remedy = f"book it with `reconcile`, in the first currency of {fill.symbol}"
+        raise BookingError(f"ExecID {fill.exec_id} gives its quantity in {contract['15']}; {remedy}")
+    is_stated = terms is not None and "multiplier" in terms.model_fields_set
+    if not is_stated and (price_type == _PERCENT or multiplier not in ("0", "1")):
+        field = "PriceType(423) 1" if price_type == _PERCENT else f"ContractMultiplier(231) {multiplier}"
+        raise BookingError(f"ExecID {fill.exec_id} has {field}; give {fill.symbol} an [[instrument]] with a multiplier")

@@ -58,6 +58,7 @@ def parse_amount(name: str, value: str | None) -> Decimal:
     return Decimal(value)
 
 
+@lru_cache(maxsize=4096)
 def parse_quantity(name: str, value: str | None, action: Action) -> Decimal:
     """Parse a positive quantity. In any report but a fill, it may also be zero."""
     quantity = parse_amount(name, value)
@@ -66,6 +67,7 @@ def parse_quantity(name: str, value: str | None, action: Action) -> Decimal:
     return quantity
 
 
+@lru_cache(maxsize=16)  # the fills of one event have one time
 def parse_time(name: str, value: str | None) -> int:
     """Parse a UTCTimestamp into nanoseconds since 1970. Picoseconds are truncated."""
     text = (value or "").encode()

@@ -20,9 +20,10 @@ from pydantic import (
     model_validator,
 )
 
-from ordinal.dropcopy.config.calendar import ResetCalendar
+from ordinal.dropcopy.config.calendar import DAY, ResetCalendar
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
 
+_SAMPLE_WEEK = 20_458 * DAY  # 5 January 2026
 _UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 SESSION_TAGS = frozenset({8, 9, 10, 34, 35, 43, 49, 52, 56, 98, 108, 122, 141, 1137})
 """The tags that the FIX session sets itself."""
@@ -214,6 +215,10 @@ class VenueProfile(Table):
     def _check_session(self) -> Self:
         if self.no_trading_until and self.reset in (None, self.no_trading_until):
             raise ValueError("no_trading_until needs an earlier reset; set reset to the time of the venue's Logout")
+        if self.reset and self.no_trading_until and _spans_a_reset(self.reset, self.no_trading_until):
+            raise ValueError(
+                "no_trading_until lies beyond the next reset; give reset only the days on which trading ends"
+            )
         if others := self.header_fields.keys() - _ROUTING_TAGS:
             raise ValueError(f"header_fields has tag {min(others)}; allowed: {', '.join(map(str, _ROUTING_TAGS))}")
         if self.logon_fields.get(141, "Y") not in ("Y", "N"):
@@ -239,9 +244,19 @@ class VenueProfile(Table):
             raise ValueError('exec_ids is "reused" but reset is missing; set the time at which ExecIDs restart')
         if {"8", "AE"} <= set(self.ignored_msg_types):
             raise ValueError('ignored_msg_types has both "8" and "AE", so no fill would be booked; remove one')
+        if self.fills_in_status_reports and self.cum_qty == "unchecked":
+            raise ValueError(
+                'fills_in_status_reports needs CumQty to recognize a repeated fill; remove cum_qty = "unchecked"'
+            )
         if self.both_halves and self.pairing == "none":
             raise ValueError('both_halves is set but pairing is "none"; allowed: "trade_id" or "exec_id"')
         return self
+
+
+def _spans_a_reset(resets: ResetCalendar, until: ResetCalendar) -> bool:
+    """Return whether any no-trading period of a sample week contains a further reset."""
+    starts = (resets.next_reset(_SAMPLE_WEEK + day * DAY) for day in range(7))
+    return any(resets.next_reset(start) < until.next_reset(start) for start in starts)
 
 
 def to_nanoseconds(moment: datetime) -> int:

@@ -68,7 +68,8 @@ def accept_order(database: Database, config: DropCopyConfig, order_id: str, who:
         for key, order in orders.read_mismatched().items():
             if order_id in (order.order_id, "all"):
                 accepted.append(order.describe_mismatch() or "")
-                orders.put(key, order.accept())
+                order.accept()
+                orders.put(key, order)
         if not accepted:
             raise IngestionError(f"--order: {order_id} has no CumQty mismatch; see `ordinal dropcopy status`")
         orders.flush()

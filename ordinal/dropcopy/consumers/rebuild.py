@@ -85,7 +85,7 @@ def rebuild(
                     "the log was pruned too far: it lacks messages of booked fills; restore its rows from a backup,"
                     " or keep the booked fills as they are with `accept-loss --config-change`"
                 )
-            decisions, replay = _count_decisions(live), Replay(lock, config, live, clearing)
+            decisions, replay = _read_last_decision_ids(live), Replay(lock, config, live, clearing)
         _catch_up(database, replay, progress, clock)
         with database.read() as live:
             replay.finish(live, clock())
@@ -139,7 +139,7 @@ def _catch_up(
                 return
 
 
-def _count_decisions(live: Connection) -> tuple[object, object]:
+def _read_last_decision_ids(live: Connection) -> tuple[object, object]:
     last_decision = select(func.max(resolutions.c.id)).filter_by(hole_id=None)
     return live.scalar(select(func.max(clearing_records.c.id))), live.scalar(last_decision)
 
@@ -150,7 +150,7 @@ def _describe_stop(state: Row[Any]) -> str | None:
 
 def _check_progress(live: Connection, state: Row[Any], decisions: tuple[object, object]) -> int:
     """Return the present watermark. Raise IngestionError unless the replay has everything that the books have."""
-    if _count_decisions(live) != decisions:
+    if _read_last_decision_ids(live) != decisions:
         raise IngestionError("`reconcile`, `accept-loss` or `rebuild` has run meanwhile; run `rebuild` again")
     present = live.execute(_TRADES).first()
     watermark: int = present.watermark if present else 0

@@ -15,7 +15,7 @@ from ordinal.dropcopy.booking.clearing import parse_record, read_clearing_record
 from ordinal.dropcopy.booking.entry import BookingError, Entry
 from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.messages import MessageReader
-from ordinal.dropcopy.booking.orders import Orders
+from ordinal.dropcopy.booking.orders import Order, Orders
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.config.calendar import SECOND
 from ordinal.dropcopy.config.model import DropCopyConfig
@@ -110,7 +110,7 @@ class Replay:
         insert_rows(scratch, epochs, list(map(tuple, live.execute(select(epochs).filter_by(epoch=1)))))
         orders = Orders(scratch, self._rules)
         for key, order in Orders(live, self._rules).read_accepted().items():
-            orders.put(key, order.restart())
+            orders.put(key, Order(order.order_id, order.symbol, order.side, accepted=order.accepted))
         orders.flush()
         # A discarded amendment is entered first, so that its message or record is a duplicate without effect.
         reader = MessageReader(self._config)
@@ -177,7 +177,9 @@ def _match_records(live: Connection, config: DropCopyConfig, path: Path) -> dict
         if describe_execution(record) in stored:
             offered[describe_execution(record)][record.exec_id] = json.dumps(fields)
     if not offered:
-        raise InvalidInputError(f"--clearing: no record of {path} has the time, side, quantity and price of one before")
+        raise InvalidInputError(
+            f"--clearing: no record of {path} matches a reconciled record in time, side, quantity and price"
+        )
     restated: dict[int, str] = {}
     for key, candidates in offered.items():
         restated |= {number: candidates.pop(exec_id) for number, exec_id in stored[key] if exec_id in candidates}

@@ -26,7 +26,8 @@ def read_log(connection: Connection, first: int, last: int) -> list[LogRow]:
     """Return the rows that exist from position `first` to `last` inclusive, in order."""
     position = dropcopy_log.c.position
     query = select(dropcopy_log).where(position.between(first, last)).order_by(position)
-    return list(map(LogRow._make, connection.execute(query).all()))
+    with connection.execute(query) as result:  # the driver's tuples need no conversion, and are faster than Rows
+        return list(map(LogRow._make, result.cursor.fetchall()))
 
 
 def read_open_holes(

@@ -206,7 +206,9 @@ orders = Table(
     Column("totals", LargeBinary, nullable=False),
     Column("mismatch", Text),  # how its CumQty contradicts the books
     Column("is_accepted", Boolean, nullable=False),
-    Column("idle_since", BigInteger),  # NULL if it has traded
+    Column("idle_since", BigInteger),  # NULL if it has traded or is open
+    Column("cl_ord_id", Text),  # NULL once it has ended
+    _partial_index("open_orders", "cl_ord_id IS NOT NULL", "cl_ord_id"),
     _partial_index("idle_orders", "idle_since IS NOT NULL", "idle_since"),
     _partial_index("mismatched_orders", "mismatch IS NOT NULL", "key"),
     sqlite_with_rowid=False,

@@ -162,7 +162,8 @@ class Recording:
         """Note that the feed was current at a time, unless later evidence exists. Feed heartbeats admit no other."""
         known = self._state.current_at or 0
         # Evidence lies in the future after the clock steps back.
-        if 0 < current_at <= now and not current_at <= known <= now and not self._verifier:
+        has_newer_evidence = current_at <= known <= now
+        if 0 < current_at <= now and not has_newer_evidence and not self._verifier:
             self._state.current_at = current_at
 
     def on_logout_requested(self) -> None:

@@ -37,6 +37,7 @@ class _Request:
     sent_at: int
     reports_due: int | None = None
     """How many announced trade reports have yet to arrive; None before the first answer."""
+    has_total: bool = False
     is_rejected: bool = False
 
 
@@ -104,10 +105,14 @@ class Requests:
             # Some venues repeat the ID of a subscription only in its acknowledgement, or send none.
             is_implied = request is self._subscription and request_id is None and msg_type == TRADE_CAPTURE_REPORT
             is_implied = is_implied and fields.get(Tag.POSS_DUP_FLAG) != b"Y"
-            if request.is_rejected or request.reports_due == 0 or not (request_id == request.id or is_implied):
+            if request.is_rejected or not (request_id == request.id or is_implied):
                 continue
-            if request.reports_due is None:
-                request.reports_due = max(0, parse_seq_num(fields, Tag.TOT_NUM_TRADE_REPORTS))
+            # Either the acknowledgement or the first report may announce the total.
+            if not request.has_total and (total := parse_seq_num(fields, Tag.TOT_NUM_TRADE_REPORTS)) >= 0:
+                request.reports_due, request.has_total = total, True
+            elif request.reports_due == 0:
+                continue
+            request.reports_due = request.reports_due or 0
             if msg_type == TRADE_CAPTURE_REPORT:
                 request.reports_due = max(0, request.reports_due - 1)
             if not request.reports_due:

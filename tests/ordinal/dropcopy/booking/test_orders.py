@@ -112,6 +112,15 @@ COMPLETE = {
         bust("X", "A", "37=O2|14=2", at(4)),
         event("4", 2, 5, "37=O2"),
     ],
+    "replace with a new OrderID that names the old ClOrdID": [
+        trade("A", 3, 3, 1, "11=C1"),
+        event("5", 3, 2, "37=O2|11=C2|41=C1"),
+        trade("B", 2, 5, 3, "37=O2|11=C2"),
+        event("5", 5, 4, "37=O3|11=C3|41=C2"),
+        bust("X", "A", "37=O1|14=2", at(5)),
+        event("5", 0, 6, "37=O4|11=C4|41=C3"),  # this one starts afresh
+        trade("C", 1, 1, 7, "37=O4|11=C4"),
+    ],
     "older GTC order": [trade("A", 3, 10, 1, "59=1"), trade("B", 2, 12, 2), event("4", 12, 3)],
     "both sides of a quote": [trade("A", 3, 3, 1), trade("B", -2, 2, 2)],
     "an OrderID per symbol": [trade("A", 3, 3, 1), trade("B", 2, 2, 2, "55=BETA")],
@@ -135,13 +144,24 @@ def test_complete_history_keeps_the_gate_open(database, history):
 INCOMPLETE = {
     "CumQty is 7, but the books explain 3, so 4 is missing": [trade("A", 3, 3, 1), event("4", 7, 1)],
     "CumQty is 5, but the books explain 0, so 5 is missing": [event("0", 0), event("3", 5, 1)],
+    "CumQty is 6, but the books explain 3, so 3 is missing": [trade("A", 3, 6, 1, "59=3"), event("5", 6, 2, "59=3")],
+    "CumQty is 4, but the books explain 3, so 1 is missing": [
+        trade("A", 3, 3, 1, "11=C1"),
+        event("5", 4, 3, "37=O2|11=C2|41=C1"),
+    ],
     "CumQty is 9, but the books explain 3, so 6 is missing": [trade("A", 3, 9, 1, "59=3")],
     "CumQty is 8, but the books explain 3, so 5 is missing": [trade("A", 3, 3), trade("0", 5, 8, 1, "150=I")],
-    "CumQty is 2, but the books explain 5, so a bust may be missing": [trade("A", 3, 3), trade("B", 2, 2, 2)],
-    "CumQty is 0, but the books explain 3, so a bust may be missing": [event("4", 0, 5), trade("A", 3, 3)],
-    "CumQty is 3, but the books explain 6, so a bust may be missing": [  # or one fill has two IDs
+    "CumQty is 2, but the books explain 5, so a bust is missing or a fill has two IDs": [
         trade("A", 3, 3),
-        frame(f"35=AE|17=T1|55=ALFA|32=3|31=100|60={NOON}|552=1|54=1|37=O1"),
+        trade("B", 2, 2, 2),
+    ],
+    "CumQty is 0, but the books explain 3, so a bust is missing or a fill has two IDs": [
+        event("4", 0, 5),
+        trade("A", 3, 3),
+    ],
+    "CumQty is 3, but the books explain 6, so a bust is missing or a fill has two IDs": [
+        trade("A", 3, 3),
+        frame(f"35=AE|17=T1|55=ALFA|32=3|31=100|60={NOON}.002|552=1|54=1|37=O1"),
     ],
     "the CumQty of its trades does not continue from one to the next, so reports are missing": [
         trade("A", 3, 3, 1),  # a fill of 3 is lost after this, and a bust of 3 after the next
@@ -153,9 +173,11 @@ INCOMPLETE = {
 
 @on_sqlite
 @pytest.mark.parametrize("problem", INCOMPLETE)
-def test_later_evidence_of_a_loss_is_a_mismatch(database, problem):
+@pytest.mark.parametrize("is_one_page", [False, True])
+def test_later_evidence_of_a_loss_is_a_mismatch(database, problem, is_one_page):
     books = Books(database)
-    books.book(*INCOMPLETE[problem])
+    for page in [INCOMPLETE[problem]] if is_one_page else zip(INCOMPLETE[problem]):
+        books.book(*page)
     assert books.mismatches() == [f"order O1 (buy ALFA): {problem}"]
 
 
@@ -209,9 +231,36 @@ def test_rebuild_keeps_an_accepted_order_and_the_age_of_the_log(database):
     assert books.mismatches() == ["order O2 (buy ALFA): CumQty is 2, but the books explain 1, so 1 is missing"]
 
 
-def test_prune_deletes_only_old_orders_that_never_traded(database):
+def test_prune_deletes_only_old_orders_that_ended_without_a_trade(database):
     books = Books(database)
-    books.book(trade("A", 3, 3), event("4", 0, 1, "37=O2"), event("0", 0, 9, "37=O3"))
+    books.book(
+        trade("A", 3, 3), event("4", 0, 1, "37=O2|39=4"), event("0", 0, 1, "37=O3"), event("4", 0, 9, "37=O4|39=4")
+    )
     prune(database, books.config, NOW + 5 * 10**9, lambda done, total: None)
     with database.read() as connection:
-        assert connection.scalar(select(func.count()).select_from(orders)) == 2
+        assert connection.scalar(select(func.count()).select_from(orders)) == 3
+
+
+@on_sqlite
+def test_status_report_that_repeats_an_accepted_fill_is_not_booked_again(database):
+    books = Books(database, fills_in_status_reports=True)
+    books.book(trade("A", 3, 3, 1, "150=I"), trade("C", 3, 10, 3, "150=I"))
+    accept_order(database, books.config, "all", "ann", "ticket 7", NOW)
+    books.book(trade("S1", 3, 10, 4, "150=I"), trade("S2", 3, 10, 5, "150=I"))
+    rebuild(database, books.config, "ann", lambda result: True)
+    assert (books.fills(), books.mismatches()) == (["A", "C"], [])
+
+
+@on_sqlite
+def test_lost_leg_is_noticed_beside_two_fills_of_another_and_can_be_reconciled(database, tmp_path):
+    books = Books(database, legs_reported=True)
+    books.book(trade("S", 5, 5, 1, "167=MLEG|55=A-B"), trade("L1", 2, 2, 1, "442=2"), trade("L2", 3, 5, 1, "442=2"))
+    assert books.mismatches() == ["order O1 has a spread summary, but lacks 1 of its leg fills"]
+    reconcile_lines(books, tmp_path, f"L3,{at(1)},ACME,BETA,sell,5,100,O1")
+    assert (books.fills(), books.mismatches()) == (["L1", "L2", "L3"], [])
+
+
+def test_mismatch_at_the_end_of_time_can_be_accepted(database):
+    books = Books(database)
+    books.book(event("0", 0), event("4", 5, extra="60=22620411-23:47:16"))
+    assert accept_order(database, books.config, "O1", "ann", "wrong clock", NOW).endswith("5 is missing")

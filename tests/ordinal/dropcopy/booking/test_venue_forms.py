@@ -61,6 +61,7 @@ def test_multiplier_changes_under_an_open_position_only_as_the_config_says(datab
     assert books.consume(*frames, frame("35=0")) == (7, "MULTIPLIER_CHANGED")
     assert books.stop_detail().startswith("the multiplier of ESZ6 changes from 50 to 100 while ACME holds 1;")
     assert Books(database, instrument=[ES, change | {"open_positions": rule}]).book() == [f"ACME ESZ6 0 0 {pnl} 0"]
+    assert books.consume() == (9, "CONFIG_CHANGED")
 
 
 def test_contracts_that_share_a_symbol_stop(database):
@@ -94,6 +95,8 @@ def test_profile_separates_contracts(database, tags, symbols):
         ("", "231=50", "UNBOOKABLE_MESSAGE"),
         ("", "423=1", "UNBOOKABLE_MESSAGE"),
         ("", "423=9", "UNBOOKABLE_MESSAGE"),
+        ("1154=GBP", "1154=EUR", "CONFLICTING_CONTRACT"),
+        ("", "55=EUR/USD|167=FOR|15=USD", "UNBOOKABLE_MESSAGE"),
         ("", "17=A|37=O2", "CONFLICTING_DUPLICATE"),
         ("15=USD|48=1|201=1", "48=1", None),
         ("207=XNYS", "207=XNAS|231=1.0|423=2", None),
@@ -101,6 +104,12 @@ def test_profile_separates_contracts(database, tags, symbols):
 )
 def test_fields_that_change_the_meaning_of_a_fill_stop(database, first, second, code):
     assert Books(database).consume(fill("A", extra=first), fill("B", extra=second))[1] == code
+
+
+@on_sqlite
+def test_reported_multiplier_needs_a_stated_one(database):
+    assert Books(database, instrument=[{"symbol": "*"}]).consume(fill("A", extra="231=50")) == (0, "UNBOOKABLE_MESSAGE")
+    assert Books(database, instrument=[{"symbol": "*", "multiplier": 1}]).book() == ["ACME ALFA 10 100 0 0"]
 
 
 def test_fees_are_kept_per_currency(database):
@@ -116,6 +125,13 @@ def test_fees_are_kept_per_currency(database):
     both = fill("C", extra="15=USDT") + frame("136=2|137=1|137=0.002|138=BTC")
     assert books.book(both, both, bust("X", "B")) == ["ACME ALFA 20 100 0 0.003 BTC + 1 USDT"]
     assert books.consume(fill("A", extra="137=0.001|138=ETH"))[1] == "CONFLICTING_DUPLICATE"
+
+
+@on_sqlite
+def test_fee_from_a_rate_is_not_in_the_currency_of_the_quantity(database):
+    books = Books(database, instrument=[{"symbol": "*", "fee_rate": "0.001"}])
+    frames = fill("A", 1, 90000, "15=BTC"), fill("B", 1, 90000, "15=BTC|137=0.001|138=BTC")
+    assert books.book(*frames) == ["ACME ALFA 2 90000 0 90 + 0.001 BTC"]
 
 
 @pytest.mark.parametrize("tags", [("", ""), ("<RTRF>", "</RTRF>")])
@@ -155,9 +171,7 @@ def test_account_in_parties(database):
 
 @on_sqlite
 def test_fill_without_an_account_has_that_of_its_order(database):
-    assert Books(database).book(fill("N", 0, 0, "150=0|1=desk|14=0"), fill("A", extra="14=10")) == [
-        "desk ALFA 10 100 0 0"
-    ]
+    assert Books(database).book(fill("N", 0, 0, "150=0|1=desk|14=0"), fill("A")) == ["desk ALFA 10 100 0 0"]
 
 
 def test_sending_time_stands_in_for_transact_time(database):

@@ -68,6 +68,13 @@ def test_subscription_is_incomplete_until_its_announced_reports_arrive() -> None
     assert (venue.state.recovering, venue.log_on().state.recovering) == (False, True)
 
 
+def test_first_report_may_announce_the_total() -> None:
+    venue = Harness(subscription={}).log_on()
+    venue.answer("AQ", "749=0|750=0|")
+    venue.send("AE", "748=500|")
+    assert (venue.state.recovering, venue.state.reason) == (True, "waiting for 499 trade reports of the subscription")
+
+
 @pytest.mark.parametrize(("msg_type", "body"), [("3", "45=2|"), ("j", "372=AD|"), ("AQ", "750=2|")])
 def test_rejected_subscription_is_repeated(msg_type: str, body: str) -> None:
     venue = Harness(subscription={}).log_on()

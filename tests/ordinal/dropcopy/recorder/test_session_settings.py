@@ -105,6 +105,13 @@ async def test_failing_hook_is_the_health_reason(database: Database, tmp_path: P
         ({"probe": {"msg_type": "H", "fields": {"790": "X"}}}, "probe.fields has tag 790"),
         ({"probe": {"msg_type": "H"}, "feed_heartbeats": True}, "remove probe"),
         ({"no_trading_until": {"time": "17:00", "time_zone": "UTC"}}, "needs an earlier reset"),
+        (
+            {
+                "reset": {"time": "16:00", "time_zone": "UTC"},
+                "no_trading_until": {"days": ["sunday"], "time": "17:00", "time_zone": "UTC"},
+            },
+            "beyond the next reset",
+        ),
     ],
 )
 def test_unusable_setting_fails_at_start(profile: dict, error: str) -> None:
