@@ -36,6 +36,7 @@ _LIQUIDITY = (
     ("58", {"LIQUIDITY_ADDED": "add", "LIQUIDITY_REMOVED": "remove"}),  # Text, in Ordinal's TradeCaptureReport
 )
 _ACCOUNT_ROLES = ("24", "38", "83")  # PartyRole(452): customer, position and clearing account
+_FORWARD_TYPES = ("FXFWD", "FXNDF", "FXSWAP", "FWD", "FORWARD")  # SecurityType(167)
 _DECIMAL_TAGS = ("202", "231")  # StrikePrice, ContractMultiplier: 4500 equals 4500.0
 _UNCONFIRMED_EXEC_TYPES = ("6", "8", "A", "E")
 """Pending and rejected requests. A gateway may answer them without knowing the order's CumQty."""
@@ -238,6 +239,8 @@ class MessageReader:
         for tag in self._contract_tags.intersection(fields):
             if value := side.get(tag) or fields[tag]:
                 entry.contract[tag] = _read_contract_field(tag, value)
+        if "64" in entry.contract and fields.get("167") not in _FORWARD_TYPES:
+            del entry.contract["64"]  # elsewhere, SettlDate follows the trade date
         if ("12" in side or "137" in side or "2640" in side) and self._booking.fees == "reported":
             entry.reported_fee = _read_fees(side, entry.quantity, side.get("15") or fields.get("15", ""))
             if entry.multileg == "summary" and entry.reported_fee:

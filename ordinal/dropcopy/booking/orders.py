@@ -144,7 +144,7 @@ class Order(msgspec.Struct, array_like=True, gc=False):
         if self.accepted and not self.is_restarted:
             return None
         if (missing_legs := max(self.missing_legs, self.leg_count - len(self.legs))) > 0:
-            return f"order {self.order_id} has a spread summary, but lacks {missing_legs} of its leg fills"
+            return f"order {self.order_id} has a spread summary, but lacks {missing_legs} leg fills with its OrderID"
         earlier = self.earlier_qty
         total = earlier + self.booked
         if shortfall := self.find_shortfall():

@@ -255,7 +255,7 @@ def test_status_report_that_repeats_an_accepted_fill_is_not_booked_again(databas
 def test_lost_leg_is_noticed_beside_two_fills_of_another_and_can_be_reconciled(database, tmp_path):
     books = Books(database, legs_reported=True)
     books.book(trade("S", 5, 5, 1, "167=MLEG|55=A-B"), trade("L1", 2, 2, 1, "442=2"), trade("L2", 3, 5, 1, "442=2"))
-    assert books.mismatches() == ["order O1 has a spread summary, but lacks 1 of its leg fills"]
+    assert books.mismatches() == ["order O1 has a spread summary, but lacks 1 leg fills with its OrderID"]
     reconcile_lines(books, tmp_path, f"L3,{at(1)},ACME,BETA,sell,5,100,O1")
     assert (books.fills(), books.mismatches()) == (["L1", "L2", "L3"], [])
 

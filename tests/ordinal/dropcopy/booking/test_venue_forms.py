@@ -95,6 +95,8 @@ def test_profile_separates_contracts(database, tags, symbols):
         ("", "231=50", "UNBOOKABLE_MESSAGE"),
         ("", "423=1", "UNBOOKABLE_MESSAGE"),
         ("", "423=9", "UNBOOKABLE_MESSAGE"),
+        ("167=FXFWD|64=20270128", "167=FXFWD|64=20270628", "CONFLICTING_CONTRACT"),
+        ("167=CS|64=20270128", "167=CS|64=20270129", None),
         ("1154=GBP", "1154=EUR", "CONFLICTING_CONTRACT"),
         ("", "55=EUR/USD|167=FOR|15=USD", "UNBOOKABLE_MESSAGE"),
         ("", "17=A|37=O2", "CONFLICTING_DUPLICATE"),
@@ -150,7 +152,7 @@ def test_spread_is_booked_by_its_legs_and_needs_them(database):
     assert Books(database, instrument=terms).consume(summary, legs[0]) == (0, "UNBOOKABLE_MESSAGE")
     books = Books(database, instrument=terms, legs_reported=True)
     books.book(summary)
-    assert books.mismatches() == ["order O1 has a spread summary, but lacks 1 of its leg fills"]
+    assert books.mismatches() == ["order O1 has a spread summary, but lacks 1 leg fills with its OrderID"]
     assert books.book(legs[1]) == ["ACME ESH7 -2 5995 0 0", "ACME ESZ6 2 6000 0 0"]
     assert (books.fills(), books.mismatches()) == (["L1", "L2"], [])
     books.book(bust("X", "S", "442=3|55=ESZ6-ESH7|54=B|14=0", NEXT_WEEK))

@@ -68,6 +68,13 @@ def test_subscription_is_incomplete_until_its_announced_reports_arrive() -> None
     assert (venue.state.recovering, venue.log_on().state.recovering) == (False, True)
 
 
+def test_subscription_can_be_revoked() -> None:
+    venue = Harness(subscription={}).log_on()
+    venue.answer("AQ", "749=0|750=0|")
+    venue.send("j", "45=2|372=AD|380=0|58=revoked|")
+    assert (venue.state.recovering, venue.state.reason[-7:]) == (True, "revoked")
+
+
 def test_first_report_may_announce_the_total() -> None:
     venue = Harness(subscription={}).log_on()
     venue.answer("AQ", "749=0|750=0|")
