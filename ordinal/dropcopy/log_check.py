@@ -28,8 +28,8 @@ MAX_LINES = 20
 MAX_GAPS = 100
 _LONGEST_TIMEOUT = 7 * 86_400 * SECOND
 _HEADER_FIELD = re.compile(rb"\x01(35|34|49|56|52|43|36|123|141)=([^\x01]*)")
-_VARYING = re.compile(r"(?<=ExecID )\S+|(?<![\w('])-?\d[\d.]*")
-"""What differs between two stops with one cause. A tag in parentheses and a quoted value are part of the cause."""
+_VARYING = re.compile(r"(?<=ExecID )\S+|(?<![\w('])(?<!= )-?\d[\d.]*")
+"""What differs between two stops with one cause. Tags in parentheses, quoted values and settings are part of it."""
 
 
 @dataclass
