@@ -23,7 +23,7 @@ from bench.recovery import restart_seconds
 from bench.tables import table
 from bench.venue_process import VenueError
 from ordinal.exchange.decoding.limits import CheckpointLimits
-from ordinal.gateway.ledger_schemas.operations import OpenAccount
+from ordinal.gateway.ledger_api.operations import OpenAccount
 
 HISTORY_SIZES = (500_000, 5_000_000)
 SETTINGS = "[limits]\ndeduplication_window = 100000\n"

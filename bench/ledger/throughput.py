@@ -26,7 +26,7 @@ from bench.postgres import PostgresServer
 from bench.process_usage import cpu_of, resident_mib
 from bench.tables import table
 from bench.venue_process import VenueError
-from ordinal.gateway.ledger_schemas.operations import Wait
+from ordinal.gateway.ledger_api.operations import Wait
 
 ROUNDS, ROUND_PAYMENTS = 20, 25_000
 LATENCY_SAMPLES = 1_000

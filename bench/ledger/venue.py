@@ -16,7 +16,7 @@ from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.queries import open_stored_queries
 from ordinal.exchange.records.ledger.streams import TRANSACTOR
 from ordinal.exchange.telemetry.status import DecoderStatus
-from ordinal.gateway.ledger_schemas.operations import (
+from ordinal.gateway.ledger_api.operations import (
     CallFunction,
     Deposit,
     OpenAccount,

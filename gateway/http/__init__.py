@@ -1,1 +1,1 @@
-"""What the HTTP servers share: the listener, limits, tokens, parameters and errors."""
+"""What the HTTP APIs share: typed routes, the listener, limits, tokens, errors and the OpenAPI generator."""

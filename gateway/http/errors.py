@@ -1,6 +1,8 @@
-"""The error codes of the ledger API."""
+"""The errors of every HTTP API: a stable code and a message."""
 
-from ordinal.gateway.ledger_schemas.responses import Outcome
+from typing import Any
+
+import msgspec
 
 HTTP_STATUSES = {
     "malformed_http": 400,
@@ -11,11 +13,15 @@ HTTP_STATUSES = {
     "invalid_function": 400,
     "unauthorized": 401,
     "forbidden": 403,
+    "forbidden_host": 403,
+    "forbidden_origin": 403,
     "not_found": 404,
     "unknown_account": 404,
     "unknown_asset": 404,
     "unknown_transaction": 404,
     "unknown_function": 404,
+    "unknown_symbol": 404,
+    "market_data_disabled": 404,
     "method_not_allowed": 405,
     "request_timeout": 408,
     "reference_conflict": 409,
@@ -27,6 +33,7 @@ HTTP_STATUSES = {
     "internal_error": 500,
     "not_ready": 503,
     "outcome_unknown": 504,
+    "query_timeout": 504,
 }
 """The HTTP status of each code."""
 
@@ -34,17 +41,24 @@ TEMPORARY_CODES = ("unreachable", "not_ready", "overloaded", "request_timeout", 
 """The errors after which the same request may succeed."""
 
 REJECTED = 422
-"""The HTTP status of an operation that the ledger recorded as rejected. The code is the transaction's status."""
+"""The HTTP status of a request that was recorded as rejected. The code is the reason."""
+
+
+class Error(msgspec.Struct, frozen=True):
+    """A failed request."""
+
+    code: str
+    message: str
 
 
 class ApiError(Exception):
     """A failed request. The server raises it to send an error response, and the client raises it on receiving one.
 
-    `code` is a key of HTTP_STATUSES, or `unreachable` if the client could not connect. If the ledger recorded a reject,
-    `code` is its status and `outcome` has the details.
+    `code` is a key of HTTP_STATUSES, or `unreachable` if the client could not connect. If the request was recorded as
+    rejected, `code` is the reason and `outcome` has the details, in its API's schema: the ledger's is Outcome.
     """
 
-    def __init__(self, code: str, message: str, outcome: Outcome | None = None) -> None:
+    def __init__(self, code: str, message: str, outcome: Any = None) -> None:
         super().__init__(f"{code}: {message}")
         self.code = code
         self.message = message
@@ -56,3 +70,8 @@ class ApiError(Exception):
         if self.outcome is not None and self.code != "reference_conflict":
             return REJECTED
         return HTTP_STATUSES.get(self.code, 500)
+
+    def encode(self) -> bytes:
+        """Return the JSON body of that response."""
+        details = {} if self.outcome is None else {"outcome": self.outcome}
+        return msgspec.json.encode({"code": self.code, "message": self.message, **details})

@@ -1,11 +1,28 @@
-"""The `[limits]` keys of the monitor's HTTP port (architecture, rule 15)."""
+"""The limits of the HTTP servers (architecture, rule 15)."""
 
 from dataclasses import dataclass
+from typing import NamedTuple
+
+
+class ListenerLimits(NamedTuple):
+    """The number of open connections, the time that a client may keep one waiting, and the size of one header."""
+
+    connections: int
+    timeout_ms: int
+    header_bytes: int
+
+
+class RequestLimits(NamedTuple):
+    """The size of one body, that of a token's unfinished requests and responses, and the time to transfer a body."""
+
+    body_bytes: int
+    token_bytes: int
+    timeout_ms: int
 
 
 @dataclass(frozen=True, slots=True)
 class HttpLimits:
-    """Limits on the memory and time that anonymous HTTP and WebSocket clients can take."""
+    """The `[limits]` keys of the monitor's port: the memory and time that anonymous clients can take."""
 
     http_connections: int = 1_024
     """Open connections, including WebSockets. Further ones wait to be accepted."""

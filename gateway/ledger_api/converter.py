@@ -1,10 +1,17 @@
-"""Validates submitted operations, and converts them to the ledger's input records."""
+"""Validates submitted operations, and converts them to the ledger's input records (decision 111).
+
+An operation becomes the record of the same name, field by field. A new operation needs no code here unless it has a new
+type of field.
+"""
 
 import asyncio
 import re
 import reprlib
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any, get_args
+
+import msgspec
 
 from ordinal.exchange.hosting.process_config import TokenEntry
 from ordinal.exchange.ledger.functions.errors import InvalidFunctionError
@@ -13,17 +20,21 @@ from ordinal.exchange.records.decimal_text import decimal_text
 from ordinal.exchange.records.ledger import functions
 from ordinal.exchange.records.ledger import operations as records
 from ordinal.exchange.records.ledger.amounts import MAX_AMOUNT, Amount, pack_amount
-from ordinal.exchange.records.ledger.credit import SetAside
 from ordinal.exchange.records.ledger.names import is_valid_name
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.tokens import check_permission
-from ordinal.gateway.ledger_schemas import operations as api
+from ordinal.gateway.ledger_api import operations as api
 
 Scales = Mapping[str, int]
 
 _AMOUNT = re.compile(api.AMOUNT_PATTERN)
 _INTEGER = re.compile(api.INTEGER_PATTERN)
 _COMPILER = ThreadPoolExecutor(1, "compiler")
+_RECORDS: dict[str, type[records.Operation]] = {record.__name__: record for record in get_args(records.Operation)}
+_NEW_NAMES = {
+    schema: [field.name for field in msgspec.structs.fields(schema) if field.type == api.NewName]
+    for schema in get_args(api.Operation)
+}
 
 
 async def convert_batch(batch: Sequence[api.Submission], token: TokenEntry, scales: Scales) -> list[records.Submission]:
@@ -32,19 +43,14 @@ async def convert_batch(batch: Sequence[api.Submission], token: TokenEntry, scal
     try:
         for submission in batch:
             operation = submission.operation
-            record: records.Operation
-            if isinstance(operation, api.ChainableOperation):
-                record = _convert_chainable(operation, scales)
-            elif isinstance(operation, api.Chain):
-                record = records.Chain(tuple(_convert_chainable(each, scales) for each in operation.operations))
-            elif isinstance(operation, api.SetAside):
-                units = parse_amount(operation.amount, operation.asset, scales, minimum=0)
-                record = SetAside(operation.account, operation.asset, units)
-            else:
+            if isinstance(operation, api.AdminOperation):
                 check_permission(token, "admin")
-                if isinstance(operation, api.RegisterFunction) and len(batch) > 1:  # compiling can take seconds
+            if isinstance(operation, api.RegisterFunction):
+                if len(batch) > 1:  # compiling can take seconds
                     raise ApiError("invalid_request", "register_function must be the only operation of its request")
-                record = await _convert_admin(operation)
+                record = await _compile_function(operation)
+            else:
+                record = _convert_operation(operation, scales)
             converted.append(records.Submission(record, submission.reference or "", token.name))
     except ApiError as error:
         if len(batch) == 1:
@@ -53,46 +59,32 @@ async def convert_batch(batch: Sequence[api.Submission], token: TokenEntry, scal
     return converted
 
 
-async def _convert_admin(operation: api.AdminOperation) -> records.Operation:
-    match operation:
-        case api.DefineAsset(asset, scale):
-            return records.DefineAsset(_check_name("asset", asset), scale)
-        case api.RemoveFunction(name):
-            return functions.RemoveFunction(name)
-        case api.RegisterFunction(name, module):
-            try:
-                binary = await asyncio.wrap_future(_COMPILER.submit(validate_function, module))
-            except InvalidFunctionError as error:
-                raise ApiError("invalid_function", str(error)) from error
-            return functions.RegisterFunction(_check_name("name", name), binary)
+async def _compile_function(operation: api.RegisterFunction) -> records.Operation:
+    try:
+        binary = await asyncio.wrap_future(_COMPILER.submit(validate_function, operation.module))
+    except InvalidFunctionError as error:
+        raise ApiError("invalid_function", str(error)) from error
+    _check_name("name", operation.name)
+    return functions.RegisterFunction(operation.name, binary)
 
 
-def _convert_chainable(operation: api.ChainableOperation, scales: Scales) -> records.ChainableOperation:
-    if isinstance(operation, api.Transfer):  # the common case; a class pattern is several times slower
+def _convert_operation(operation: api.Operation, scales: Scales) -> records.Operation:
+    if isinstance(operation, api.Transfer):  # the common case, for which a dict of fields is too slow
         units = parse_amount(operation.amount, operation.asset, scales)
         return records.Transfer(operation.source, operation.target, operation.asset, units)
-    match operation:
-        case api.CallFunction(name, accounts, assets, arguments):
-            return functions.CallFunction(name, accounts, assets, tuple(map(_parse_argument, arguments)))
-        case api.Deposit(account, amount, asset):
-            return records.Deposit(account, asset, parse_amount(amount, asset, scales))
-        case api.Withdrawal(account, amount, asset):
-            return records.Withdrawal(account, asset, parse_amount(amount, asset, scales))
-        case api.OpenAccount(account):
-            return records.OpenAccount(_check_name("account", account))
-        case api.PlaceHold(hold, source, target, amount, asset, timeout_s):
-            units = parse_amount(amount, asset, scales)
-            return records.PlaceHold(_check_name("hold", hold), source, target, asset, units, timeout_s)
-        case api.PostHold(hold, part, part_asset):
-            if part is None:
-                return records.PostHold(hold, part_asset)
-            if part_asset is None:
-                raise ApiError("invalid_request", "asset: missing; give the hold's asset with the amount")
-            return records.PostHold(hold, part_asset, parse_amount(part, part_asset, scales))
-        case api.ReleaseHold(hold):
-            return records.ReleaseHold(hold)
-        case api.Reversal(transaction):
-            return records.Reversal(transaction)
+    fields: dict[str, Any] = msgspec.structs.asdict(operation)
+    if fields.get("amount") is not None:
+        if fields["asset"] is None:
+            raise ApiError("invalid_request", "asset: missing; give the hold's asset with the amount")
+        minimum = 0 if isinstance(operation, api.SetAside) else 1
+        fields["amount"] = parse_amount(fields["amount"], fields["asset"], scales, minimum)
+    if "arguments" in fields:
+        fields["arguments"] = tuple(map(_parse_argument, fields["arguments"]))
+    if "operations" in fields:
+        fields["operations"] = tuple(_convert_operation(each, scales) for each in fields["operations"])
+    for field in _NEW_NAMES[type(operation)]:
+        _check_name(field, fields[field])
+    return _RECORDS[type(operation).__name__](**fields)
 
 
 def parse_amount(text: str, asset: str, scales: Scales, minimum: int = 1) -> Amount:
@@ -123,8 +115,7 @@ def _parse_argument(text: str) -> Amount:
     return pack_amount(value)
 
 
-def _check_name(field: str, name: str) -> str:
+def _check_name(field: str, name: str) -> None:
     if not is_valid_name(name):
         allowed = "1 to 64 of A-Z a-z 0-9 _ . : - beginning with a letter or digit"
         raise ApiError("invalid_name", f"{field} {reprlib.repr(name)} is not allowed; allowed: {allowed}")
-    return name

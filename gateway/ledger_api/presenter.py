@@ -16,8 +16,8 @@ from ordinal.exchange.records.ledger.operations import Chain, Reversal
 from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.exchange.records.ledger.trades import Remainder, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Entry, Hold, Transaction
-from ordinal.gateway.ledger_schemas import responses
-from ordinal.gateway.ledger_schemas.operations import format_type
+from ordinal.gateway.ledger_api import responses
+from ordinal.gateway.ledger_api.operations import format_type
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _PUBLIC_FIELDS = ("type", "trade_id", "symbol", "price", "quantity")

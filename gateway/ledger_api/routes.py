@@ -1,30 +1,31 @@
-"""The routes of the ledger API.
+"""The routes of the ledger API. Docstrings appear in the OpenAPI document."""
 
-A handler takes the context, its path and query parameters and, for a POST, the body. Its annotations define how the
-input is validated and, with its docstring, its entry in the OpenAPI document.
-"""
-
-from collections.abc import Awaitable, Callable
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import date
 from typing import Annotated, NamedTuple, TypeVar
 
 import msgspec
 
-from ordinal.exchange.hosting.process_config import Permission, TokenEntry
-from ordinal.exchange.ledger.service.errors import NotFoundError
+from ordinal.exchange.hosting.process_config import TokenEntry
+from ordinal.exchange.ledger.service.errors import LedgerError, NotFoundError
 from ordinal.exchange.ledger.service.pipeline import WaitLevel
 from ordinal.exchange.ledger.service.queries import LedgerQueries
 from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.positions import End
-from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.errors import REJECTED, ApiError
+from ordinal.gateway.http.openapi import Json, build_openapi, describe_codes
+from ordinal.gateway.http.routes import CsvFile, Route
+from ordinal.gateway.http.schemas import Request
 from ordinal.gateway.http.tokens import check_account
+from ordinal.gateway.ledger_api import responses
+from ordinal.gateway.ledger_api.calls import LedgerCall
 from ordinal.gateway.ledger_api.converter import convert_batch
+from ordinal.gateway.ledger_api.operations import REMEDIES, Batch, Name, Submission, TransactionId, Wait
 from ordinal.gateway.ledger_api.presenter import Presenter, present_outcome, present_value
-from ordinal.gateway.ledger_api.statement_job import CsvFile, StatementBuilder, StatementJob
-from ordinal.gateway.ledger_schemas import responses
-from ordinal.gateway.ledger_schemas.operations import Batch, Name, Request, Submission, TransactionId, Wait
-from ordinal.gateway.ledger_schemas.responses import Outcome, Page, Transaction
+from ordinal.gateway.ledger_api.responses import Outcome, Page, Transaction
+from ordinal.gateway.ledger_api.statement_job import StatementBuilder, StatementJob
 
 _Cursor = TypeVar("_Cursor")
 _AccountFilter = Annotated[str, msgspec.Meta(description="An account, or empty for all.")]
@@ -208,36 +209,80 @@ async def get_status(context: Context, parameters: Request) -> responses.Status:
     return responses.Status(indexes.compute, indexes.commit, indexes.snapshot, alerts)
 
 
-class Route:
-    """A path and its handler. A handler with a `body` is a POST that needs write permission.
-
-    Tokens that are limited to some accounts may use a route only if it is `scoped`: its handler enforces the limit.
-    """
-
-    def __init__(self, path: str, handler: Callable[..., Awaitable[object]], scoped: bool = False) -> None:
-        self.path = path
-        self.handler = handler
-        self.scoped = scoped
-        self.parameters: type[Request] = handler.__annotations__["parameters"]
-        self.body: type[object] | None = handler.__annotations__.get("body")
-        self.response: object = handler.__annotations__["return"]
-        self.method = "GET" if self.body is None else "POST"
-        self.permission: Permission = "read" if self.body is None else "write"
-
-
 ROUTES = (
-    Route("/v1/operations", submit),
-    Route("/v1/batches", submit_batch),
-    Route("/v1/accounts", list_accounts),
-    Route("/v1/accounts/{account}/balances", get_balances, scoped=True),
-    Route("/v1/accounts/{account}/budgets", list_budgets, scoped=True),
-    Route("/v1/accounts/{account}/history", list_history, scoped=True),
-    Route("/v1/transactions/{id}", get_transaction, scoped=True),
-    Route("/v1/statements/{day}", get_statement, scoped=True),
-    Route("/v1/assets", list_assets, scoped=True),
-    Route("/v1/holds", list_holds),
-    Route("/v1/alerts", list_alerts),
-    Route("/v1/functions", list_functions),
-    Route("/v1/functions/{name}/state", list_function_state),
-    Route("/v1/status", get_status),
+    Route("POST", "/v1/operations", submit, "write", remedies=REMEDIES),
+    Route("POST", "/v1/batches", submit_batch, "write", remedies=REMEDIES),
+    Route("GET", "/v1/accounts", list_accounts, "read"),
+    Route("GET", "/v1/accounts/{account}/balances", get_balances, "read", scoped=True),
+    Route("GET", "/v1/accounts/{account}/budgets", list_budgets, "read", scoped=True),
+    Route("GET", "/v1/accounts/{account}/history", list_history, "read", scoped=True),
+    Route("GET", "/v1/transactions/{id}", get_transaction, "read", scoped=True),
+    Route("GET", "/v1/statements/{day}", get_statement, "read", scoped=True),
+    Route("GET", "/v1/assets", list_assets, "read", scoped=True),
+    Route("GET", "/v1/holds", list_holds, "read"),
+    Route("GET", "/v1/alerts", list_alerts, "read"),
+    Route("GET", "/v1/functions", list_functions, "read"),
+    Route("GET", "/v1/functions/{name}/state", list_function_state, "read"),
+    Route("GET", "/v1/status", get_status, "read"),
 )
+
+ERROR_CODES = (
+    "malformed_http",
+    "malformed_json",
+    "invalid_request",
+    "invalid_amount",
+    "invalid_name",
+    "invalid_function",
+    "unauthorized",
+    "forbidden",
+    "not_found",
+    "unknown_account",
+    "unknown_asset",
+    "unknown_transaction",
+    "unknown_function",
+    "method_not_allowed",
+    "request_timeout",
+    "reference_conflict",
+    "not_final",
+    "history_removed",
+    "too_large",
+    "overloaded",
+    "history_damaged",
+    "internal_error",
+    "not_ready",
+    "outcome_unknown",
+)
+
+_JSON_ROUTES = {(route.method, route.path): route for route in ROUTES if route.response is not CsvFile}
+
+
+async def answer_call(context: Context, method: str, call: LedgerCall) -> bytes:
+    """Return the JSON response to a request that did not arrive over HTTP. Raises ApiError."""
+    route = _JSON_ROUTES.get((method, call.path))
+    if route is None:
+        raise ApiError("method_not_allowed", f"{method} {call.path} is not served here; use the HTTP API")
+    with convert_ledger_errors():
+        response = await route.call(context, call.parameters.items(), call.body)
+    assert isinstance(response, bytes)
+    return response
+
+
+@contextmanager
+def convert_ledger_errors() -> Iterator[None]:
+    """Raise each LedgerError as an ApiError."""
+    try:
+        yield
+    except LedgerError as error:
+        raise ApiError(error.code, str(error)) from error
+
+
+def build_document(page_size: int) -> Json:
+    """Return the OpenAPI document. `page_size` is the largest `limit` that this venue allows."""
+    statuses = describe_codes(ERROR_CODES)
+    statuses[REJECTED] = "The ledger recorded a reject. The code is the transaction's status."
+    document = build_openapi("Ordinal ledger", ROUTES, responses.Error, statuses)
+    for route in ROUTES:
+        for parameter in document["paths"][route.path][route.method.lower()]["parameters"]:
+            if parameter["name"] == "limit":
+                parameter["schema"]["maximum"] = page_size
+    return document

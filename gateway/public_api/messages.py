@@ -6,6 +6,7 @@ import msgspec
 from msgspec import Meta
 
 from ordinal.exchange.market_data.state import FULL_DEPTH
+from ordinal.gateway.http.schemas import Request
 
 Decimal = Annotated[str, Meta(pattern=r"^-?[0-9]+(\.[0-9]+)?$", description="An exact decimal number.")]
 Time = Annotated[str, Meta(description="UTC, with microseconds.", extra_json_schema={"format": "date-time"})]
@@ -26,19 +27,8 @@ Action = Literal["new", "change", "delete"]
 Interval = Literal["1s", "5s", "1m", "5m", "1h"]
 
 
-class Request(msgspec.Struct, frozen=True, gc=False, forbid_unknown_fields=True):
-    """The base of everything that a client sends."""
-
-
 class Response(msgspec.Struct, frozen=True, gc=False):
     """The base of everything that the server sends. Clients ignore unknown fields, so that fields can be added."""
-
-
-class Error(Response, frozen=True):
-    """A failed request."""
-
-    code: str
-    message: str
 
 
 class Level(Response, frozen=True):

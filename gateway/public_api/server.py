@@ -3,19 +3,20 @@
 import asyncio
 import time
 from collections.abc import Mapping
-from functools import partial
 
 import msgspec
 from aiohttp import WSCloseCode, web
 
 from ordinal.exchange.market_data.updates import InstrumentUpdate
+from ordinal.gateway.http.application import add_routes, list_parameters, send_result
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
-from ordinal.gateway.http.parameters import decode_parameters
+from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.schemas import decode_parameters
 from ordinal.gateway.public_api.connection import WebSocketConnection
 from ordinal.gateway.public_api.messages import is_full_depth
 from ordinal.gateway.public_api.pacer import Pacer
-from ordinal.gateway.public_api.routes import OPENAPI_PATH, ROUTES, STREAM_PATH, Handler
+from ordinal.gateway.public_api.routes import OPENAPI_PATH, ROUTES, STREAM_PATH
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
 
@@ -35,16 +36,14 @@ class PublicApi:
         source.listeners.append(self._send_updates)
         source.on_interrupted.append(self._close_connections)
 
-    def list_routes(self) -> list[web.RouteDef]:
-        """Return the routes to add to an application."""
-        return [
-            *(web.get(path, partial(self._serve_query, handler)) for path, handler in ROUTES.items()),
-            web.get(STREAM_PATH, self._serve_stream, allow_head=False),
-        ]
+    def add_to(self, application: web.Application) -> None:
+        """Add the API's routes to an application."""
+        add_routes(application, ROUTES, self._serve_query)
+        application.router.add_get(STREAM_PATH, self._serve_stream, allow_head=False)
 
-    async def _serve_query(self, handler: Handler, request: web.Request) -> web.StreamResponse:
+    async def _serve_query(self, route: Route, request: web.Request) -> web.StreamResponse:
         try:
-            query = decode_parameters(request.query.items(), handler.__annotations__["query"])
+            query = decode_parameters(list_parameters(request), route.parameters, route.remedies)
         except ApiError as error:
             raise ApiError(error.code, f"{error.message}; {OPENAPI_PATH} lists the allowed values") from error
         async with self._pacer.take_turn(is_full_depth(query)):
@@ -52,20 +51,12 @@ class PublicApi:
                 return web.Response()
             if self._unsent_bytes >= self._limits.http_response_bytes:
                 raise ApiError("overloaded", "too many responses are waiting for their clients; retry later")
-            body = msgspec.json.encode(handler(self._source.get_market(), query))
-        response = web.Response(body=body, content_type="application/json")
+            body = msgspec.json.encode(route.handler(self._source.get_market(), query))
         self._unsent_bytes += len(body)
         try:
-            async with asyncio.timeout(self._limits.http_client_timeout_ms / 1000):
-                await response.prepare(request)
-                await response.write_eof()
-        except OSError:  # includes TimeoutError
-            if request.transport is not None:
-                request.transport.abort()
+            return await send_result(request, body, self._limits.http_client_timeout_ms)
         finally:
             self._unsent_bytes -= len(body)
-            response.body = None  # an idle connection keeps its last response
-        return response
 
     async def _serve_stream(self, request: web.Request) -> web.StreamResponse:
         self._source.get_market()

@@ -24,10 +24,11 @@ from ordinal.errors import ConfigErrors, UsageError
 from ordinal.exchange.hosting.process_config import Permission
 from ordinal.exchange.records.ledger.amounts import MAX_SCALE
 from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.gateway.http.schemas import explain_error
 from ordinal.gateway.http.tokens import generate_token, hash_token
-from ordinal.gateway.ledger_schemas import operations as api
-from ordinal.gateway.ledger_schemas import responses
-from ordinal.gateway.ledger_schemas.responses import Page
+from ordinal.gateway.ledger_api import operations as api
+from ordinal.gateway.ledger_api import responses
+from ordinal.gateway.ledger_api.responses import Page
 
 if TYPE_CHECKING:
     from ordinal.cli.ledger_target import LedgerTarget
@@ -154,7 +155,7 @@ def _read_json(file: Path, schema: type[_Result]) -> _Result:
     try:
         return msgspec.json.decode(_read_file(file), type=schema)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
-        raise UsageError(f"{file}: {api.explain_decode_error(error)}") from error
+        raise UsageError(f"{file}: {explain_error(error, api.REMEDIES)}") from error
 
 
 @_command("open", _submit, "alice")

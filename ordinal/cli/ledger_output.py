@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import asdict
 
 from ordinal.exchange.record_text import printable
-from ordinal.gateway.ledger_schemas.responses import Balances, Entry, Outcome, Page, Status, Transaction
+from ordinal.gateway.ledger_api.responses import Balances, Entry, Outcome, Page, Status, Transaction
 
 _NUMBERS = {"id", "amount", "total", "held", "available", "set_aside", "scale", "version", "key", "value", "code"}
 

@@ -17,18 +17,16 @@ from ordinal.client.ledger_operator import call_ledger
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir, peer_config, run_dir
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.ledger.service.errors import LedgerError
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.queries import open_stored_queries
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.reference.published_calendar import read_calendar
 from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
 from ordinal.gateway.http.tokens import OPERATOR_TOKEN
-from ordinal.gateway.ledger_api.dispatch import call_target
-from ordinal.gateway.ledger_api.routes import Context
+from ordinal.gateway.ledger_api.operations import SetAside, Submission, Wait
+from ordinal.gateway.ledger_api.responses import Outcome
+from ordinal.gateway.ledger_api.routes import Context, answer_call, convert_ledger_errors
 from ordinal.gateway.ledger_api.statements import write_statement
-from ordinal.gateway.ledger_schemas.operations import SetAside, Submission, Wait
-from ordinal.gateway.ledger_schemas.responses import Outcome
 from ordinal.history.venue_log import (
     DATA_DIR_HINT,
     fetch_partitions,
@@ -115,17 +113,17 @@ class LedgerTarget:
 
     def _open_log(self) -> Transport:
         context = Context(OPERATOR_TOKEN, open_stored_queries(read_log(self._observer), self._limits))
-        return lambda target, _body: call_target(context, "GET", target, b"")
+        return lambda call: answer_call(context, "GET", call)
 
 
 @contextmanager
 def _translate_errors() -> Iterator[None]:
     try:
-        yield
+        with convert_ledger_errors():
+            yield
     except UnicodeEncodeError as error:
         raise UsageError(f"{error.object!a}: not valid UTF-8") from error
-    except (ApiError, LedgerError) as error:
-        failure = error if isinstance(error, ApiError) else ApiError(error.code, str(error))
-        if failure.code in TEMPORARY_CODES:
-            raise UnreachableError(str(failure)) from error
-        raise (UsageError if failure.http_status in (400, 413) else CheckFailedError)(str(failure)) from error
+    except ApiError as error:
+        if error.code in TEMPORARY_CODES:
+            raise UnreachableError(str(error)) from error
+        raise (UsageError if error.http_status in (400, 413) else CheckFailedError)(str(error)) from error

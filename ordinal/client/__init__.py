@@ -2,7 +2,7 @@
 
 from ordinal.client.ledger import LedgerClient, connect
 from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.ledger_schemas.operations import (
+from ordinal.gateway.ledger_api.operations import (
     CallFunction,
     Chain,
     DefineAsset,
@@ -20,7 +20,7 @@ from ordinal.gateway.ledger_schemas.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.gateway.ledger_schemas.responses import (
+from ordinal.gateway.ledger_api.responses import (
     Asset,
     Balance,
     Balances,

@@ -24,8 +24,9 @@ import msgspec
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.unix_sockets import unix_address
 from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
-from ordinal.gateway.ledger_schemas.operations import Operation, Submission, Wait, add_references, generate_reference
-from ordinal.gateway.ledger_schemas.responses import (
+from ordinal.gateway.ledger_api.calls import LedgerCall
+from ordinal.gateway.ledger_api.operations import Operation, Submission, Wait, add_references, generate_reference
+from ordinal.gateway.ledger_api.responses import (
     Asset,
     Balances,
     Budgets,
@@ -39,8 +40,8 @@ from ordinal.gateway.ledger_schemas.responses import (
     Transaction,
 )
 
-Transport = Callable[[str, bytes | None], Awaitable[bytes]]
-"""Takes a path with its query, and the body of a POST or None for a GET. Returns the response, or raises ApiError."""
+Transport = Callable[[LedgerCall], Awaitable[bytes]]
+"""Returns the response to a call, or raises ApiError."""
 
 _Response = TypeVar("_Response")
 _FIRST_DELAY_S = 0.05
@@ -62,65 +63,69 @@ class LedgerClient:
         after `outcome_unknown` or a crash.
         """
         body = msgspec.json.encode(Submission(operation, generate_reference() if reference is None else reference))
-        return msgspec.json.decode(await self._send(f"/v1/operations?wait={wait}", body), type=Outcome)
+        return msgspec.json.decode(await self._send(LedgerCall("/v1/operations", {"wait": wait}, body)), type=Outcome)
 
     async def submit_batch(self, batch: Iterable[Submission | Operation], wait: Wait = "readable") -> list[Outcome]:
         """Execute independent operations in order. Rejects do not raise: check the `status` of each outcome."""
         body = msgspec.json.encode(add_references(batch, generate_reference()))
-        return msgspec.json.decode(await self._send(f"/v1/batches?wait={wait}", body), type=list[Outcome])
+        return msgspec.json.decode(
+            await self._send(LedgerCall("/v1/batches", {"wait": wait}, body)), type=list[Outcome]
+        )
 
     async def get_balances(self, account: str) -> Balances:
         """Return an account's balances."""
-        return await self._get(Balances, "accounts", account, "balances")
+        return await self._get(Balances, "/v1/accounts/{account}/balances", account=account)
 
     async def get_transaction(self, transaction: int) -> Transaction:
         """Return a committed transaction."""
-        return await self._get(Transaction, "transactions", str(transaction))
+        return await self._get(Transaction, "/v1/transactions/{id}", id=transaction)
 
     async def get_status(self) -> Status:
         """Return the pipeline's indexes and the alert counts."""
-        return await self._get(Status, "status")
+        return await self._get(Status, "/v1/status")
 
     async def get_statement(self, day: date, account: str = "", final: bool = False) -> str:
         """Return the CSV statement of a trading day for one account or all. With `final`, fail if it may change."""
-        query = urlencode({"account": account, "final": str(final).lower()})
-        return (await self._send(f"/v1/statements/{day}?{query}", None)).decode()
+        parameters = {"day": str(day), "account": account, "final": str(final).lower()}
+        return (await self._send(LedgerCall("/v1/statements/{day}", parameters))).decode()
 
     async def list_history(self, account: str, cursor: str = "", limit: int = 100) -> Page[Transaction]:
         """Return a page of an account's transactions, newest first. `cursor` is the previous page's `next`."""
-        return await self._get(Page[Transaction], "accounts", account, "history", cursor=cursor, limit=limit)
+        return await self._get(
+            Page[Transaction], "/v1/accounts/{account}/history", account=account, cursor=cursor, limit=limit
+        )
 
     async def list_alerts(self, cursor: str = "", limit: int = 100) -> Page[Transaction]:
         """Return a page of the transactions that have alerts, newest first."""
-        return await self._get(Page[Transaction], "alerts", cursor=cursor, limit=limit)
+        return await self._get(Page[Transaction], "/v1/alerts", cursor=cursor, limit=limit)
 
     async def list_accounts(self, cursor: str = "", limit: int = 100) -> Page[str]:
         """Return a page of account names."""
-        return await self._get(Page[str], "accounts", cursor=cursor, limit=limit)
+        return await self._get(Page[str], "/v1/accounts", cursor=cursor, limit=limit)
 
     async def list_holds(self, account: str = "", cursor: str = "", limit: int = 100) -> Page[Hold]:
         """Return a page of the open holds of one account or of all."""
-        return await self._get(Page[Hold], "holds", account=account, cursor=cursor, limit=limit)
+        return await self._get(Page[Hold], "/v1/holds", account=account, cursor=cursor, limit=limit)
 
     async def list_budgets(self, account: str) -> list[Budgets]:
         """Return an account's credit budgets in each asset."""
-        return await self._get(list[Budgets], "accounts", account, "budgets")
+        return await self._get(list[Budgets], "/v1/accounts/{account}/budgets", account=account)
 
     async def list_assets(self) -> list[Asset]:
         """Return the assets and their scales."""
-        return await self._get(list[Asset], "assets")
+        return await self._get(list[Asset], "/v1/assets")
 
     async def list_functions(self) -> list[Function]:
         """Return the latest version of each function."""
-        return await self._get(list[Function], "functions")
+        return await self._get(list[Function], "/v1/functions")
 
     async def list_function_state(self, name: str, cursor: str = "", limit: int = 100) -> Page[FunctionValue]:
         """Return a page of a function's key-value state."""
-        return await self._get(Page[FunctionValue], "functions", name, "state", cursor=cursor, limit=limit)
+        return await self._get(Page[FunctionValue], "/v1/functions/{name}/state", name=name, cursor=cursor, limit=limit)
 
-    async def _get(self, schema: type[_Response], *segments: str, **query: str | int) -> _Response:
-        path = "/".join(quote(segment, safe="") for segment in segments)
-        return msgspec.json.decode(await self._send(f"/v1/{path}?{urlencode(query)}", None), type=schema)
+    async def _get(self, schema: type[_Response], path: str, **parameters: str | int) -> _Response:
+        call = LedgerCall(path, {name: str(value) for name, value in parameters.items()})
+        return msgspec.json.decode(await self._send(call), type=schema)
 
 
 @asynccontextmanager
@@ -154,13 +159,13 @@ class RetryingTransport(ABC):
         self._timeout_s = timeout_s
         self._has_connected = False
 
-    async def send(self, path: str, body: bytes | None) -> bytes:
+    async def send(self, call: LedgerCall) -> bytes:
         """Send a request, as a Transport."""
         deadline, delay_s = time.monotonic() + self._timeout_s, _FIRST_DELAY_S
         unknown: ApiError | None = None
         while True:
             try:
-                return await self._send_once(path, body, deadline - time.monotonic())
+                return await self._send_once(call, deadline - time.monotonic())
             except ApiError as error:
                 is_temporary = error.code in TEMPORARY_CODES and self._has_connected
                 if not is_temporary or time.monotonic() + delay_s >= deadline:
@@ -173,7 +178,7 @@ class RetryingTransport(ABC):
             delay_s = min(2 * delay_s, _MAX_DELAY_S)
 
     @abstractmethod
-    async def _send_once(self, path: str, body: bytes | None, timeout_s: float) -> bytes:
+    async def _send_once(self, call: LedgerCall, timeout_s: float) -> bytes:
         """Make one attempt, and set `_has_connected` if it reaches the service."""
 
 
@@ -183,10 +188,11 @@ class _HttpTransport(RetryingTransport):
         self._http = http
         self._url = url
 
-    async def _send_once(self, path: str, body: bytes | None, timeout_s: float) -> bytes:
-        method, data = ("GET", None) if body is None else ("POST", io.BytesIO(body))
+    async def _send_once(self, call: LedgerCall, timeout_s: float) -> bytes:
+        url = self._url + _format_target(call)
+        data = io.BytesIO(call.body) if call.body else None
         try:
-            async with asyncio.timeout(timeout_s), self._http.request(method, self._url + path, data=data) as response:
+            async with asyncio.timeout(timeout_s), self._http.request(call.method, url, data=data) as response:
                 self._has_connected = True
                 content = await response.read()
             if response.status == 200:
@@ -196,6 +202,13 @@ class _HttpTransport(RetryingTransport):
             raise ApiError("unreachable", reason_of(error)) from error
         except (aiohttp.ClientError, OSError, msgspec.DecodeError) as error:  # a proxy's error page is not JSON
             self._has_connected = True
-            code = "unreachable" if body is None else "outcome_unknown"
+            code = "outcome_unknown" if call.body else "unreachable"
             raise ApiError(code, f"no valid response: {reason_of(error)}") from error
         raise ApiError(failure.code, failure.message, failure.outcome)
+
+
+def _format_target(call: LedgerCall) -> str:
+    """Return the path with its parameters filled in, and the other parameters as its query."""
+    in_path = {name: quote(value, safe="") for name, value in call.parameters.items() if f"{{{name}}}" in call.path}
+    in_query = {name: value for name, value in call.parameters.items() if name not in in_path}
+    return f"{call.path.format_map(in_path)}?{urlencode(in_query)}"

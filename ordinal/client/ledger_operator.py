@@ -12,7 +12,7 @@ from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.relay import MessageTooLargeError, Relay, open_relay
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.ledger_api.relayed import RelayedReply, RelayedRequest
+from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedCall, RelayedReply
 
 _Result = TypeVar("_Result")
 _PROBE_TIMEOUT_S = 2
@@ -53,24 +53,23 @@ class _RelayTransport(RetryingTransport):
         self._relay = relay
         self._service = service
 
-    async def _send_once(self, path: str, body: bytes | None, timeout_s: float) -> bytes:
+    async def _send_once(self, call: LedgerCall, timeout_s: float) -> bytes:
         if not self._has_connected:
             # Otherwise a submission to a lost node would wait for the whole timeout, and its outcome would be unknown.
-            await self._request("/v1/status", None, _PROBE_TIMEOUT_S)
+            await self._request(LedgerCall("/v1/status"), _PROBE_TIMEOUT_S)
             self._has_connected = True
-        reply = await self._request(path, body, timeout_s)
+        reply = await self._request(call, timeout_s)
         if reply.error is not None:
             raise ApiError(reply.error.code, reply.error.message, reply.error.outcome)
         return reply.content.encode()
 
-    async def _request(self, path: str, body: bytes | None, timeout_s: float) -> RelayedReply:
-        subject = self._relay.subjects.ledger(self._service, "GET" if body is None else "POST")
-        request = msgspec.json.encode(RelayedRequest(path, (body or b"").decode()))
+    async def _request(self, call: LedgerCall, timeout_s: float) -> RelayedReply:
+        subject = self._relay.subjects.ledger(self._service, call.method)
+        request = msgspec.json.encode(RelayedCall(call.path, call.parameters, call.body.decode()))
         try:
             return msgspec.json.decode(await self._relay.request(subject, request, timeout_s), type=RelayedReply)
         except MessageTooLargeError as error:
             raise ApiError("too_large", f"{reason_of(error)}; use the HTTP API") from error
         except ConnectionError as error:
-            raise ApiError(
-                "unreachable" if body is None else "outcome_unknown", f"{self._service}: {reason_of(error)}"
-            ) from error
+            code = "outcome_unknown" if call.body else "unreachable"
+            raise ApiError(code, f"{self._service}: {reason_of(error)}") from error

@@ -5,15 +5,13 @@ import ssl
 from contextlib import AsyncExitStack
 from dataclasses import replace
 
-from aiohttp import web
-
 from ordinal.exchange.hosting.process import Stop, run_process, serve
 from ordinal.exchange.hosting.process_config import MonitorEntry, ProcessConfig
 from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.streams.tls import server_context, watch_handshakes
 from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.http.limits import HttpLimits
-from ordinal.gateway.http.listener import HttpListener, ListenerLimits, bind_tcp
+from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
+from ordinal.gateway.http.listener import HttpListener, bind_tcp
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.console.application import build_application
 from ordinal.monitor.monitor import Monitor
@@ -47,11 +45,8 @@ async def _serve_http(config: ProcessConfig, stop: Stop, monitor: Monitor) -> in
         source.reload(updated)
 
     async with AsyncExitStack() as stack:
-        runner = web.AppRunner(build_application(monitor, source))
-        await runner.setup()
-        stack.push_async_callback(runner.cleanup)
-        assert runner.server is not None
-        stack.push_async_callback(HttpListener(listening, runner.server, limits, _tls(config.monitor)).close)
+        listener = HttpListener(listening, build_application(monitor, source), limits, _tls(config.monitor))
+        stack.push_async_callback(listener.close)
         tasks: list[asyncio.Future[None]] = [asyncio.create_task(monitor.watch()), asyncio.create_task(source.run())]
         stack.push_async_callback(asyncio.wait, tasks)
         for task in tasks:

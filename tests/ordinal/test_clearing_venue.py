@@ -17,7 +17,7 @@ from ordinal.exchange.hosting.history import open_local_history
 from ordinal.exchange.records.ledger.statuses import AlertReason
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.streams.retention import REMOVE
-from ordinal.gateway.ledger_schemas.operations import CallFunction, Chain, RegisterFunction
+from ordinal.gateway.ledger_api.operations import CallFunction, Chain, RegisterFunction
 from tests.exchange.ledger.functions.modules import OK, build_module, call
 from tests.exchange.streams.local.storage import test_retention
 from tests.ordinal.admin.test_admin import admin

@@ -20,8 +20,8 @@ import pytest
 
 from ordinal.client.ledger import LedgerClient, connect
 from ordinal.exchange.telemetry.status_socket import read_status
-from ordinal.gateway.ledger_schemas import operations as op
-from ordinal.gateway.ledger_schemas.responses import Outcome
+from ordinal.gateway.ledger_api import operations as op
+from ordinal.gateway.ledger_api.responses import Outcome
 from tests.exchange.ledger.functions.modules import load_example
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment

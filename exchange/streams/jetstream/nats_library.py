@@ -2,7 +2,7 @@
 
 import sys
 
-# nats-py imports aiohttp if it is installed, for WebSocket connections. That would cost each process 10 MiB and 0.1 s.
+# nats-py imports aiohttp if it is installed, for WebSocket connections. That would add 7 MiB to each process of 35 MiB.
 if "aiohttp" not in sys.modules:
     sys.modules["aiohttp"] = None  # type: ignore[assignment]
     try:

@@ -9,7 +9,7 @@ from functools import partial
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import call_ledger
 from ordinal.fix_tools.bots.plan import BotInstrument, BotPlan
-from ordinal.gateway.ledger_schemas.operations import Deposit
+from ordinal.gateway.ledger_api.operations import Deposit
 
 _FUNDING_FACTOR = 10
 """The funds of an account, as a multiple of what its largest net positions need."""

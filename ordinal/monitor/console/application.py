@@ -1,6 +1,6 @@
 """The HTTP application of the monitor: metrics, health, the public API and the console's files."""
 
-from functools import cache, partial
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -9,13 +9,14 @@ from aiohttp.typedefs import Handler
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from ordinal.exchange.telemetry.health import FAILED
+from ordinal.gateway.http.application import create_application
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.public_api.routes import OPENAPI_PATH
 from ordinal.gateway.public_api.server import PublicApi
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.console.access import check_access, may_read_session_metrics
-from ordinal.monitor.console.errors import send_errors
-from ordinal.monitor.console.operator_routes import list_console_routes
+from ordinal.monitor.console.openapi import build_document
+from ordinal.monitor.console.operator_routes import add_console_routes
 from ordinal.monitor.monitor import Monitor
 
 _STATIC = Path(__file__).with_name("static")
@@ -35,20 +36,21 @@ def build_application(monitor: Monitor, source: MarketDataSource) -> web.Applica
         check_access(monitor.config.monitor, request.path, request.headers, request.remote or "")
         return await handler(request)
 
-    application = web.Application(middlewares=(send_errors, guard))
+    limits = monitor.config.limits.select(HttpLimits)
+    application = create_application(OPENAPI_PATH, build_document, limits.http_client_timeout_ms)
+    application.middlewares.append(guard)
     application.on_response_prepare.append(_add_headers)
     application.add_routes(
         [
             web.get("/metrics", partial(_serve_metrics, monitor)),
             web.get("/health/live", _serve_liveness),
             web.get("/health/ready", partial(_serve_readiness, monitor)),
-            web.get(OPENAPI_PATH, _serve_openapi),
             web.get("/", partial(_serve_file, _STATIC / "index.html")),
             *_list_static_routes(),
-            *PublicApi(source, monitor.config.limits.select(HttpLimits)).list_routes(),
-            *list_console_routes(monitor),
         ]
     )
+    PublicApi(source, limits).add_to(application)
+    add_console_routes(application, monitor)
     return application
 
 
@@ -82,14 +84,3 @@ async def _serve_liveness(_request: web.Request) -> web.Response:
 async def _serve_readiness(monitor: Monitor, _request: web.Request) -> web.Response:
     health = monitor.health
     return web.json_response(msgspec.to_builtins(health), status=503 if health.status == FAILED else 200)
-
-
-async def _serve_openapi(_request: web.Request) -> web.Response:
-    return web.Response(body=_encode_openapi(), content_type="application/json")
-
-
-@cache
-def _encode_openapi() -> bytes:
-    from ordinal.monitor.console.openapi import build_openapi  # rarely requested, and it imports importlib.metadata
-
-    return msgspec.json.encode(build_openapi())

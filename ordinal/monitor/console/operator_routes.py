@@ -1,23 +1,20 @@
 """The JSON endpoints of the console. `access.py` guards those under /api/v1/operator/.
 
-A handler's annotations define how its query is validated and, with its docstring, its entry in the OpenAPI document.
+Docstrings appear in the OpenAPI document.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
-from functools import partial
-from typing import Any
-
-import msgspec
 from aiohttp import web
 
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import call_ledger
 from ordinal.exchange.record_text import printable, time_text
 from ordinal.exchange.telemetry.status import GatewayStatus, SessionStatus
+from ordinal.gateway.http.application import add_routes, list_parameters, send_result
 from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.http.parameters import decode_parameters
-from ordinal.gateway.ledger_schemas.responses import Balances, Page
-from ordinal.gateway.public_api.messages import Request
+from ordinal.gateway.http.limits import HttpLimits
+from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.schemas import Request
+from ordinal.gateway.ledger_api.responses import Balances, Page
 from ordinal.monitor.console.log_queries import BookQuery, LogQueryRunner, OrdersQuery, TraceQuery
 from ordinal.monitor.console.operator_responses import (
     OrderList,
@@ -46,12 +43,12 @@ class _Context:
         self.queries = LogQueryRunner()
 
 
-async def get_pipeline(context: _Context, query: Request) -> Pipeline:
+async def get_pipeline(context: _Context, parameters: Request) -> Pipeline:
     """Return the venue's stages with their rates, lag and health, and its recent events."""
     return context.monitor.pipeline
 
 
-async def list_sessions(context: _Context, query: Request) -> SessionList:
+async def list_sessions(context: _Context, parameters: Request) -> SessionList:
     """List the FIX sessions and the recently rejected Logons."""
     gateways = select_statuses(context.monitor.polled, GatewayStatus).values()
     # Every gateway lists every session. The one that has its connection, or had it last, knows its sequence numbers.
@@ -76,22 +73,22 @@ def _present_session(row: SessionStatus) -> SessionRow:
     )
 
 
-async def list_orders(context: _Context, query: OrdersQuery) -> OrderList:
+async def list_orders(context: _Context, parameters: OrdersQuery) -> OrderList:
     """List recently accepted orders."""
-    return await context.queries.run(context.monitor.config, query, OrderList)
+    return await context.queries.run(context.monitor.config, parameters, OrderList)
 
 
-async def trace_order(context: _Context, query: TraceQuery) -> Trace:
+async def trace_order(context: _Context, parameters: TraceQuery) -> Trace:
     """List the records that one order caused."""
-    return await context.queries.run(context.monitor.config, query, Trace)
+    return await context.queries.run(context.monitor.config, parameters, Trace)
 
 
-async def replay_book(context: _Context, query: BookQuery) -> PastBook:
+async def replay_book(context: _Context, parameters: BookQuery) -> PastBook:
     """Return an order book as of a log position."""
-    return await context.queries.run(context.monitor.config, query, PastBook)
+    return await context.queries.run(context.monitor.config, parameters, PastBook)
 
 
-async def list_balances(context: _Context, query: _PageQuery) -> Page[Balances]:
+async def list_balances(context: _Context, parameters: _PageQuery) -> Page[Balances]:
     """List the balances of the ledger's accounts. Each account is read separately, so a page is not a snapshot."""
     config = context.monitor.config
     assert config.monitor is not None
@@ -99,7 +96,7 @@ async def list_balances(context: _Context, query: _PageQuery) -> Page[Balances]:
         raise ApiError("not_found", "the config has no ledger service; add one as in config/demo.toml")
 
     async def read_page(ledger: LedgerClient) -> Page[Balances]:
-        page = await ledger.list_accounts(query.cursor, _ACCOUNTS_PER_PAGE)
+        page = await ledger.list_accounts(parameters.cursor, _ACCOUNTS_PER_PAGE)
         return Page([await ledger.get_balances(account) for account in page.items], page.next)
 
     try:
@@ -110,24 +107,22 @@ async def list_balances(context: _Context, query: _PageQuery) -> Page[Balances]:
         raise ApiError("not_ready", "no ledger service responds; see /health/ready") from error
 
 
-Handler = Callable[[_Context, Any], Awaitable[msgspec.Struct]]
-
-CONSOLE_ROUTES: Mapping[str, Handler] = {
-    "/api/v1/pipeline": get_pipeline,
-    "/api/v1/operator/sessions": list_sessions,
-    "/api/v1/operator/orders": list_orders,
-    "/api/v1/operator/trace": trace_order,
-    "/api/v1/operator/book": replay_book,
-    "/api/v1/operator/balances": list_balances,
-}
+CONSOLE_ROUTES = (
+    Route("GET", "/api/v1/pipeline", get_pipeline),
+    Route("GET", "/api/v1/operator/sessions", list_sessions),
+    Route("GET", "/api/v1/operator/orders", list_orders),
+    Route("GET", "/api/v1/operator/trace", trace_order),
+    Route("GET", "/api/v1/operator/book", replay_book),
+    Route("GET", "/api/v1/operator/balances", list_balances),
+)
 
 
-def list_console_routes(monitor: Monitor) -> list[web.RouteDef]:
-    """Return the routes to add to an application."""
+def add_console_routes(application: web.Application, monitor: Monitor) -> None:
+    """Add the console's routes to an application."""
     context = _Context(monitor)
-    return [web.get(path, partial(_serve, context, handler)) for path, handler in CONSOLE_ROUTES.items()]
+    timeout_ms = monitor.config.limits.select(HttpLimits).http_client_timeout_ms
 
+    async def serve(route: Route, request: web.Request) -> web.StreamResponse:
+        return await send_result(request, await route.call(context, list_parameters(request)), timeout_ms)
 
-async def _serve(context: _Context, handler: Handler, request: web.Request) -> web.Response:
-    query = decode_parameters(request.query.items(), handler.__annotations__["query"])
-    return web.Response(body=msgspec.json.encode(await handler(context, query)), content_type="application/json")
+    add_routes(application, CONSOLE_ROUTES, serve)

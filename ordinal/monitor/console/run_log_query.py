@@ -1,20 +1,15 @@
-"""Runs one query of the log: `python -m ordinal.monitor.console.run_log_query MONITOR_CONFIG.json`.
-
-Reads a LogQuery from stdin and prints its result. On failure, it prints `[code, message]` and exits with 1.
-"""
+"""The child process that answers one LogQuery of the console."""
 
 import asyncio
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
-from pathlib import Path
 from typing import cast
 
 import msgspec
 
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.hosting.parent_death import exit_with_supervisor
-from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
+from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.record_text import price_text, printable, quantity_text, time_text
 from ordinal.exchange.records.codec import try_decode
@@ -25,8 +20,8 @@ from ordinal.exchange.records.trading import trade_tape
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, TimeInForce
 from ordinal.exchange.records.trading.reference_data import Units
 from ordinal.exchange.streams.api import History, LogError
-from ordinal.exchange.telemetry.log import set_up_logging
 from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.http.child_query import answer_query
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.public_api.messages import Level, Status
 from ordinal.history.book import view_book
@@ -166,17 +161,9 @@ def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | Orde
         raise ApiError("not_ready" if is_temporary else "not_found", reason_of(error)) from error
 
 
-def _main() -> int:
-    exit_with_supervisor()
-    set_up_logging("log-query", "error")
-    query = msgspec.json.decode(sys.stdin.buffer.read(), type=LogQuery)
-    try:
-        sys.stdout.buffer.write(msgspec.json.encode(run_query(load_process_config(Path(sys.argv[1])), query)))
-    except ApiError as error:
-        sys.stdout.buffer.write(msgspec.json.encode((error.code, error.message)))
-        return 1
-    return 0
+def _print_result(config: ProcessConfig, query: LogQuery) -> None:
+    sys.stdout.buffer.write(msgspec.json.encode(run_query(config, query)))
 
 
 if __name__ == "__main__":
-    sys.exit(_main())
+    answer_query("log-query", LogQuery, _print_result)

@@ -5,6 +5,7 @@ import os
 import subprocess
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack
+from datetime import date
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,8 @@ import pytest
 from bench.loopback_ports import free_port_base, is_free
 from ordinal.admin.activation import ReplicaPair, _replica_start_times
 from ordinal.admin.quarantine import QuarantineTarget, _check_replicas_paused
+from ordinal.client import ApiError, Deposit, LedgerClient, Outcome, Withdrawal
+from ordinal.client.ledger_operator import call_ledger
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OBSERVER, OPERATOR, peer_config, plan_processes
 from ordinal.config.venue import Venue
@@ -19,12 +22,15 @@ from ordinal.errors import UnreachableError, UsageError
 from ordinal.exchange.hosting import status_client
 from ordinal.exchange.hosting.relay import open_relay
 from ordinal.exchange.hosting.status_client import StatusClient, open_status_client, relay_statuses
+from ordinal.exchange.ledger.service.limits import LedgerApiLimits
 from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus, ProcessStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.exchange.unix_sockets import listen_unix
+from ordinal.gateway.ledger_api.server import ApiServer
 from ordinal.polling.status_poller import StatusPoller
 from ordinal.supervisor.nats_server import find_server, write_server_config
 from ordinal.supervisor.node import check_node_stopped
+from tests.exchange.ledger.service.harness import funded_venue
 from tests.ordinal.venues import CONFIGS
 
 
@@ -113,6 +119,24 @@ async def test_server_rejects_ledger_requests_of_other_users(
         assert (
             f'permissions violation for publish to "ordinal.cluster.ledger.ledger-1.{method.lower()}"' in relay.reason
         )
+
+
+async def test_operator_calls_the_ledger_over_nats(venue: Venue, tmp_path: Path) -> None:
+    async def check(ledger: LedgerClient) -> None:
+        assert await ledger.submit(Deposit("bob", "1.5", "USD")) == Outcome(5, "ok")
+        assert (await ledger.get_balances("bob")).balances["USD"].total == "1.50"
+        with pytest.raises(ApiError, match=r"^insufficient_funds") as reject:
+            await ledger.submit(Withdrawal("bob", "2", "USD"))
+        assert reject.value.outcome.transaction == 6
+        with pytest.raises(ApiError, match="unknown_account: account 'a/b' does not exist"):
+            await ledger.get_balances("a/b")
+        with pytest.raises(ApiError, match="is not served here; use the HTTP API"):
+            await ledger.get_statement(date(2026, 1, 1))
+
+    config = plan_processes(venue, tmp_path)["ledger-1"]
+    async with funded_venue(tmp_path) as funded, open_relay(config.jetstream, "ledger-1") as relay:
+        ApiServer(funded.service, config.path, LedgerApiLimits()).listen_relay(relay, "ledger-1")
+        await call_ledger(peer_config(venue, tmp_path, OPERATOR), ["ledger-1"], check, 30)
 
 
 async def test_reply_to_a_request_of_an_earlier_connection_is_not_fatal(venue: Venue, tmp_path: Path) -> None:

@@ -12,8 +12,8 @@ from ordinal.client.ledger import connect
 from ordinal.exchange.records.ledger.operations import Chain, Transfer
 from ordinal.exchange.streams.tls import TlsEntry
 from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.ledger_schemas.operations import Deposit
-from ordinal.gateway.ledger_schemas.responses import Outcome
+from ordinal.gateway.ledger_api.operations import Deposit
+from ordinal.gateway.ledger_api.responses import Outcome
 from tests.exchange.streams.local.harness import until
 from tests.gateway.ledger_api.conftest import Api
 from tests.tidy.test_imports import CLI_AND_CONFIG_LIBRARIES, packages_loaded_by
@@ -35,6 +35,18 @@ async def test_malformed_and_large_requests_get_coded_errors(api: Api) -> None:
     ):
         reader, _ = await api.send(data)
         assert expected in await reader.readuntil(b"}")
+
+
+async def test_client_without_a_token_is_disconnected_and_not_asked_for_its_body(api: Api) -> None:
+    for request, expect, status in (
+        (b"POST /v1/operations", b"100-continue", b"401"),
+        (b"GET /openapi.json", b"", b"200"),
+        (b"GET /nothing", b"", b"404"),
+        (b"GET /nothing", b"more", b"417"),
+    ):
+        reader, _ = await api.send(request + b" HTTP/1.1\r\nHost: x\r\nExpect: " + expect + b"\r\n\r\n")
+        response = await reader.read()
+        assert (response[9:12], b"Connection: close" in response) == (status, True)
 
 
 async def test_invalid_host_in_the_target_does_not_leak_a_connection(api: Api) -> None:

@@ -4,17 +4,19 @@ import csv
 import hashlib
 import json
 import re
+from typing import get_args
 from unittest.mock import ANY
 
 import pytest
 
 from ordinal.cli.ledger_output import print_balances, print_history, print_transaction
 from ordinal.exchange.ledger.functions.validation import validate_function
+from ordinal.exchange.records.ledger import operations as records
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.ledger_api import operations as op
 from ordinal.gateway.ledger_api.converter import parse_amount
-from ordinal.gateway.ledger_schemas import operations as op
-from ordinal.gateway.ledger_schemas.responses import Balance, Function, FunctionRun, Hold, Outcome
+from ordinal.gateway.ledger_api.responses import Balance, Function, FunctionRun, Hold, Outcome
 from tests.exchange.streams.local.harness import until
 from tests.gateway.ledger_api.conftest import Api
 from tests.ordinal.venues import CONFIGS
@@ -34,6 +36,15 @@ async def trade(api: Api) -> None:
     record = TradeExecuted(7, 1, 0, "ALFA", "ALFA", "USD", 1050, 2, 40, 0, "bob", "alice", False)
     await api.venue.publish("trades/sym-1", record)
     await until(lambda: api.venue.service.queries.last_id > index)
+
+
+def test_operations_have_the_fields_of_their_records() -> None:
+    in_api, in_records = (
+        {(schema.__name__, field) for schema in get_args(union) for field in schema.__struct_fields__}
+        for union in (op.Operation, records.Operation)
+    )
+    assert in_api - in_records == {("RegisterFunction", "module")}
+    assert in_records - in_api == {("RegisterFunction", "binary"), ("Reversal", "legs")}
 
 
 def test_amounts_are_exact() -> None:
@@ -89,6 +100,8 @@ async def test_bad_input_gets_a_code_and_writes_nothing(api: Api) -> None:
         ("batches", [transfer(), register], 400, "invalid_request"),
         ("nothing", None, 404, "not_found"),
         ("accounts/nobody/balances", None, 404, "unknown_account"),
+        ("accounts/{a%2Fb}/balances", None, 404, "unknown_account"),
+        ("accounts//balances", None, 400, "invalid_request"),
         ("accounts/bob/balances?account=alice", None, 400, "invalid_request"),
         ("accounts/alice/history?cursor=x", None, 400, "invalid_request"),
         ("accounts?limit=1001", None, 400, "invalid_request"),

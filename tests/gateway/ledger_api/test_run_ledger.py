@@ -11,7 +11,7 @@ from ordinal.client.ledger import connect
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import access_table
 from ordinal.errors import UsageError
-from ordinal.gateway.ledger_schemas.operations import Deposit, OpenAccount
+from ordinal.gateway.ledger_api.operations import Deposit, OpenAccount
 from tests.ordinal.running_demo import RunningVenue, http, running_demo, wait_until_healthy
 from tests.ordinal.test_clearing_venue import run_tool, wait_for
 from tests.ordinal.venues import LEDGER, demo_venue, write_demo

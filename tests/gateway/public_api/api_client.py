@@ -11,11 +11,11 @@ from typing import Any
 import aiohttp
 from jsonschema import Draft202012Validator
 
-from ordinal.monitor.console.openapi import build_openapi
+from ordinal.monitor.console.openapi import build_document
 from tests.ordinal.running_demo import DEADLINE_S, RunningVenue
 
 Json = dict[str, Any]
-DOCUMENT: Json = json.loads(json.dumps(build_openapi()))
+DOCUMENT: Json = json.loads(json.dumps(build_document()))
 
 
 @cache

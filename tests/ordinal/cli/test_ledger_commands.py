@@ -14,8 +14,8 @@ from ordinal.client.ledger import connect
 from ordinal.config.loader import load_venue
 from ordinal.errors import ConfigError
 from ordinal.exchange.records.ledger.statuses import Status
-from ordinal.gateway.http.errors import HTTP_STATUSES, ApiError
-from ordinal.gateway.ledger_api.routes import ROUTES
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.ledger_api.routes import ERROR_CODES, ROUTES
 from tests.ordinal.running_demo import ROOT, ordinal, running_demo
 from tests.ordinal.venues import CONFIGS, DEMO, LEDGER
 
@@ -142,6 +142,6 @@ def test_invalid_tokens_are_rejected(ledger: Commands) -> None:
 
 def test_reference_lists_every_route_and_error() -> None:
     text = (ROOT / "docs" / "reference" / "ledger-api.md").read_text()
-    names = [*(f"{route.method} {route.path}" for route in ROUTES), *HTTP_STATUSES]
+    names = [*(f"{route.method} {route.path}" for route in ROUTES), *ERROR_CODES]
     names += [status.name.lower() for status in Status]
     assert [name for name in names if f"`{name}`" not in text] == []

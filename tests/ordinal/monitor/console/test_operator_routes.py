@@ -112,9 +112,9 @@ def test_bad_request_is_explained(traded: TradedVenue, path: str, status: int, m
 async def test_only_the_pipeline_is_served_without_a_token(traded: TradedVenue) -> None:
     served = []
     async with aiohttp.ClientSession(traded.url, headers={"X-Forwarded-For": "192.0.2.1"}) as session:
-        for path in CONSOLE_ROUTES:
-            async with session.get(path) as response:
-                served += [] if response.status == 401 else [(path, response.status)]
+        for route in CONSOLE_ROUTES:
+            async with session.get(route.path) as response:
+                served += [] if response.status == 401 else [(route.path, response.status)]
     assert served == [("/api/v1/pipeline", 200)]
 
 

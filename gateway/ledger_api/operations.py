@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from functools import cache
 from typing import Annotated, Literal, get_args
 
-import msgspec
 from msgspec import Meta
 
 from ordinal.exchange.records.codec import MAX_INT
@@ -14,11 +13,10 @@ from ordinal.exchange.records.ledger.amounts import Scale
 from ordinal.exchange.records.ledger.functions import MAX_ARGUMENTS
 from ordinal.exchange.records.ledger.names import MAX_TEXT_LENGTH, NAME_PATTERN
 from ordinal.exchange.records.ledger.operations import MAX_CHAIN_LENGTH, MAX_HOLD_TIMEOUT_S
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.http.schemas import Request
 
 AMOUNT_PATTERN = r"(0|[1-9][0-9]{0,38})(?:\.([0-9]{1,38}))?"
 INTEGER_PATTERN = r"0|-?[1-9][0-9]{0,38}"
-_MAX_REASON_LENGTH = 300
 
 
 def _document_pattern(pattern: str, description: str) -> Meta:
@@ -38,10 +36,6 @@ Wait = Literal["computed", "committed", "readable"]
 def format_type(class_name: str) -> str:
     """Return the JSON `type` of a class: `PlaceHold` is `place_hold`."""
     return re.sub("(?<=.)(?=[A-Z])", "_", class_name).lower()
-
-
-class Request(msgspec.Struct, frozen=True, gc=False, forbid_unknown_fields=True, omit_defaults=True):
-    """The base of everything that a client sends."""
 
 
 class _Tagged(Request, frozen=True, tag=format_type):
@@ -142,7 +136,7 @@ class CallFunction(_Tagged, frozen=True):
 ChainableOperation = (
     Transfer | CallFunction | Deposit | Withdrawal | OpenAccount | PlaceHold | PostHold | ReleaseHold | Reversal
 )
-"""The operations that a chain may contain. The most frequent come first, because `isinstance` tries each in turn."""
+"""The operations that a chain may contain."""
 
 
 class Chain(_Tagged, frozen=True):
@@ -181,20 +175,14 @@ def _list_types(union: object) -> str:
     return ", ".join(sorted(format_type(each.__name__) for each in get_args(union)))
 
 
-_REMEDIES = {
+REMEDIES = {
     r"Expected `str.*got `(int|float)`": "put the number in double quotes",
     r"\.operation\.type`$": f"allowed: {_list_types(Operation)}",
     r"\]\.type`$": f"allowed in a chain: {_list_types(ChainableOperation)}",
     r"unknown field `type`": 'wrap the operation in {"operation": ...}',
     r"\$\.wait`$": f"allowed: {', '.join(get_args(Wait))}",
 }
-"""Remedies for common mistakes, by a pattern in msgspec's message, which gives only the problem and its place."""
-
-
-def explain_decode_error(error: Exception) -> str:
-    """Return the reason why a request could not be decoded, and the remedy if one is known."""
-    reason = reason_of(error)[:_MAX_REASON_LENGTH]
-    return next((f"{reason}; {remedy}" for pattern, remedy in _REMEDIES.items() if re.search(pattern, reason)), reason)
+"""Remedies for common mistakes in a submission, by a pattern in the error message."""
 
 
 def generate_reference() -> str:

@@ -1,0 +1,117 @@
+"""Builds an aiohttp application from typed routes. It serves its OpenAPI document, and sends every error as JSON."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from functools import cache, partial
+
+import msgspec
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from ordinal.exchange.telemetry.log import logger
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.routes import CsvFile, Route
+
+log = logger()
+
+_CHUNK_BYTES = 64 * 1024
+_ERROR_HEADERS = {401: {"WWW-Authenticate": "Bearer"}, 429: {"Retry-After": "1"}, 503: {"Retry-After": "1"}}
+
+
+def create_application(openapi_path: str, build_document: Callable[[], object], timeout_ms: int) -> web.Application:
+    """Return an application with only its document. `timeout_ms` is the time that a client has to read an error."""
+
+    @web.middleware
+    async def send_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
+        try:
+            return await handler(request)
+        except web.HTTPNotFound:
+            response = error_response(ApiError("not_found", f"no such path; GET {openapi_path} lists the paths"))
+        except web.HTTPMethodNotAllowed as error:
+            response = error_response(ApiError("method_not_allowed", f"allowed methods: {error.headers['Allow']}"))
+            response.headers["Allow"] = error.headers["Allow"]
+        except web.HTTPException:
+            raise
+        except Exception as error:
+            response = error_response(to_api_error(error, request.path))
+        return await send_response(request, response, timeout_ms)
+
+    @cache
+    def encode_document() -> bytes:
+        return msgspec.json.encode(build_document())
+
+    async def serve_document(request: web.Request) -> web.StreamResponse:
+        return await send_result(request, encode_document(), timeout_ms)
+
+    application = web.Application(middlewares=[send_errors])
+    application.router.add_get(openapi_path, serve_document)
+    return application
+
+
+def add_routes(
+    application: web.Application,
+    routes: Iterable[Route],
+    serve: Callable[[Route, web.Request], Awaitable[web.StreamResponse]],
+    allow_head: bool = True,
+) -> None:
+    """Have `serve` answer the requests for these routes. With `allow_head`, a GET route also answers HEAD."""
+    for route in routes:
+        # aiohttp's default pattern would give 404 for an empty value or one with braces. The schema decides instead.
+        pattern = route.path.replace("}", ":[^/]*}")
+        methods = ("GET", "HEAD") if route.method == "GET" and allow_head else (route.method,)
+        for method in methods:
+            application.router.add_route(method, pattern, partial(serve, route), expect_handler=_defer_continue)
+
+
+async def _defer_continue(_request: web.Request) -> None:
+    """Send no `100 Continue` yet. The reader of the body sends it, after the token and the size are checked."""
+
+
+def list_parameters(request: web.Request) -> list[tuple[str, str]]:
+    """Return the names and values of a request's path and query parameters."""
+    return [*request.match_info.items(), *request.query.items()]
+
+
+def to_api_error(error: Exception, path: str) -> ApiError:
+    """Convert the exception that is being handled, and log it if it is unexpected."""
+    if isinstance(error, ApiError):
+        return error
+    log.exception("HTTP request failed", path=path)
+    return ApiError("internal_error", "the request failed; see the log of the venue")
+
+
+def error_response(error: ApiError) -> web.Response:
+    """Return the JSON response for an error."""
+    status = error.http_status
+    headers = _ERROR_HEADERS.get(status)
+    return web.Response(body=error.encode(), status=status, headers=headers, content_type="application/json")
+
+
+async def send_result(request: web.Request, result: bytes | CsvFile, timeout_ms: int) -> web.StreamResponse:
+    """Send JSON, or send and close a file, like `send_response`."""
+    if isinstance(result, CsvFile):
+        with result.file:
+            stream = web.StreamResponse(headers={"Content-Type": "text/csv; charset=utf-8"})
+            chunks = () if request.method == "HEAD" else iter(partial(result.file.read, _CHUNK_BYTES), b"")
+            return await send_response(request, stream, timeout_ms, chunks)
+    response = web.Response(body=result, content_type="application/json")
+    await send_response(request, response, timeout_ms)
+    response.body = None  # an idle connection keeps its last response
+    return response
+
+
+async def send_response(
+    request: web.Request, response: web.StreamResponse, timeout_ms: int, chunks: Iterable[bytes] = ()
+) -> web.StreamResponse:
+    """Write a response. Disconnect a client that keeps one write waiting for `timeout_ms`."""
+    timeout_s = timeout_ms / 1000
+    try:
+        await response.prepare(request)
+        for chunk in chunks:
+            await asyncio.wait_for(response.write(chunk), timeout_s)
+        async with asyncio.timeout(timeout_s):
+            await response.write_eof()
+    except OSError:  # includes TimeoutError
+        if request.transport is not None:
+            request.transport.abort()
+    return response

@@ -1,0 +1,68 @@
+"""Typed routes (decision 110).
+
+    async def get_order(context: Context, parameters: OrderId) -> Order:
+        '''Return an order.'''
+
+    Route("GET", "/api/v1/orders/{order_id}", get_order, "read")
+
+A handler takes its API's context, `parameters` from the path and the query and, optionally, a JSON `body`. Its
+annotations define how the input is validated and, with its docstring, its entry in the OpenAPI document.
+"""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import IO, Any, NamedTuple
+
+import msgspec
+
+from ordinal.exchange.hosting.process_config import Permission
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.schemas import Remedies, Request, decode_body, decode_parameters
+
+
+class CsvFile(NamedTuple):
+    """A response in a temporary file, which the receiver must close."""
+
+    file: IO[bytes]
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """A method, a path and their handler.
+
+    `permission` is what a TokenGuard requires. Tokens that are limited to some accounts may use a route only if it is
+    `scoped`, which means that its handler enforces the limit.
+    """
+
+    method: str
+    path: str
+    handler: Callable[..., Any]
+    permission: Permission | None = None
+    scoped: bool = False
+    remedies: Remedies = field(default_factory=dict)
+
+    @property
+    def parameters(self) -> type[Request]:
+        """The schema of the path and query parameters."""
+        schema: type[Request] = self.handler.__annotations__["parameters"]
+        return schema
+
+    @property
+    def body(self) -> type[object] | None:
+        """The schema of the body, or None if the route takes none."""
+        return self.handler.__annotations__.get("body")
+
+    @property
+    def response(self) -> object:
+        """The schema of the response, or CsvFile."""
+        return self.handler.__annotations__["return"]
+
+    async def call(self, context: object, parameters: Iterable[tuple[str, str]], body: bytes = b"") -> bytes | CsvFile:
+        """Validate the input, await the handler, and return JSON or a file. Raises ApiError."""
+        arguments: list[object] = [decode_parameters(parameters, self.parameters, self.remedies)]
+        if self.body is not None:
+            arguments.append(decode_body(body, self.body, self.remedies))
+        elif body:
+            raise ApiError("invalid_request", f"{self.method} {self.path} takes no body; use query parameters")
+        result = await self.handler(context, *arguments)
+        return result if isinstance(result, CsvFile) else msgspec.json.encode(result)

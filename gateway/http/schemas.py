@@ -1,0 +1,52 @@
+"""Decodes and validates the parameters and the body of a request."""
+
+import re
+import reprlib
+from collections.abc import Iterable, Mapping
+from typing import TypeVar
+
+import msgspec
+
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.http.errors import ApiError
+
+Remedies = Mapping[str, str]
+"""Remedies for common mistakes, by a pattern in msgspec's message, which gives only the problem and its place."""
+
+_Schema = TypeVar("_Schema")
+_MAX_REASON_LENGTH = 300
+
+
+class Request(msgspec.Struct, frozen=True, gc=False, forbid_unknown_fields=True, omit_defaults=True):
+    """The base of everything that a client sends."""
+
+
+def decode_parameters(parameters: Iterable[tuple[str, str]], schema: type[_Schema], remedies: Remedies) -> _Schema:
+    """Convert (name, value) pairs to a struct. Raise ApiError if one is repeated or does not match the schema."""
+    values: dict[str, str] = {}
+    for name, value in parameters:
+        if name in values:
+            raise ApiError("invalid_request", f"parameter {reprlib.repr(name)} is repeated; give it once")
+        values[name] = value
+    try:
+        return msgspec.convert(values, schema, strict=False)
+    except (msgspec.ValidationError, UnicodeError) as error:
+        raise ApiError("invalid_request", f"parameters: {explain_error(error, remedies)}") from error
+
+
+def decode_body(body: bytes, schema: type[_Schema], remedies: Remedies) -> _Schema:
+    """Decode and validate JSON. Raise ApiError, with the place of the problem, if it does not match the schema."""
+    try:
+        return msgspec.json.decode(body, type=schema)
+    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+        code = "invalid_request" if isinstance(error, msgspec.ValidationError) else "malformed_json"
+        raise ApiError(code, explain_error(error, remedies)) from error
+
+
+def explain_error(error: Exception, remedies: Remedies) -> str:
+    """Return the reason why input could not be decoded, and the first remedy that applies."""
+    reason = reason_of(error)[:_MAX_REASON_LENGTH]
+    for pattern, remedy in remedies.items():
+        if re.search(pattern, reason):
+            return f"{reason}; {remedy}"
+    return reason

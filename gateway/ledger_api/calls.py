@@ -1,0 +1,40 @@
+"""A request to the ledger API, in a form that needs no HTTP: for NATS, and for the log of a stopped venue."""
+
+from msgspec import Struct
+
+from ordinal.gateway.ledger_api.responses import Error
+
+
+class LedgerCall(Struct, frozen=True):
+    """A route's path, such as `/v1/transactions/{id}`, its path and query parameters, and the JSON body of a POST.
+
+    Raises UnicodeEncodeError if a parameter is not valid UTF-8.
+    """
+
+    path: str
+    parameters: dict[str, str] = {}
+    body: bytes = b""
+
+    def __post_init__(self) -> None:
+        for value in self.parameters.values():
+            value.encode()
+
+    @property
+    def method(self) -> str:
+        """The HTTP method."""
+        return "POST" if self.body else "GET"
+
+
+class RelayedCall(Struct, frozen=True):
+    """A LedgerCall as a NATS message, whose subject states the HTTP method. Text is shorter than base64."""
+
+    path: str
+    parameters: dict[str, str]
+    body: str
+
+
+class RelayedReply(Struct, frozen=True):
+    """The JSON response, or the error."""
+
+    content: str = ""
+    error: Error | None = None

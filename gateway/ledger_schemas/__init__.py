@@ -1,1 +1,0 @@
-"""The JSON of the ledger API, which its server and its clients share."""
