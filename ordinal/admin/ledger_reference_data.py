@@ -27,7 +27,7 @@ from ordinal.history.venue_log import observer_config, read_log
 
 async def read_ledger_records(venue: Venue, peer: OperatorPeer) -> list[LedgerRefdata]:
     """Lock the stream and return its records, if the venue has a ledger. Raise ConfigError if one is unreadable."""
-    if not venue.has_clearing:
+    if not venue.has_ledger:
         return []
     await peer.open(CLEARING, STREAM)
     decoded = [try_decode(decode_ledger_refdata, payload) for payload in await peer.read(CLEARING, STREAM)]
@@ -38,7 +38,7 @@ async def read_ledger_records(venue: Venue, peer: OperatorPeer) -> list[LedgerRe
 
 def missing_limits(venue: Venue, published: Sequence[LedgerRefdata]) -> list[LimitSet]:
     """Return the records that set the configured ledger limits, except for values that are already in force."""
-    if not venue.has_clearing:
+    if not venue.has_ledger:
         return []
     in_force = {record.name: record.value for record in published if isinstance(record, LimitSet)}
     configured = asdict(venue.limits.select(LedgerLimits))
@@ -55,7 +55,7 @@ async def find_missing_assets(
     Call this before publishing a listing or a change: it raises ConfigError if the lot is finer than its asset's scale
     (see `resolve_assets`), and CheckFailedError if the ledger is unreadable.
     """
-    if not venue.has_clearing:
+    if not venue.has_ledger:
         return []
     listed = list(listings)
     defined = {record.asset: record.scale for record in published if isinstance(record, DefineAsset)}

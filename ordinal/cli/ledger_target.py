@@ -48,7 +48,7 @@ class LedgerTarget:
         self._data_dir = data or default_data_dir(config)
         self._observer = observer_config(self._venue, self._data_dir)
         self._limits = self._venue.limits.select(LedgerServiceLimits)
-        if not self._venue.has_clearing:
+        if not self._venue.has_ledger:
             raise UsageError(f"{config}: has no ledger; add [partition.clearing], as in config/ledger.toml")
 
     def submit(self, batch: list[Submission], wait: Wait, reference: str) -> list[Outcome]:

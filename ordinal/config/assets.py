@@ -11,7 +11,7 @@ from ordinal.exchange.records.trading.reference_data import Listing
 def check_assets(venue: Venue, errors: ConfigErrors) -> None:
     """Check that the ledger can book the quantities of every configured instrument exactly."""
     declared = {asset.name: asset.scale for asset in venue.assets}
-    if venue.has_clearing:
+    if venue.has_ledger:
         resolve_scales(declared, [instrument.to_record() for instrument in venue.instruments], errors)
     elif declared:
         errors.add("asset", "unused; applies only to a venue with [partition.clearing]")

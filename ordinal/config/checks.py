@@ -260,7 +260,7 @@ def check_roles(venue: Venue, errors: ConfigErrors) -> None:
                 check_one_of(key, role.partition, _partitions_for(venue, role.kind), errors)
             if any(spec.kind == role.kind and not _has_output_partition(venue, spec) for spec in DECODERS):
                 errors.add(key, f"{role} has no partition for its output; add one, or remove the role")
-        if process.family == "ledger" and not venue.has_clearing:
+        if process.family == "ledger" and not venue.has_ledger:
             errors.add(key, "ledger needs a clearing partition; add [partition.clearing], or remove the process")
         for kind, partition in _colocated_replicas(process):
             errors.add(key, f"both replicas of {kind}:{partition}; run them in separate processes")

@@ -79,7 +79,7 @@ def _longest_interval(values: dict[str, int]) -> int:
     return max((interval for interval in TICK_INTERVALS_MS if interval <= longest_ms), default=BASE_TICK_MS)
 
 
-def check_limits(limits: LimitTable, has_clearing: bool, errors: ConfigErrors) -> None:
+def check_limits(limits: LimitTable, has_ledger: bool, errors: ConfigErrors) -> None:
     """Check each limit against its bounds and against related limits."""
     streams, fix, http = limits.select(StreamLimits), limits.select(GatewayLimits), limits.select(HttpLimits)
     if fix.identifier_bytes > _MAX_IDENTIFIER_BYTES:
@@ -89,7 +89,7 @@ def check_limits(limits: LimitTable, has_clearing: bool, errors: ConfigErrors) -
     if (percent := limits.select(LedgerServiceLimits).ledger_read_percent) > 100:
         errors.add("limits.ledger_read_percent", f"{percent} is too large; allowed: at most 100")
     _check_tick_interval(limits, errors)
-    if has_clearing and streams.record_bytes < MAX_TRANSACTION_BYTES:
+    if has_ledger and streams.record_bytes < MAX_TRANSACTION_BYTES:
         allowed = f"at least {MAX_TRANSACTION_BYTES}, the size of the largest ledger transaction"
         errors.add("limits.record_bytes", f"{streams.record_bytes} is too small; allowed: {allowed}")
     if streams.delivery_interval_ms > (longest_ms := limits.select(SupervisionLimits).stale_after_ms // 2):

@@ -111,19 +111,19 @@ class Venue:
         return {name: node for name, node in self.nodes.items() if node.nats_port is not None}
 
     @property
-    def has_clearing(self) -> bool:
+    def has_ledger(self) -> bool:
         """Whether the venue has a ledger."""
         return CLEARING in self.partitions
 
     @property
     def is_ledger_only(self) -> bool:
         """Whether the venue has a ledger but no market, and so needs no gateway."""
-        return self.has_clearing and not self.symbol_partitions
+        return self.has_ledger and not self.symbol_partitions
 
     @property
     def echoes(self) -> bool:
         """Whether this is an echo venue: it has no instruments or decoders, and its gateways echo orders back."""
-        return not self.instruments and not self.has_clearing and not self.processes_in_family("decoders")
+        return not self.instruments and not self.has_ledger and not self.processes_in_family("decoders")
 
     @property
     def decoders(self) -> Mapping[str, DecoderSpec]:
