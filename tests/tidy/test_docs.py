@@ -96,7 +96,7 @@ def test_the_architecture_has_the_chapters_that_the_code_cites() -> None:
     headings = {
         line.strip("# ").lower() for line in (ROOT / "docs" / "internals" / "architecture.md").read_text().splitlines()
     }
-    rules = re.findall(r"^(\d+)\. \*\*", (ROOT / "docs" / "internals" / "architecture.md").read_text(), re.MULTILINE)
+    rules = re.findall(r"\n(\d+)\. .*\n +\*\*", (ROOT / "docs" / "internals" / "architecture.md").read_text())
     cited: set[str] = set()
     for path in sorted(ROOT.glob("exchange/**/*.py")) + sorted(ROOT.glob("gateway/**/*.py")):
         cited.update(re.findall(r"\(architecture, ([^):]+)", path.read_text()))
