@@ -356,7 +356,7 @@ def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Check | None:
     status = polled[process].status
     if not isinstance(status, SequencerStatus | CommitterStatus) or not status.damage:
         return None
-    remedy = "restore the file or accept the loss (docs/operators/operations.md, Damaged segments)"
+    remedy = "restore the file or accept the loss (docs/operators/storage.md, Damaged segments)"
     return Check(f"{process} log", True, True, False, 0.0, _join_reasons([*status.damage, remedy]))
 
 
