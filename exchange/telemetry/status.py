@@ -407,7 +407,7 @@ class ChildStatus(Struct):
 
 
 class NodeStatus(ProcessStatus, tag="node"):
-    """The status of the supervisor. `open` is set once start-up is complete."""
+    """The status of the supervisor. `open` is set from the end of start-up until shutdown begins."""
 
     processes: list[ChildStatus]
     open: bool = False

@@ -14,14 +14,44 @@ from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.telemetry.health import OK, Health
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import MonitorStatus
+from ordinal.exchange.telemetry.status import MonitorStatus, NodeStatus
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import Pipeline, PipelineObserver
 from ordinal.polling.cluster import list_supervisors
-from ordinal.polling.status_poller import INTERVAL_S, PollResult, StatusPoller
+from ordinal.polling.status_poller import INTERVAL_S, PollResult, StatusPoller, select_statuses
 
 log = logger()
+
+_TRANSITION_S = 30.0
+"""How long a start or an orderly stop may affect health before that is logged."""
+
+
+class HealthLog:
+    """Logs changes of health, except those that a start or an orderly stop causes. Times are monotonic seconds."""
+
+    def __init__(self, now: float) -> None:
+        self._logged = OK
+        self._previous: Health | None = None
+        self._in_transition: set[str] = set()
+        self._quiet_until = now + _TRANSITION_S
+
+    def observe(self, health: Health, in_transition: set[str], now: float) -> None:
+        """Take one round's result, and the names of the supervisors that are starting or stopping their processes."""
+        # Each result is logged one round late, because a stopped process can be polled before its supervisor.
+        previous, self._previous = self._previous, health
+        if in_transition - self._in_transition:
+            self._quiet_until = now + _TRANSITION_S
+        self._in_transition = in_transition
+        if previous is None:
+            return
+        if previous.status == health.status == OK and not in_transition:
+            self._quiet_until = now
+        if previous.status != self._logged and (previous.status == OK or now >= self._quiet_until):
+            reasons = {check.name: check.reason for check in previous.checks if check.reason}
+            emit = log.info if previous.status == OK else log.warning
+            emit("health changed", was=self._logged, now=previous.status, reasons=reasons)
+            self._logged = previous.status
 
 
 class Monitor:
@@ -37,6 +67,7 @@ class Monitor:
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(self._collector)
         self._health = self._evaluator.evaluate(self._poller.latest, time.monotonic())
+        self._health_log = HealthLog(time.monotonic())
         self._metrics: dict[bool, bytes] = {}
         self._observer = PipelineObserver()
         self.pipeline = Pipeline(config.venue, datetime.now(UTC), self._health.status, {}, [], [], [])
@@ -67,11 +98,10 @@ class Monitor:
             self._observe()
 
     def _observe(self) -> None:
-        health = self._evaluator.evaluate(self._poller.latest, time.monotonic())
-        if health.status != self._health.status:
-            reasons = {check.name: check.reason for check in health.checks if check.reason}
-            emit = log.info if health.status == OK else log.warning
-            emit("health changed", was=self._health.status, now=health.status, reasons=reasons)
+        now = time.monotonic()
+        health = self._evaluator.evaluate(self._poller.latest, now)
+        supervisors = select_statuses(self.polled, NodeStatus)
+        self._health_log.observe(health, {name for name, status in supervisors.items() if not status.open}, now)
         self._health = health
         self._collector.observe(self._poller.latest, health)
         self._metrics.clear()

@@ -324,6 +324,7 @@ class _Node:
 
     async def _stop(self) -> None:
         grace_s = self._venue.limits.select(SupervisionLimits).stop_grace_ms / 1000
+        self._is_open = False
         self._log.info("venue stopping")
         hide_routine_events(True)
         if self._bots is not None:

@@ -36,7 +36,7 @@ NOT_READY = "matcher-a is not ready\nsequencer: connection refused\n"
         ({"monitor": FAILED}, "monitor", 1, "health is failed\nsym-1: ticks have stopped\n"),
         ({}, "matcher-a", 3, "matcher-a does not respond at DATA/run/matcher-a.sock: "),
         ({}, None, 3, "node does not respond at DATA/run/node.sock: "),
-        ({"node": NodeStatus(CHILDREN, ready=True)}, None, 1, "DATA: the venue is starting\n"),
+        ({"node": NodeStatus(CHILDREN, ready=True)}, None, 1, "DATA: the venue is starting or stopping\n"),
         (OPEN | {"monitor": DEGRADED}, None, 0, "degraded\n"),
         (OPEN | {"matcher-a": READY, "monitor": FAILED}, None, 1, "health is failed\nsym-1: ticks have stopped\n"),
         (OPEN | {"matcher-a": READY}, None, 3, "monitor does not respond at DATA/run/monitor.sock: "),
