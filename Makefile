@@ -24,7 +24,7 @@ ifneq ($(call identify,$(PYTHON)),$(call identify,$(BIN)/python))
 endif
 endif
 
-.PHONY: run run-cluster test test-long test-jetstream soak golden oracle simulate fuzz check bench vendor clean bytecode
+.PHONY: run run-cluster test test-long test-jetstream soak golden docs oracle simulate fuzz check bench vendor clean bytecode
 
 run: $(INSTALLED) bytecode
 	@exec $(BIN)/ordinal run $(CONFIG) $(BOTS)
@@ -75,6 +75,13 @@ soak: $(INSTALLED_TEST) system-packages network-tools bytecode
 # Record the golden files of a new decoder version (docs/internals/decoder-versions.md).
 golden: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.golden $(if $(NEW_INPUTS),--new-inputs)
+
+# Write the generated pages. Tests fail if one is out of date.
+docs: $(INSTALLED)
+	$(BIN)/python -m docs.generators.cli_page > docs/reference/cli.md
+	$(BIN)/python -m docs.generators.messages_page > docs/reference/messages.md
+	$(BIN)/python -m docs.generators.rejects_page > docs/reference/rejects.md
+	$(BIN)/python -m docs.generators.decisions_page > docs/decisions/README.md
 
 # Compare the matcher with the reference implementation: make oracle STEPS=1000000 SEED=100
 oracle: $(INSTALLED_TEST)

@@ -13,7 +13,7 @@ from ordinal.admin.client import AdminClient, Attribution, accept_loss, check_lo
 from ordinal.admin.clock import accept_clock
 from ordinal.admin.kill_switch import set_kill_switch
 from ordinal.cli import completion
-from ordinal.cli.parameters import Config, Data, read_password
+from ordinal.cli.parameters import Config, Data, PortBase, read_password
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import PURPOSES
 from ordinal.config.process_plan import default_data_dir
@@ -26,7 +26,6 @@ from ordinal.exchange.telemetry.log import set_up_logging
 from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.supervisor.reload import reload as reload_venue
 
-PortBase = Annotated[int | None, typer.Option("--port-base", help="The port base of the running venue.")]
 By = Annotated[
     str | None, typer.Option("--by", metavar="NAME", help="Operator name to record. Default: the login name.")
 ]
@@ -42,7 +41,7 @@ TradeId = Annotated[str, typer.Argument(metavar="TRADE_ID", help="SecondaryExecI
 Scope = Annotated[
     Literal["session", "participant", "venue"], typer.Argument(metavar="SCOPE", help="session, participant or venue.")
 ]
-ScopeName = Annotated[str, typer.Argument(metavar="[NAME]", help="The session or participant.", show_default=False)]
+ScopeName = Annotated[str, typer.Argument(metavar="NAME", help="The session or participant.", show_default=False)]
 
 admin_app = typer.Typer(no_args_is_help=True)
 _instrument = typer.Typer(no_args_is_help=True)
@@ -129,7 +128,8 @@ def delist_instrument(
     _run_admin_command(context, data, port_base, by, why, lambda admin_client: admin_client.delist(symbol))
 
 
-@admin_app.command("phase")
+# Status and the HTTP API spell the phases with underscores, so both spellings are accepted.
+@admin_app.command("phase", context_settings={"token_normalize_func": lambda word: word.replace("_", "-")})
 def set_phase(
     context: typer.Context,
     phase: Annotated[
@@ -138,9 +138,7 @@ def set_phase(
     ],
     symbols: Annotated[
         list[str] | None,
-        typer.Argument(
-            metavar="[SYMBOL]...", help="Default: all that are not halted.", autocompletion=completion.symbols
-        ),
+        typer.Argument(metavar="SYMBOL", help="Default: all that are not halted.", autocompletion=completion.symbols),
     ] = None,
     duration_s: Annotated[
         int | None,

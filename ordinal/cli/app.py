@@ -5,6 +5,7 @@ Exit codes: 0 success, 1 check failed, 2 usage or config error, 3 venue unreacha
 
 import json
 import os
+from collections.abc import Callable
 from dataclasses import asdict
 from importlib.metadata import version
 from pathlib import Path
@@ -26,7 +27,7 @@ from ordinal.cli.dropcopy_commands import dropcopy_app
 from ordinal.cli.fix_commands import certify, client, dictionary
 from ordinal.cli.health_command import health
 from ordinal.cli.init_command import init
-from ordinal.cli.invocation import invoke
+from ordinal.cli.invocation import RootGroup, invoke
 from ordinal.cli.ledger_commands import ledger_app
 from ordinal.cli.messages_command import messages
 from ordinal.cli.parameters import (
@@ -77,14 +78,7 @@ from ordinal.supervisor.supervision import pid_of
 _MAX_TRACES = 10
 """If more orders match an identifier, `trace` only lists them."""
 
-app = typer.Typer(
-    name="ordinal",
-    no_args_is_help=True,
-    pretty_exceptions_enable=False,
-)
-app.add_typer(admin_app, name="admin")
-app.add_typer(dropcopy_app, name="dropcopy")
-app.add_typer(ledger_app, name="ledger")
+app = typer.Typer(name="ordinal", cls=RootGroup, no_args_is_help=True, pretty_exceptions_enable=False)
 
 
 def _print_version(wanted: bool) -> None:
@@ -102,15 +96,6 @@ def ordinal(
     """A FIX exchange built on sequenced streams."""
 
 
-app.command()(demo)
-app.command()(init)
-app.command()(run)
-app.command()(run_cluster)
-app.command()(nats_config)
-app.command()(health)
-
-
-@app.command()
 def process(
     config: Config,
     name: Annotated[
@@ -156,7 +141,6 @@ def process(
     os.execv(command[0], command)
 
 
-@app.command()
 def status(config: Config, data: Data = None, port_base: PortBase = None, as_json: Json = False) -> None:
     """Show processes, partitions with their levels, decoders with their lag, sessions, rejected logons and health.
 
@@ -174,7 +158,6 @@ def status(config: Config, data: Data = None, port_base: PortBase = None, as_jso
         raise typer.Exit(1)
 
 
-@app.command()
 def tail(
     config: Config,
     partition: Annotated[
@@ -212,7 +195,6 @@ def tail(
             raise
 
 
-@app.command()
 def book(
     config: Config,
     symbol: Annotated[
@@ -245,7 +227,6 @@ def book(
         print_book(view, console())
 
 
-@app.command()
 def trace(
     config: Config,
     identifier: Annotated[str, typer.Argument(metavar="ID", help="An OrderID(37), ClOrdID(11) or ExecID(17).")],
@@ -276,11 +257,10 @@ def trace(
         print_trace(traced, units, console())
 
 
-@app.command()
 def audit(
     config: Config,
     partition: Annotated[
-        str | None, typer.Argument(metavar="[PARTITION]", help="Default: all.", autocompletion=completion.partitions)
+        str | None, typer.Argument(metavar="PARTITION", help="Default: all.", autocompletion=completion.partitions)
     ] = None,
     from_checkpoint: Annotated[bool, typer.Option(help="Replay only from the latest checkpoints (faster).")] = False,
     follow: Annotated[
@@ -345,17 +325,26 @@ def _print_audited(audited: list[AuditedStream], quick: bool) -> None:
     print(f"no difference in {sum(entry.equal for entry in audited)} records{suffix}")
 
 
-for command in (backup, restore, messages, export, surveillance, client, replay, certify, dictionary):
-    app.command()(command)
-
-
-@app.command("hash-password")
 def hash_password() -> None:
     """Read a password, and print its argon2 hash for the credentials file.
 
     Example: ordinal hash-password
     """
     print(hashed_password(read_password("hash-password", "Password")))
+
+
+_COMMANDS_BY_READER: dict[str, tuple[Callable[..., None], ...]] = {
+    "For newcomers": (demo, init),
+    "For members": (client, certify, dictionary, replay),
+    "For operators": (run, run_cluster, process, nats_config, hash_password, status, health, backup, restore),
+    "For support and compliance": (book, trace, messages, tail, audit, export, surveillance),
+}
+for reader, commands in _COMMANDS_BY_READER.items():
+    for command in commands:
+        app.command(rich_help_panel=reader)(command)
+app.add_typer(dropcopy_app, name="dropcopy", rich_help_panel="For members")
+app.add_typer(admin_app, name="admin", rich_help_panel="For operators")
+app.add_typer(ledger_app, name="ledger", rich_help_panel="For operators")
 
 
 def run_command(arguments: list[str]) -> int:

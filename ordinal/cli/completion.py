@@ -25,7 +25,7 @@ def _from_config(names: Callable[[Venue, str], Iterable[str]]) -> Complete:
     def complete(ctx: typer.Context, incomplete: str) -> list[str]:
         # While an option lacks its value, nothing is parsed and the raw words are in ctx.args.
         given = _merged_params(ctx)
-        words = [str(given[name]) for name in ("config", "partition") if given.get(name)] or ctx.args
+        words = ctx.args or [str(given[name]) for name in ("config", "partition") if given.get(name)]
         try:
             venue = load_venue(Path(words[0]))
         except (ConfigError, IndexError):

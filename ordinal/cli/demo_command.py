@@ -7,15 +7,14 @@ from typing import Annotated
 import typer
 
 from ordinal.cli.init_command import create_files
-from ordinal.cli.invocation import CONFIG_VARIABLE
 from ordinal.cli.parameters import Data, Host, PlainTcp, PortBase
 from ordinal.cli.venue_command import run
 from ordinal.config.loader import load_venue
+from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
 from ordinal.errors import UsageError
 
 _INSTALLED = Path(__file__).parents[1] / "demo"
 _PATTERNS = ("*.toml", "functions/*")
-_CONFIG = Path("venue.toml")
 _VENUE_NAME = "demo"
 
 
@@ -33,12 +32,14 @@ def demo(
 
     Example: ordinal demo --port-base 9100
     """
-    if not _CONFIG.exists():
+    if not DEFAULT_CONFIG.exists():
         _write_files()
-    elif (name := load_venue(_CONFIG).name) != _VENUE_NAME:
-        raise UsageError(f'{_CONFIG}: is the venue "{name}", not the demo; run ordinal demo in an empty directory')
-    print(f"For other commands: export {CONFIG_VARIABLE}={shlex.quote(str(_CONFIG.resolve()))}", flush=True)
-    run(_CONFIG, data, port_base, host, plain_tcp, bots=not no_bots)
+    elif (name := load_venue(DEFAULT_CONFIG).name) != _VENUE_NAME:
+        remedy = "run ordinal demo in an empty directory"
+        raise UsageError(f'{DEFAULT_CONFIG}: is the venue "{name}", not the demo; {remedy}')
+    path = shlex.quote(str(DEFAULT_CONFIG.resolve()))
+    print(f"For other commands: export {CONFIG_VARIABLE}={path}", flush=True)
+    run(DEFAULT_CONFIG, data, port_base, host, plain_tcp, bots=not no_bots)
 
 
 def _write_files() -> None:

@@ -11,7 +11,10 @@ import uvloop
 from rich.console import RenderableType
 
 from ordinal.cli.parameters import console
-from ordinal.errors import CheckFailedError, UsageError
+from ordinal.config.checks import is_loopback
+from ordinal.config.loader import load_venue
+from ordinal.config.location import find_config
+from ordinal.errors import CheckFailedError, ConfigError, UsageError
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.streams.tls import client_context
 from ordinal.exchange.telemetry.reasons import system_reason_of
@@ -21,9 +24,6 @@ from ordinal.fix_tools.quickfix_dictionary import quickfix_dictionaries
 from ordinal.gateway.fix.dictionary.version import Version
 from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.messages.dictionary.message_table import Port
-
-_HTTP_PORT_DISTANCE = 9080 - 9001
-"""From the order-entry port to the monitor's port in the example configs, at any port base."""
 
 Authorities = Annotated[
     Path | None, typer.Option("--tls", metavar="FILE", help="Connect by TLS, trusting the certificates in this file.")
@@ -45,8 +45,8 @@ def client(
         typer.Option(
             min=1,
             max=65535,
-            help="Port of the REST API, for `book` on an order-entry session.",
-            show_default="PORT + 79",
+            help="Port of the REST API, for `book` on an order-entry session. Default: that of the default config, if "
+            "it has HOST:PORT.",
         ),
     ] = None,
 ) -> None:
@@ -57,8 +57,9 @@ def client(
     host, port = parse_address(address)
     if password is None:
         password = getpass.getpass(f"Password for {session}: ")
+    http_port = http_port or _find_http_port(host, port)
     authority = f"[{host}]" if ":" in host else host
-    api_url = f"{'https' if tls else 'http'}://{authority}:{http_port or port + _HTTP_PORT_DISTANCE}"
+    api_url = None if http_port is None else f"{'https' if tls else 'http'}://{authority}:{http_port}"
     logon = LogonSettings(host, port, session, target, password, parse_tls(tls, certificate))
     out = console()
 
@@ -68,6 +69,21 @@ def client(
     uvloop.run(run_terminal(logon, api_url, show))
 
 
+def _find_http_port(host: str, port: int) -> int | None:
+    """Return the HTTP port of the node that has this FIX address in the default config, or None if there is none."""
+    try:
+        venue = load_venue(find_config())
+    except ConfigError:  # members have no config
+        return None
+    for gateway in venue.processes_in_family("gateway"):
+        listen_host = venue.listen_host(gateway)
+        is_same_host = host == listen_host or (is_loopback(host) and is_loopback(listen_host))
+        if is_same_host and port in gateway.ports.values():
+            monitors = (it for it in venue.processes_in_family("monitor") if it.node == gateway.node)
+            return next((monitor.ports["http"] for monitor in monitors), None)
+    return None
+
+
 def certify(
     address: Annotated[str, typer.Argument(metavar="HOST:PORT", help="Address to connect to, or to --listen on.")],
     script: Annotated[Path, typer.Option(help="A transcript, or a directory with *.fix or *.def.")],
@@ -75,7 +91,7 @@ def certify(
     target: Annotated[str, typer.Option(help="Our TargetCompID.")] = "ORDINAL",
     password: Annotated[str, typer.Option(help="Value of <PASSWORD>. If empty, its tag is omitted.")] = "",
     symbol: Annotated[str, typer.Option(help="Value of <SYMBOL>.")] = "ALFA",
-    begin_string: Annotated[str, typer.Option(help="Value of <VERSION>.")] = "FIX.4.4",
+    version: Annotated[str, typer.Option(help="The FIX version: the value of <VERSION>.")] = "FIX.4.4",
     listen: Annotated[bool, typer.Option("--listen", help="Wait for an initiator instead of connecting.")] = False,
     any_text: Annotated[bool, typer.Option("--any-text", help="Accept any value in Text(58).")] = False,
     wait: Annotated[float, typer.Option(help="Timeout for each expected event, in seconds.")] = 10.0,
@@ -91,9 +107,7 @@ def certify(
     host, port = parse_address(address)
     if listen and tls is not None:
         raise UsageError(f"--tls {tls}: cannot be used with --listen")
-    names = {
-        "SENDER": session, "TARGET": target, "PASSWORD": password, "VERSION": begin_string, "SYMBOL": symbol,
-    }  # fmt: skip
+    names = {"SENDER": session, "TARGET": target, "PASSWORD": password, "VERSION": version, "SYMBOL": symbol}
     certification = Certification(host, port, names, listen, any_text, wait, parse_tls(tls, certificate), check_orders)
     started = time.time_ns()
     outcomes = uvloop.run(_print_outcomes(certification, script))

@@ -7,7 +7,7 @@ from typing import Annotated
 import msgspec
 import typer
 
-from ordinal.cli.invocation import invoke
+from ordinal.cli.invocation import invoke_alone
 from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.telemetry.health import FAILED, OK, Health
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -28,7 +28,7 @@ class _ProbedStatus(ProcessStatus):
 def health(
     data: Annotated[Path, typer.Argument(metavar="DATA", help="The data directory of a running venue or node.")],
     name: Annotated[
-        str | None, typer.Argument(metavar="[NAME]", help="A process. Default: all that `ordinal run` supervises.")
+        str | None, typer.Argument(metavar="NAME", help="A process. Default: all that `ordinal run` supervises.")
     ] = None,
 ) -> None:
     """Check a venue or one of its processes, for container healthchecks. Needs no config and no open port.
@@ -45,7 +45,7 @@ async def _check_node(data: Path) -> str:
     """Return the monitor's result, or `ok` if the node has no monitor and all its processes respond."""
     node = await _fetch(data, "node")
     if not node.open:
-        raise CheckFailedError(f"{data}: the venue is starting")
+        raise CheckFailedError(f"{data}: the venue is starting or stopping")
     statuses = await asyncio.gather(*(_fetch(data, child.name) for child in node.processes), return_exceptions=True)
     for status in statuses:
         if isinstance(status, _ProbedStatus) and status.health is not None:
@@ -83,6 +83,4 @@ def _judge(status: _ProbedStatus) -> str:
 
 def run_command(arguments: list[str]) -> int:
     """Run `ordinal`, whose first argument must be `health`, and return the exit code."""
-    app = typer.Typer(pretty_exceptions_enable=False, callback=lambda: None)  # a callback keeps `health` a subcommand
-    app.command()(health)
-    return invoke(app, arguments)
+    return invoke_alone(health, arguments)

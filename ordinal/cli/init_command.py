@@ -10,8 +10,8 @@ from typing import Annotated
 
 import typer
 
-from ordinal.cli.invocation import CONFIG_VARIABLE
 from ordinal.config.loader import default_credentials_file
+from ordinal.config.location import DEFAULT_CONFIG
 from ordinal.errors import UsageError
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.gateway.http.tokens import generate_token, hash_token
@@ -19,7 +19,7 @@ from ordinal.gateway.sessions.credentials import hashed_password
 
 _CONFIG = """\
 # An Ordinal venue. The keys are described in docs/reference/config.md of the Ordinal repository.
-# To apply a change to the running venue: ordinal admin venue.toml reload
+# To apply a change to the running venue: ordinal admin reload
 
 [venue]
 name = "venue"
@@ -88,7 +88,6 @@ wrote {passwords}: the passwords in plain text; hand them out, then delete the f
 
 Start the venue:
   cd {directory}
-  export {variable}={name}
   ordinal run
 
 Trade from another terminal:
@@ -100,7 +99,7 @@ def init(directory: Annotated[Path, typer.Argument(metavar="DIR", help="Created 
 
     Example: ordinal init my-venue
     """
-    config = directory / "venue.toml"
+    config = directory / DEFAULT_CONFIG
     credentials, plain = default_credentials_file(config), directory / "passwords.toml"
     # Hexadecimal text needs no quoting in a shell or in a FIX engine's settings.
     passwords = {session["comp_id"]: secrets.token_hex(12) for session in tomllib.loads(_CONFIG)["session"]}
@@ -113,8 +112,11 @@ def init(directory: Annotated[Path, typer.Argument(metavar="DIR", help="Created 
             plain: (_PASSWORDS.format(passwords=_format_keys(passwords), token=token), 0o600),
         },
     )
-    names = {"directory": shlex.quote(str(directory)), "variable": CONFIG_VARIABLE, "name": config.name}
-    print(_NEXT_STEPS.format(config=config, credentials=credentials, passwords=plain, **names))
+    print(
+        _NEXT_STEPS.format(
+            config=config, credentials=credentials, passwords=plain, directory=shlex.quote(str(directory))
+        )
+    )
 
 
 def _format_keys(values: Mapping[str, str]) -> str:

@@ -1,28 +1,96 @@
-"""Runs a command and maps its errors to messages and exit codes."""
+"""Runs a command: supplies its default config, and maps its errors to messages and exit codes."""
 
 import errno
 import os
 import sys
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import typer
+from typer.core import TyperGroup, TyperOption
 
+from ordinal.config.location import find_config
 from ordinal.errors import CommandError, UnreachableError
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.reasons import system_reason_of
 
-CONFIG_VARIABLE = "ORDINAL_CONFIG"
-
 _PARSER_USAGE_ERROR: type[Exception] = typer.BadParameter.__mro__[2]
 """The parser's base class for usage errors, which typer does not export."""
+_VALIDATOR_PREFIX = "Value error, "
+"""What typer's validator puts before the reason for an invalid value."""
+
+
+class RootGroup(TyperGroup):
+    """The `ordinal` command. `Any` stands for the parser's contexts and commands, which typer does not export."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the options before the subcommand. Any help is printed here or later."""
+        _hide_flag_types(self, ctx)
+        return super().parse_args(ctx, args)
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> tuple[str | None, Any, list[str]]:
+        """Find the subcommand, and insert the default config if its other arguments would take the place of CONFIG.
+
+        The parser's own default is not enough, because it would take the SYMBOL of `book SYMBOL` for the config.
+        """
+        name, command, rest = super().resolve_command(ctx, args)
+        if command is not None and _needs_config_inserted(command, rest):
+            rest = [str(find_config()), *rest]
+        return name, command, rest
+
+
+def _hide_flag_types(command: Any, context: Any) -> None:
+    """Remove `<bool>` from the help of every flag, where it suggests that the flag takes a value."""
+    for parameter in command.get_params(context):
+        if isinstance(parameter, TyperOption) and parameter.is_flag:
+            parameter.metavar = ""
+    if isinstance(command, TyperGroup):
+        for subcommand in command.commands.values():
+            _hide_flag_types(subcommand, context)
+
+
+def _needs_config_inserted(command: Any, arguments: list[str]) -> bool:
+    """Return whether the command takes the venue's config, and its first argument is something else."""
+    names = [parameter.name for parameter in command.params if parameter.param_type_name == "argument"]
+    words = _drop_options(command, arguments)
+    if "config" not in names or not words or words[0].endswith(".toml"):
+        return False
+    is_path = os.sep in words[0] or Path(words[0]).exists()
+    if isinstance(command, TyperGroup):
+        return words[0] in command.commands or not is_path
+    if command.name == "audit":  # its other argument is optional, so their number does not tell
+        return not is_path
+    return len(words) < len(names)
+
+
+def _drop_options(command: Any, arguments: list[str]) -> list[str]:
+    """Return the arguments without the command's options and their values."""
+    options = (it for it in command.params if isinstance(it, TyperOption) and not it.is_flag)
+    with_value = {spelling for option in options for spelling in option.opts}
+    kept, words = [], iter(arguments)
+    for word in words:
+        if word in with_value:
+            next(words, None)
+        elif not word.startswith("-"):
+            kept.append(word)
+    return kept
+
+
+def invoke_alone(command: Callable[..., None], arguments: list[str]) -> int:
+    """Run `ordinal` with only this command, which the first argument must name, and return the exit code."""
+    app = typer.Typer(name="ordinal", cls=RootGroup, pretty_exceptions_enable=False)
+    app.callback()(lambda: None)  # without a callback, typer would make the only command the program itself
+    app.command()(command)
+    return invoke(app, arguments)
 
 
 def invoke(app: typer.Typer, arguments: list[str]) -> int:
     """Run a command of `app` and return the exit code. User errors are printed without a traceback."""
     try:
         # typer returns the code of an Exit instead of raising it, and turns Ctrl-C into Exit(130).
-        return 1 if app(_insert_config(app, arguments), standalone_mode=False) else 0
+        return 1 if app(arguments, standalone_mode=False) else 0
     except CommandError as error:
         for line in error.lines:
             print(printable(line), file=sys.stderr)
@@ -33,7 +101,7 @@ def invoke(app: typer.Typer, arguments: list[str]) -> int:
     except _PARSER_USAGE_ERROR as error:
         # The message is empty if no command was given; typer has then printed the help.
         if message := error.format_message():  # type: ignore[attr-defined]
-            print(f"ordinal: {message}", file=sys.stderr)
+            print(f"ordinal: {message.replace(_VALIDATOR_PREFIX, '')}", file=sys.stderr)
         return 2
     except (KeyboardInterrupt, typer.Abort):
         return 1
@@ -43,30 +111,6 @@ def invoke(app: typer.Typer, arguments: list[str]) -> int:
         print(f"ordinal: write failed: {system_reason_of(error)}", file=sys.stderr)
         discard_stdout()
         return 1
-
-
-def _insert_config(app: typer.Typer, arguments: list[str]) -> list[str]:
-    """Insert the path in ORDINAL_CONFIG if the command takes the venue's config and its first argument is not one.
-
-    The parser's own `envvar` cannot do this, because it would take the SYMBOL of `book SYMBOL` for the config.
-    """
-    config = os.environ.get(CONFIG_VARIABLE)
-    if not config or not arguments:
-        return arguments
-    name, *rest = arguments
-    command = getattr(typer.main.get_command(app), "commands", {}).get(name)
-    if command is None or not any(it.name == "config" and it.param_type_name == "argument" for it in command.params):
-        return arguments
-    options = (it for it in command.params if it.param_type_name == "option" and not it.is_flag)
-    with_value = {spelling for option in options for spelling in option.opts}
-    words = iter(rest)
-    for word in words:
-        if word in with_value:
-            next(words, None)
-        elif not word.startswith("-"):
-            is_backup = name == "audit" and Path(word).is_dir()
-            return arguments if word.endswith(".toml") or is_backup else [name, config, *rest]
-    return arguments if hasattr(command, "commands") else [name, config, *rest]  # a bare group shows its help
 
 
 def discard_stdout() -> None:

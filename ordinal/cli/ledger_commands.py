@@ -17,8 +17,7 @@ import msgspec
 import typer
 
 from ordinal.cli import ledger_output as output
-from ordinal.cli.admin_commands import PortBase
-from ordinal.cli.parameters import Config, Data, Json
+from ordinal.cli.parameters import Config, Data, Json, PortBase
 from ordinal.config.loader import read_tokens
 from ordinal.errors import ConfigErrors, UsageError
 from ordinal.exchange.hosting.process_config import Permission
@@ -37,7 +36,7 @@ if TYPE_CHECKING:
 _Result = TypeVar("_Result")
 
 Account = Annotated[str, typer.Argument(metavar="ACCOUNT")]
-AnyAccount = Annotated[str, typer.Argument(metavar="[ACCOUNT]", help="Default: all accounts.")]
+AnyAccount = Annotated[str, typer.Argument(metavar="ACCOUNT", help="Default: all accounts.")]
 Source = Annotated[str, typer.Argument(metavar="FROM", help="The account that pays.")]
 Target = Annotated[str, typer.Argument(metavar="TO", help="The account that receives.")]
 Amount = Annotated[str, typer.Argument(metavar="AMOUNT", help="Such as 10.50. It is never rounded.")]
@@ -213,8 +212,8 @@ def _hold(
 @_command("post", _submit, "h1 100 USD")
 def _post(
     hold: Hold,
-    amount: Annotated[str | None, typer.Argument(metavar="[AMOUNT]", help="Default: the whole hold.")] = None,
-    asset: Annotated[str | None, typer.Argument(metavar="[ASSET]", help="Required with AMOUNT.")] = None,
+    amount: Annotated[str | None, typer.Argument(metavar="AMOUNT", help="Default: the whole hold.")] = None,
+    asset: Annotated[str | None, typer.Argument(metavar="ASSET", help="Required with AMOUNT.")] = None,
 ) -> api.Operation:
     """Transfer all or part of a hold, and release the rest."""
     return api.PostHold(hold, amount, asset)
@@ -264,7 +263,7 @@ def _call(
     name: Name,
     arguments: Annotated[
         list[str] | None,
-        typer.Argument(metavar="[INTEGER]...", help="Amounts are in minor units. Put -- before a negative number."),
+        typer.Argument(metavar="INTEGER", help="Amounts are in minor units. Put -- before a negative number."),
     ] = None,
     account: Annotated[list[str] | None, typer.Option(help="An account that it may use. Repeatable.")] = None,
     asset: Annotated[list[str] | None, typer.Option(help="An asset that it may use. Repeatable.")] = None,
@@ -348,16 +347,18 @@ def _status() -> _Query[responses.Status]:
 @ledger_app.command(rich_help_panel="Queries")
 def statement(
     context: typer.Context,
-    account: Annotated[str | None, typer.Argument(metavar="[ACCOUNT]", help="Default: all accounts.")] = None,
-    date: Annotated[datetime | None, typer.Option(formats=["%Y-%m-%d"], help="Trading day. Default: today.")] = None,
+    account: Annotated[str | None, typer.Argument(metavar="ACCOUNT", help="Default: all accounts.")] = None,
+    day: Annotated[
+        datetime | None, typer.Option(formats=["%Y-%m-%d"], metavar="YYYY-MM-DD", help="A trading day. Default: today.")
+    ] = None,
     data: Data = None,
     port_base: PortBase = None,
 ) -> None:
     """Print a daily statement as CSV.
 
-    Example: ordinal ledger config/demo.toml statement ACME --date 2026-06-30
+    Example: ordinal ledger config/demo.toml statement ACME --day 2026-06-30
     """
-    _open_target(context, data, port_base).print_statement(date.date() if date else None, account)
+    _open_target(context, data, port_base).print_statement(day.date() if day else None, account)
 
 
 @ledger_app.command()

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG, find_config
 from ordinal.errors import UsageError
 
 if TYPE_CHECKING:  # the functions import rich themselves, because the supervisor does not need it
@@ -15,9 +16,14 @@ if TYPE_CHECKING:  # the functions import rich themselves, because the superviso
 
 Config = Annotated[
     Path,
-    typer.Argument(metavar="CONFIG", help="The venue's config, such as venue.toml. Omit it if ORDINAL_CONFIG is set."),
+    typer.Argument(
+        metavar="CONFIG",
+        help=f"The venue's config. Default: {CONFIG_VARIABLE}, or else ./{DEFAULT_CONFIG}.",
+        default_factory=find_config,
+        show_default=False,
+    ),
 ]
-"""`invoke` fills in a command's first argument from the environment if its parameter is named `config`."""
+"""The parameter must be named `config`, so that `RootGroup` can insert the default before other arguments."""
 DeferChanges = Annotated[
     bool,
     typer.Option("--defer-changes", help="Keep the published instruments and day end until `ordinal admin reload`."),
@@ -26,7 +32,9 @@ Data = Annotated[
     Path | None,
     typer.Option("--data", help="Data directory. Default: data/NAME next to NAME.toml, or next to config/."),
 ]
-PortBase = Annotated[int | None, typer.Option("--port-base", help="Shift every port: with 9100, 9001 becomes 9101.")]
+PortBase = Annotated[
+    int | None, typer.Option("--port-base", help="The venue's port base: with 9100, port 9001 becomes 9101.")
+]
 Host = Annotated[str | None, typer.Option("--host", help="Listen address. Overrides the config.")]
 PlainTcp = Annotated[
     bool, typer.Option("--plain-tcp", help="Allow ports without TLS to listen on a non-loopback address.")

@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 import uvloop
 
-from ordinal.cli.invocation import discard_stdout, invoke
+from ordinal.cli.invocation import discard_stdout, invoke_alone
 from ordinal.cli.parameters import Bots, Config, Data, DeferChanges, Host, Node, PlainTcp, PortBase
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import FIX_PORTS
@@ -112,6 +112,4 @@ def print_banner(name: str, lines: list[str]) -> None:
 
 def run_command(arguments: list[str]) -> int:
     """Run `ordinal`, whose first argument must be `run`, and return the exit code."""
-    app = typer.Typer(pretty_exceptions_enable=False, callback=lambda: None)  # a callback keeps `run` a subcommand
-    app.command()(run)
-    return invoke(app, arguments)
+    return invoke_alone(run, arguments)

@@ -33,6 +33,7 @@ from ordinal.config.checks import (
 )
 from ordinal.config.cluster import check_cluster, check_cluster_tls, check_engine_keys
 from ordinal.config.limits import check_limits, read_limits
+from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
 from ordinal.config.ports import PORTS
 from ordinal.config.standard_layout import add_standard_layout
 from ordinal.config.tables import (
@@ -150,7 +151,10 @@ def _parse(file: Path) -> dict[str, Any]:
     try:
         return tomllib.loads(file.read_text())
     except OSError as error:
-        raise ConfigError([f"{file}: {system_reason_of(error).lower()}; allowed: a readable file"]) from error
+        remedy = "allowed: a readable file"
+        if file == DEFAULT_CONFIG and isinstance(error, FileNotFoundError):
+            remedy = f"give the venue's config as CONFIG, set {CONFIG_VARIABLE}, or create a venue with ordinal init"
+        raise ConfigError([f"{file}: {system_reason_of(error).lower()}; {remedy}"]) from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise ConfigError([f"{file}: not TOML: {reason_of(error)}"]) from error
 

@@ -40,6 +40,7 @@ SILENT_DISCONNECT_HELP = (
     "for the exact reason, see the venue's log or run: ordinal status CONFIG",
 )
 _WATCH_HELP = "watch needs a market data session; in the demo: ordinal client 127.0.0.1:9003 --session ACME-MD"
+_BOOK_HELP = "book needs a market data session, or the venue's HTTP port; in the demo, add --http-port 9080"
 _RECONNECT_HELP = "to log on again, rerun this command; if it cannot connect, start the venue: ordinal run CONFIG"
 
 
@@ -55,11 +56,11 @@ class LogonSettings:
     tls: ssl.SSLContext | None = None
 
 
-async def run_terminal(logon: LogonSettings, api_url: str, display: Display) -> None:
+async def run_terminal(logon: LogonSettings, api_url: str | None, display: Display) -> None:
     """Log on, execute commands from stdin, and log out on `quit` or end of input.
 
     With piped input, each command waits for the reply to the previous one. An interactive run lists its live orders on
-    exit, even after an error. On a session without market data, books come from the REST API at `api_url`.
+    exit, even after an error. On a session without market data, books need the REST API at `api_url`.
 
     Raises UnreachableError if the connection fails, and CheckFailedError if the venue ends the session.
     """
@@ -127,7 +128,7 @@ async def _read_unless_ended(next_line: Coroutine[Any, Any, str | None], ended: 
 class _Connection:
     """Sends commands through a FIX initiator and displays its events."""
 
-    def __init__(self, logon: LogonSettings, api_url: str, display: Display) -> None:
+    def __init__(self, logon: LogonSettings, api_url: str | None, display: Display) -> None:
         self._logon = logon
         self._api_url = api_url
         self._display = display
@@ -243,6 +244,8 @@ class _Connection:
         """Answer a request on a session without market data: a book comes from the REST API."""
         if request.is_watch:
             return Text(_WATCH_HELP, "red")
+        if self._api_url is None:
+            return Text(_BOOK_HELP, "red")
         try:
             return await asyncio.to_thread(fetch_book, self._api_url, self._logon.tls, request)
         except BookUnavailableError as error:

@@ -35,7 +35,7 @@ def test_orders_are_echoed_without_a_password(venue: RunningVenue, session: str,
 def test_fix_42_order_is_echoed_unchanged(venue: RunningVenue) -> None:
     played = ordinal(
         "certify", f"127.0.0.1:{venue.port_base + 1}", "--session", "FIRM-2", "--target", "ISLD",
-        "--begin-string", "FIX.4.2", "--script", str(SCENARIOS / "echo" / "reconnect.fix"),
+        "--version", "FIX.4.2", "--script", str(SCENARIOS / "echo" / "reconnect.fix"),
     )  # fmt: skip
     assert (played.returncode, played.stdout, played.stderr) == (0, "reconnect.fix: PASS\n", "")
 

@@ -72,7 +72,6 @@ def terminal(tmp_path: Path) -> Terminal:
     terminal.run(*blocks("Install"))
     terminal.environment["PATH"] = f"{terminal.directory}/.venv/bin:{os.defpath}"
     terminal.run(*blocks("Create the venue"))
-    terminal.environment["ORDINAL_CONFIG"] = "venue.toml"
     base, config = free_port_base(PORT_OFFSETS), terminal.directory / "venue.toml"
     text = config.read_text().replace("port_base = 9000", f"port_base = {base}")
     config.write_text(text + "\n[limits]\nstall_timeout_ms = 120_000\n")

@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import fields
+from pathlib import Path
 
 import pytest
 
@@ -55,6 +56,23 @@ def test_a_document_links_only_to_files_that_exist(document) -> None:  # type: i
     targets = re.findall(r"\]\(([^)#]+)[^)]*\)", document.read_text())
     missing = [target for target in targets if "://" not in target and not (document.parent / target).exists()]
     assert missing == []
+
+
+def list_anchors(document: Path) -> set[str]:
+    headings = re.findall(r"^#+ (.+)$", document.read_text(), re.MULTILINE)
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.relative_to(ROOT).as_posix())
+def test_a_document_links_only_to_headings_that_exist(document: Path) -> None:
+    links = re.findall(r"\]\(([^)#:]*)#([^)]+)\)", document.read_text())
+    assert [link for link in links if link[1] not in list_anchors(document.parent / (link[0] or document.name))] == []
+
+
+def test_the_code_cites_only_documents_that_exist() -> None:
+    sources = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+    cited = {name for path in sources for name in re.findall(r"docs/[\w/-]+\.md", path.read_text())}
+    assert {name for name in cited if not (ROOT / name).exists()} == set()
 
 
 def test_every_limit_is_declared_once() -> None:

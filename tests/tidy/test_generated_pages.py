@@ -1,10 +1,22 @@
-"""The message reference page matches the message table."""
+"""The generated pages match their sources."""
 
-from pathlib import Path
+from collections.abc import Callable
 
+import pytest
+
+from docs.generators.cli_page import cli_page
+from docs.generators.decisions_page import decisions_page
 from docs.generators.messages_page import messages_page
+from tests.tidy.sources import ROOT
+
+PAGES = {"reference/cli.md": cli_page, "reference/messages.md": messages_page, "decisions/README.md": decisions_page}
 
 
-def test_messages_page_is_up_to_date() -> None:
-    page = Path(__file__).parents[2] / "docs" / "reference" / "messages.md"
-    assert page.read_text() == messages_page(), "python -m docs.generators.messages_page > docs/reference/messages.md"
+@pytest.mark.parametrize(("page", "generate"), PAGES.items(), ids=list(PAGES))
+def test_a_generated_page_is_up_to_date(page: str, generate: Callable[[], str]) -> None:
+    assert (ROOT / "docs" / page).read_text() == generate(), "run: make docs"
+
+
+def test_the_index_marks_a_superseded_decision() -> None:
+    [row] = (line for line in decisions_page().splitlines() if line.startswith("| 30 |"))
+    assert row.endswith("| Superseded by [decision 45](0045-records-have-typed-schemas.md) |")

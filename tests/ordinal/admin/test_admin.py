@@ -372,14 +372,3 @@ def test_admin_fails_when_the_venue_is_not_running(tmp_path: Path) -> None:
     assert (done.returncode, done.stdout, done.stderr) == (
         3, "", f"{tmp_path}: the venue is not running; nothing was published\n",
     )  # fmt: skip
-
-
-@pytest.mark.parametrize(
-    "command",
-    ["instrument add", "instrument halt", "instrument resume", "instrument delist", "session disable",
-     "session enable", "participant add", "session add", "session remove",
-     "session reset", "cancel", "reload"],
-)  # fmt: skip
-def test_every_admin_command_has_help_and_an_example(command: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert run_command(["admin", str(DEMO), *command.split(), "--help"]) == 0
-    assert f"Example: ordinal admin config/demo.toml {command}" in capsys.readouterr().out

@@ -1,13 +1,15 @@
 """`ordinal client` shows the book on a market data session and on an order-entry session."""
 
+import shutil
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from tests.gateway.public_api.api_client import open_api
 from tests.ordinal.cli.test_interactive import ENTER, TerminalProcess
 from tests.ordinal.running_demo import RunningVenue, ordinal, running_demo
-from tests.ordinal.venues import write_demo
+from tests.ordinal.venues import CONFIGS, write_demo
 
 LIMITS = "\n[limits]\nstall_timeout_ms = 120_000\nmarket_data_stale_ms = 120_000\n"
 LADDER = [
@@ -46,7 +48,7 @@ async def test_book_is_shown_on_both_kinds_of_session(venue: RunningVenue, monke
     async with open_api(venue) as api:
         await api.wait_for("book", lambda book: book["asks"], symbol="ALFA")
     commands = "book ALFA\nbook ALFA 1\nbook NONE\n"
-    assert type_lines(venue, 1, "ACME-1", commands + "watch ALFA\n") == [
+    assert type_lines(venue, 1, "ACME-1", commands + "watch ALFA\n", "--http-port", str(venue.port_base + 80)) == [
         *LADDER,
         *LADDER[:3],
         "no instrument 'NONE'; GET /api/v1/instruments lists the symbols",
@@ -55,6 +57,24 @@ async def test_book_is_shown_on_both_kinds_of_session(venue: RunningVenue, monke
     *books, reject, not_watching = type_lines(venue, 3, "ACME-MD", commands + "unwatch ALFA\n")
     assert (books, not_watching) == ([*LADDER, *LADDER[:3]], "not watching ALFA")
     assert reject.startswith("rejected: MD_UNKNOWN_SYMBOL")
+
+
+def test_http_port_comes_from_a_config_with_the_same_address(
+    venue: RunningVenue, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ORDINAL_CONFIG", str(venue.config))  # the venue runs with other ports than these
+    assert type_lines(venue, 1, "ACME-1", "book NONE\n") == [
+        "book needs a market data session, or the venue's HTTP port; in the demo, add --http-port 9080"
+    ]
+    # The second gateway of this cluster has the venue's FIX port, and the monitor of its node has the HTTP port.
+    text = (CONFIGS / "cluster.toml").read_text()
+    text = text.replace("= 9011", f"= {venue.port_base + 1}").replace("= 9081", f"= {venue.port_base + 80}")
+    shutil.copytree(CONFIGS, tmp_path / "config")
+    (tmp_path / "config" / "cluster.toml").write_text(text)
+    monkeypatch.setenv("ORDINAL_CONFIG", str(tmp_path / "config" / "cluster.toml"))
+    assert type_lines(venue, 1, "ACME-1", "book NONE\n") == [
+        "no instrument 'NONE'; GET /api/v1/instruments lists the symbols"
+    ]
 
 
 def test_unreachable_api_names_the_option(venue: RunningVenue) -> None:
@@ -73,7 +93,7 @@ def test_watch_follows_the_best_prices_trades_and_phases(venue: RunningVenue) ->
         client.wait_for("BETA: trade 10 @ 5.00, ID sym-1-", "BETA: bid 2 @ 4.00, ask 4 @ 5.00")
         client.press("unwatch BETA", ENTER, "watch BETA", ENTER)
         client.wait_for("BETA: last trade 10 @ 5.00", "BETA: bid 2 @ 4.00, ask 4 @ 5.00")
-        set_phase(venue, "reopening-auction")
+        set_phase(venue, "reopening_auction")
         type_lines(venue, 1, "BOLT-1", "buy BETA 7 @ 6\n")
         client.wait_for("BETA: reopening auction, indicative 4 @ 6.00, imbalance 3 to buy")
         set_phase(venue, "continuous")

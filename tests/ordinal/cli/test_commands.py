@@ -421,12 +421,14 @@ def test_version_matches_the_package() -> None:
         (["admin", CONFIG, "instrument", "resume", "--why", "over", ""], ["ALFA", "BETA", "GAMA", "DLTA"]),
         (["admin", CONFIG, "session", "reset", "CRUX"], ["CRUX-1", "CRUX-2", "CRUX-DC"]),
         (["book", "none.toml", ""], []),
+        (["admin", "instrument", "halt", "A"], ["ALFA"]),
     ],
 )
 def test_the_shell_completes_the_names_of_a_config(typed: list[str], names: list[str]) -> None:
     asked = {
         "_ORDINAL_COMPLETE": "complete_bash", "COMP_WORDS": " ".join(["ordinal", *typed]), "COMP_CWORD": str(len(typed))
     }  # fmt: skip
+    asked["ORDINAL_CONFIG"] = CONFIG
     done = subprocess.run([ORDINAL], env=os.environ | asked, capture_output=True, text=True, check=False)
     assert (done.stdout.split(), done.stderr) == (names, "")
 
@@ -451,15 +453,6 @@ def test_a_password_is_hashed() -> None:
     done = ordinal("hash-password", stdin="secret\n")
     assert done.returncode == 0
     assert re.fullmatch(r"\$argon2id\$v=19\$m=19456,t=2,p=1\$\S+\n", done.stdout)
-
-
-@pytest.mark.parametrize(
-    "command",
-    ["run", "process", "status", "tail", "book", "trace", "audit", "client", "certify", "dictionary", "hash-password"],
-)
-def test_every_command_has_help_and_an_example(command: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert run_command([command, "--help"]) == 0
-    assert f"Example: ordinal {command}" in capsys.readouterr().out
 
 
 def test_conformance_scripts_pass_and_are_recorded(venue: RunningVenue, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""`ordinal init` and ORDINAL_CONFIG."""
+"""`ordinal init`, and the default config."""
 
 import shlex
 import stat
@@ -78,6 +78,13 @@ def test_init_writes_nothing_if_a_file_exists(tmp_path: Path, capsys: pytest.Cap
         ("status given.toml", "given.toml"),
         ("book --json --data data given.toml BTC/USD", "given.toml"),
         ("admin given.toml instrument halt BTC/USD", "given.toml"),
+        ("admin phase reopening_auction BTC/USD", "set.toml"),
+        ("admin phase reopening-auction BTC/USD", "set.toml"),
+        ("backup /backups/monday", "set.toml"),
+        ("status given.conf", "given.conf"),
+        ("book given.conf BTC/USD", "given.conf"),
+        ("audit backups/given", "backups/given"),
+        ("admin etc/given.conf instrument halt BTC/USD", "etc/given.conf"),
         ("dropcopy positions given.toml", "given.toml"),
     ],
 )
@@ -88,6 +95,22 @@ def test_config_comes_from_the_environment_unless_it_is_given(
     monkeypatch.setenv("ORDINAL_CONFIG", "set.toml")
     assert run_command(shlex.split(line)) == 2
     assert capsys.readouterr().err.lower().startswith(f"{config}: no such file or directory")
+
+
+@pytest.mark.parametrize("line", ["run", "status", "book BTC/USD", "audit sym-1", "admin reload", "ledger assets"])
+def test_config_defaults_to_the_working_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], line: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("ORDINAL_CONFIG", raising=False)
+    assert run_command(line.split()) == 2
+    assert capsys.readouterr().err == (
+        "venue.toml: no such file or directory; "
+        "give the venue's config as CONFIG, set ORDINAL_CONFIG, or create a venue with ordinal init\n"
+    )
+    (tmp_path / "venue.toml").write_text("mine")
+    assert run_command(line.split()) == 2
+    assert capsys.readouterr().err.startswith("venue.toml: not TOML")
 
 
 def test_a_command_without_a_config_ignores_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
