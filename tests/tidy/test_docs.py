@@ -2,6 +2,8 @@
 
 import re
 from dataclasses import fields
+from importlib import import_module
+from operator import attrgetter
 from pathlib import Path
 
 import pytest
@@ -73,6 +75,15 @@ def test_the_code_cites_only_documents_that_exist() -> None:
     sources = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
     cited = {name for path in sources for name in re.findall(r"docs/[\w/-]+\.md", path.read_text())}
     assert {name for name in cited if not (ROOT / name).exists()} == set()
+
+
+def test_the_order_path_names_functions_that_exist() -> None:
+    page = ROOT / "docs" / "internals" / "order-path.md"
+    steps = re.findall(r"\[`([\w.]+)`\]\(([^)]+\.py)\)", page.read_text())
+    assert steps
+    for name, file in steps:
+        module = import_module("ordinal." + file.removeprefix("../../").removesuffix(".py").replace("/", "."))
+        assert callable(attrgetter(name)(module))
 
 
 def test_every_limit_is_declared_once() -> None:
