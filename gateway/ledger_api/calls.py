@@ -25,16 +25,8 @@ class LedgerCall(Struct, frozen=True):
         return "POST" if self.body else "GET"
 
 
-class RelayedCall(Struct, frozen=True):
-    """A LedgerCall as a NATS message, whose subject states the HTTP method. Text is shorter than base64."""
-
-    path: str
-    parameters: dict[str, str]
-    body: str
-
-
 class RelayedReply(Struct, frozen=True):
-    """The JSON response, or the error."""
+    """The reply to a LedgerCall over NATS, where both are MessagePack: the JSON response, or the error."""
 
-    content: str = ""
+    content: bytes = b""
     error: Error | None = None

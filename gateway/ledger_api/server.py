@@ -20,7 +20,7 @@ from ordinal.gateway.http.listener import HttpListener, bind_tcp, bind_unix
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.token_guard import TokenGuard
 from ordinal.gateway.http.tokens import OPERATOR_TOKEN, authenticate
-from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedCall, RelayedReply
+from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedReply
 from ordinal.gateway.ledger_api.responses import Error
 from ordinal.gateway.ledger_api.routes import ROUTES, Context, answer_call, build_document, convert_ledger_errors
 from ordinal.gateway.ledger_api.statement_job import StatementBuilder
@@ -89,16 +89,15 @@ class ApiServer:
 
     async def _answer(self, method: str, message: bytes) -> bytes:
         try:
-            relayed = msgspec.json.decode(message, type=RelayedCall)
-            call = LedgerCall(relayed.path, relayed.parameters, relayed.body.encode())
+            call = msgspec.msgpack.decode(message, type=LedgerCall)
             self._guard.check_size(len(call.body))
             with convert_ledger_errors():
                 context = Context(OPERATOR_TOKEN, self._service.queries, self._service)
-            reply = RelayedReply((await answer_call(context, method, call)).decode())
+            reply = RelayedReply(await answer_call(context, method, call))
         except Exception as error:
             failure = to_api_error(error, "")
             reply = RelayedReply(error=Error(failure.code, failure.message, failure.outcome))
-        return msgspec.json.encode(reply)
+        return msgspec.msgpack.encode(reply)
 
 
 async def _close_if_anonymous(request: web.Request, response: web.StreamResponse) -> None:

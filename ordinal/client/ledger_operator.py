@@ -12,7 +12,7 @@ from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.relay import MessageTooLargeError, Relay, open_relay
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedCall, RelayedReply
+from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedReply
 
 _Result = TypeVar("_Result")
 _PROBE_TIMEOUT_S = 2
@@ -61,13 +61,13 @@ class _RelayTransport(RetryingTransport):
         reply = await self._request(call, timeout_s)
         if reply.error is not None:
             raise ApiError(reply.error.code, reply.error.message, reply.error.outcome)
-        return reply.content.encode()
+        return reply.content
 
     async def _request(self, call: LedgerCall, timeout_s: float) -> RelayedReply:
         subject = self._relay.subjects.ledger(self._service, call.method)
-        request = msgspec.json.encode(RelayedCall(call.path, call.parameters, call.body.decode()))
+        request = msgspec.msgpack.encode(call)
         try:
-            return msgspec.json.decode(await self._relay.request(subject, request, timeout_s), type=RelayedReply)
+            return msgspec.msgpack.decode(await self._relay.request(subject, request, timeout_s), type=RelayedReply)
         except MessageTooLargeError as error:
             raise ApiError("too_large", f"{reason_of(error)}; use the HTTP API") from error
         except ConnectionError as error:
