@@ -115,6 +115,11 @@ class Gateway:
     def _listening(self) -> bool:
         return all(port.acceptor.listening for port in self.ports.values())
 
+    def _list_uninitialized_detectors(self) -> list[StallDetector]:
+        """Check every stall detector, not just up to the first that is waiting: a check starts its timeout."""
+        detectors = [dispatcher.stalls for dispatcher in self._dispatchers.values()]
+        return [detector for detector in detectors if not detector.is_initialized(instant().monotonic)]
+
     def _scopes_of(self, session: SessionEntry) -> ScopeHistory:
         return ScopeHistory(self._references[session.home_partition].drop_copy_scopes.get(session.comp_id, ()))
 
@@ -312,8 +317,7 @@ class Gateway:
         for dispatcher in list(self._dispatchers.values()):
             await dispatcher.read_stored_heartbeats(list(self._references))
         # A gateway that starts during a stall must not accept orders.
-        # A detector's timeout starts at its first check, so this test must not short-circuit.
-        while False in [each.stalls.is_initialized(instant().monotonic) for each in self._dispatchers.values()]:  # noqa: ASYNC110
+        while self._list_uninitialized_detectors():  # noqa: ASYNC110
             await asyncio.sleep(_FIRST_HEARTBEAT_POLL_S)
         await self._follow_market_data(self._config)
         if entry.echoes:
@@ -353,7 +357,7 @@ class Gateway:
         for port in ports:
             rejections.update(port.registry.rejections() + port.rejected_logons.counts)
         rejected = sorted((logon for port in ports for logon in port.rejected_logons.recent), key=attrgetter("time"))
-        lags = {session: handler.dispatcher.count_backlog() for session, handler in self._drop_copy.handlers.items()}
+        lags = {session: handler.reports.count_backlog() for session, handler in self._drop_copy.handlers.items()}
         return GatewayStatus(
             ready=self._listening and all(client.connected for client in self._distinct_clients),
             sequencers=sequencer_status(self._config, self._clients),

@@ -14,18 +14,16 @@ from ordinal.exchange.records.trading.order_entry import MassRequest, MassStatus
 from ordinal.exchange.records.trading.order_stream import decode_order_stream, unwrap
 from ordinal.exchange.streams.api import ClaimRejectedError, ExclusivePublication, LogError, StreamClient
 from ordinal.gateway.clock import instant
-from ordinal.gateway.drop_copy.application_replay import create_application_replay
-from ordinal.gateway.drop_copy.backlog import DropCopyBacklog
-from ordinal.gateway.drop_copy.dispatcher import AnyReplay, DropCopyDispatcher
 from ordinal.gateway.drop_copy.encoder import (
     DROP_COPY_REQUEST_TYPES,
     build_business_reject,
     resolve_participant,
     restrict_to_scope,
 )
+from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
+from ordinal.gateway.drop_copy.renderer import DropCopyRenderer
 from ordinal.gateway.drop_copy.scope_history import ScopeHistory
-from ordinal.gateway.drop_copy.trade_replay import Replay, create_trade_replay
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
+from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.dictionary.tags import (
     APPLICATION_MESSAGE_REQUEST,
     APPLICATION_MSG_TYPES,
@@ -44,7 +42,9 @@ from ordinal.gateway.order_entry.converter import RequestConverter, SessionRejec
 from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
+from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
 from ordinal.gateway.sessions.delivery.levels import Levels
+from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.journal_reader import read_records
 from ordinal.gateway.sessions.owned_session import OwnedSession
@@ -108,10 +108,14 @@ class DropCopyApplication:
         scopes = self._scopes_of(session.entry)
         if scopes.latest.projections:
             session.in_flight = 0  # the previous connection's status requests are dropped
-        reports = self._dispatchers[session.user_partition]
-        dispatcher = DropCopyDispatcher(session, owned, scopes, self._dispatcher_of, reports.dates)
-        backlog = DropCopyBacklog(session, owned, dispatcher, reports, self._levels)
-        self.handlers[session] = DropCopyHandler(self, session, owned, dispatcher, backlog)
+        home, options = self._dispatchers[session.user_partition], session.entry.options
+        saved = owned.journal.state.application_state
+        feed_state = DropCopyFeedState(
+            session.name, scopes, options.feed_heartbeat_s > 0, saved, options.dialect, home.dates
+        )
+        owned.journal.encode_application_state = feed_state.state
+        reader = FeedReader(home, self._dispatcher_of, session.level, self._levels)
+        self.handlers[session] = DropCopyHandler(self, session, owned, reader, feed_state)
         return self.handlers[session]
 
     def scopes_changed(self) -> None:
@@ -123,16 +127,19 @@ class DropCopyApplication:
 class DropCopyHandler(SessionHandler):
     """Answers one drop-copy session's requests and schedules its feed heartbeats."""
 
+    reports: ReportDelivery
+
     def __init__(
         self,
         application: DropCopyApplication,
         session: SessionContext,
         owned: OwnedSession,
-        dispatcher: DropCopyDispatcher,
-        backlog: DropCopyBacklog,
+        reader: FeedReader,
+        feed_state: DropCopyFeedState,
     ) -> None:
-        self.reports = backlog
-        self.dispatcher = dispatcher
+        self._feed_state = feed_state
+        self._renderer = DropCopyRenderer(session, owned, reader, feed_state)
+        self.reports = ReportDelivery(session, owned, reader, self._renderer, progress=feed_state)
         self._application = application
         self._session = session
         self._owned = owned
@@ -147,7 +154,7 @@ class DropCopyHandler(SessionHandler):
     def set_scopes(self, scopes: ScopeHistory) -> None:
         """Apply new scopes, and catch up with the streams that they add."""
         self._owned.catch_up()
-        self.dispatcher.feed_state.scopes = scopes
+        self._feed_state.scopes = scopes
 
     def on_logon(self, event: LoggedOn, now: Instant) -> None:
         self._session.check_in_flight()
@@ -170,7 +177,7 @@ class DropCopyHandler(SessionHandler):
         if self._feed_heartbeat_at is not None and self._feed_heartbeat_at <= now.monotonic:
             self._schedule_feed_heartbeat(now)
             if not self._owned.connection.pause_reasons:
-                self.dispatcher.send_feed_heartbeat(now)
+                self._renderer.send_feed_heartbeat(self.reports, now)
 
     def _schedule_feed_heartbeat(self, now: Instant) -> None:
         if interval_s := self._session.entry.options.feed_heartbeat_s:
@@ -197,22 +204,7 @@ class DropCopyHandler(SessionHandler):
             self._owned.reject(message, SessionRejectReason.VALUE_INCORRECT, id_tag, detail, now)
             return
         self._owned.connection.charge(BULK_COST)
-        drop_copy = self.dispatcher
-        response = self._create_replay(drop_copy, message)
-        if not isinstance(response, Replay):
-            self._owned.fix.send_stored(*response, now)
-            return
-        drop_copy.begin_replay(response, now)
-        if drop_copy.replay is response:
-            self._owned.catch_up()
-
-    def _create_replay(self, drop_copy: DropCopyDispatcher, message: ApplicationMessage) -> AnyReplay | Message:
-        state, in_progress = drop_copy.feed_state, drop_copy.replay is not None
-        if message.msg_type == APPLICATION_MESSAGE_REQUEST:
-            return create_application_replay(message, state.scopes, drop_copy.sent_ends(), in_progress, state.dates)
-        return create_trade_replay(
-            message.fields, state.scopes, drop_copy.replayable_ends(), in_progress, state.dialect, state.dates
-        )
+        self._renderer.on_replay_request(self.reports, message, now)
 
     def _reject_request(self, message: ApplicationMessage, reject_reason: GatewayRejectReason, now: Instant) -> None:
         self._owned.fix.rejections[reject_reason.name] += 1
@@ -220,7 +212,7 @@ class DropCopyHandler(SessionHandler):
 
     def _on_status_request(self, message: ApplicationMessage, now: Instant) -> None:
         """Queue an OrderStatusRequest(H) or OrderMassStatusRequest(AF) for the matchers."""
-        scope = self.dispatcher.feed_state.scopes.latest
+        scope = self._feed_state.scopes.latest
         participant = resolve_participant(message.fields, scope)
         if isinstance(participant, GatewayRejectReason):
             self._reject_request(message, participant, now)
@@ -260,21 +252,19 @@ class DropCopyHandler(SessionHandler):
         A request is lost if the gateway fails before publishing it. One that a previous gateway published to all its
         targets is skipped, because the response is in the session's backlog, unless the session has read projections.
         """
-        drop_copy = self.dispatcher
         with suppress(ClaimRejectedError):  # another gateway now owns the session
             while self._status_requests:
                 request = self._status_requests[0]
                 writers = [await self._order_stream(request, target) for target in request.targets]
                 self._status_requests.popleft()
-                if not drop_copy.feed_state.scopes.had_projections and all(
-                    request.key <= self._last_published[writer] for writer in writers
-                ):
+                was_published = all(request.key <= self._last_published[writer] for writer in writers)
+                if was_published and not self._feed_state.scopes.had_projections:
                     continue
                 for writer in writers:
                     writer.stage([request.payload], Nanoseconds(instant().wall))
                 self._session.in_flight += 1  # count it only now: an unpublished request gets no response
                 self._session.charge_if_queued(1)
-                drop_copy.on_status_request(request.key, request.participant)
+                self._renderer.on_status_request(request.key, request.participant)
                 if not self._owned.live:
                     self._owned.catch_up()
         self._owned.connection.resume_reading("status_requests")
@@ -283,7 +273,7 @@ class DropCopyHandler(SessionHandler):
         key = f"{target}/{request.participant}"
         if key not in self._writers:
             client, stream = self._application.clients[target], order_stream(request.participant, self._session.name)
-            writer = await client.claim(target, stream, self._owned.store.writer.fencing_token)
+            writer = await client.claim(target, stream, self._owned.fencing_token)
             self._last_published[writer] = await _read_last_request_key(client, writer)
             self._writers[key] = writer
         return self._writers[key]

@@ -25,6 +25,7 @@ from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.messages.news import FEED_HEARTBEAT_BUILDERS, RunningTotals, TotalsState, not_delivered_news
 from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
+from ordinal.gateway.sessions.delivery.recipients import ReportBatch
 
 _StatusResponse = StatusReport | StatusUnknown
 """The records that respond to a session's own status requests."""
@@ -38,14 +39,6 @@ class _SavedState(msgspec.Struct, array_like=True, frozen=True):
     totals: dict[str, TotalsState]
     mass_cancels: dict[str, bytes]
     mass_status: bytes
-
-
-class DropCopyBatch(msgspec.Struct, frozen=True, gc=False):
-    """Drop copies from one user stream, with the position and cause of each record."""
-
-    positions: list[int]
-    messages: list[Message]
-    causes: list[int]
 
 
 class DropCopyFeedState:
@@ -84,6 +77,10 @@ class DropCopyFeedState:
         totals = self._totals.get(stream)
         return None if totals is None else totals.end
 
+    def reads_since(self, stream: str) -> int:
+        """Return the earliest time at which a user stream may contain events in scope, in nanoseconds UTC."""
+        return self.scopes.reads_since(stream)
+
     def start_at(self, stream: str, first: int) -> None:
         """Start a stream at `first`. Earlier records are not copied."""
         self._totals[stream] = RunningTotals(stream, TotalsState(first))
@@ -106,7 +103,7 @@ class DropCopyFeedState:
         records: Sequence[UserFeedPayload],
         reports: list[Message | None],
         unsent: int,
-    ) -> list[DropCopyBatch | Message]:
+    ) -> list[ReportBatch | Message]:
         """Process a user stream's records from position `first` and return the output in order.
 
         Drop copies come in batches that reference their records. A bare message is one built from several records.
@@ -120,8 +117,8 @@ class DropCopyFeedState:
         counted, scopes = totals.end, self.scopes.on(name)
         if first >= unsent and scopes.has_all(records, stream.participant):
             return [self._copy_all(stream, totals, first, records, reports)]
-        batch = DropCopyBatch([], [], [])
-        output: list[DropCopyBatch | Message] = [batch]
+        batch = ReportBatch([], [], [])
+        output: list[ReportBatch | Message] = [batch]
         for index, record in enumerate(records):
             position = first + index
             message = copied = None
@@ -140,7 +137,7 @@ class DropCopyFeedState:
             elif isinstance(record, MassResponse) and position >= counted:
                 response = self._on_mass_response(stream, position, record, scopes.at(record.transact_time))
                 if response is not None and position >= unsent:
-                    batch = DropCopyBatch([], [], [])
+                    batch = ReportBatch([], [], [])
                     output += (response, batch)
             if self._counts and position >= counted:
                 totals.add(copied)
@@ -158,9 +155,9 @@ class DropCopyFeedState:
         first: int,
         records: Sequence[OrderEvent],
         reports: list[Message | None],
-    ) -> DropCopyBatch:
+    ) -> ReportBatch:
         """Fast path of `on_records` for the usual case in which every record is in scope."""
-        counted, batch = totals.end, DropCopyBatch([], [], [])
+        counted, batch = totals.end, ReportBatch([], [], [])
         for index, record in enumerate(records):
             position = first + index
             report = reports[index] = reports[index] or stream.report(record, record.session)

@@ -35,7 +35,9 @@ from ordinal.gateway.order_entry.throttle import Throttle
 from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
+from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
 from ordinal.gateway.sessions.delivery.levels import Levels
+from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.order_latency import LatencyTracker
 from ordinal.gateway.sessions.owned_session import OwnedSession
@@ -94,7 +96,7 @@ class OrderEntryApplication:
         elif session not in self.throttles:
             self.throttles[session] = Throttle(self.limits)
         dispatcher = self._dispatchers[session.user_partition]
-        self.handlers[session] = OrderEntryHandler(self, session, orders, dispatcher, self._levels)
+        self.handlers[session] = OrderEntryHandler(self, session, owned, orders, dispatcher, self._levels)
         return self.handlers[session]
 
     async def add_partitions(self, symbol_partitions: tuple[str, ...]) -> None:
@@ -118,21 +120,24 @@ class OrderEntryApplication:
 class OrderEntryHandler(SessionHandler):
     """Admits one session's requests and publishes them to its order streams."""
 
-    reports: OrderReports
+    reports: ReportDelivery
 
     def __init__(
         self,
         application: OrderEntryApplication,
         session: SessionContext,
+        owned: OwnedSession,
         orders: OrderStreams,
         dispatcher: ReportDispatcher,
         levels: Levels,
     ) -> None:
         self.orders = orders
-        self.reports = OrderReports(session, orders, dispatcher, levels)
+        self._renderer = OrderReports(session, owned, orders, dispatcher.dates)
+        reader = FeedReader(dispatcher, lambda _: dispatcher, session.level, levels)
+        self.reports = ReportDelivery(session, owned, reader, self._renderer)
         self._application = application
         self._session = session
-        self._owned = orders.owned
+        self._owned = owned
         self._dispatcher = dispatcher
         self._throttle = application.throttles.get(session)
         self._gate = StallGate(dispatcher.stalls)
@@ -144,14 +149,14 @@ class OrderEntryHandler(SessionHandler):
     def on_logon(self, event: LoggedOn, now: Instant) -> None:
         if event.reset:
             self.orders.sequenced.clear()
-        self.reports.is_order_list_due = self._session.entry.options.orders_at_logon
+        self._renderer.is_order_list_due = self._session.entry.options.orders_at_logon
         self._session.check_in_flight()
 
     def next_deadline(self) -> int | None:
         return self.orders.mass_requests.next_deadline()
 
     def on_time(self, now: Instant) -> None:
-        self.reports.send_partial_responses(now)
+        self._renderer.send_partial_responses(self.reports, now)
 
     def on_logout(self, end: ConnectionEnd) -> None:
         del self._application.handlers[self._session]

@@ -1,131 +1,68 @@
-"""Sends an order-entry session its reports and the responses to its mass requests.
-
-The backlog is a set of read positions in the participant's streams, so pending reports use no memory (architecture,
-sessions).
-"""
+"""Renders an order-entry session's reports and the responses to its mass requests."""
 
 import asyncio
-from collections.abc import Sequence
+from functools import partial
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.session_journal import ReportRun
 from ordinal.exchange.records.trading.order_entry import MassScope, MassStatusRequest
 from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, MassStatusReported, Report
-from ordinal.exchange.records.trading.user_feed import decode_user_feed
-from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.exchange.records.trading.user_feed import UserFeedPayload
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.messages.trade_dates import TradeDates
 from ordinal.gateway.order_entry.order_streams import OrderStreams
 from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.dispatcher import (
-    Batch,
-    ControlRecord,
-    Feed,
-    Records,
-    ReportDispatcher,
-    render_reports,
-    send_reports,
-)
-from ordinal.gateway.sessions.delivery.feed_reader import FeedReader, wait_for_progress
-from ordinal.gateway.sessions.delivery.levels import Levels
+from ordinal.gateway.sessions.delivery.dispatcher import ControlRecord, Feed, Records, ReportDispatcher, render_reports
+from ordinal.gateway.sessions.delivery.recipients import ReportBatch
+from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
+from ordinal.gateway.sessions.owned_session import OwnedSession
 
 _ORDER_LIST_INTERVAL_NS = NANOSECONDS_PER_SECOND
 """The least time between the lists of two Logons. The matcher never throttles these, so this bounds their records."""
 
 
 class OrderReports:
-    """The ReportSource of an order-entry session."""
+    """The ReportRenderer of an order-entry session."""
 
-    def __init__(
-        self, session: SessionContext, orders: OrderStreams, dispatcher: ReportDispatcher, levels: Levels
-    ) -> None:
+    def __init__(self, session: SessionContext, owned: OwnedSession, orders: OrderStreams, dates: TradeDates) -> None:
         self.is_order_list_due = False
         """True until the list of live orders that follows a Logon has been requested."""
         self._session = session
+        self._owned = owned
         self._orders = orders
-        self._owned = orders.owned
-        self._state = orders.owned.journal.state
         self._mass_requests = orders.mass_requests
-        self._dispatcher = dispatcher
-        self._reader = FeedReader(orders.owned, session.level, levels, lambda _: dispatcher)
-        self._control_record_ends: dict[str, int] = {}
+        self._dates = dates
 
-    def _feeds(self) -> Sequence[Feed]:
-        return self._dispatcher.feeds(self._session.entry.participant)
+    def participants(self) -> tuple[str]:
+        """See ReportRenderer."""
+        return (self._session.entry.participant,)
 
-    def has_backlog(self) -> bool:
-        """See ReportSource."""
-        return any(self._state.read.get(feed.name, 0) < feed.end for feed in self._feeds())
+    def is_held(self, feed: Feed) -> bool:
+        """Hold a partition's reports after its part of the Logon's order list, until the list is complete."""
+        return self._mass_requests.awaits_order_list and self._mass_requests.has_listed(feed.symbol_partition_name)
 
-    def has_requeued(self) -> bool:
-        """See ReportSource."""
-        return self._reader.has_requeued(self._feeds())
+    def awaits_responses(self) -> bool:
+        """Return whether the Logon's order list is incomplete."""
+        return self._mass_requests.awaits_order_list
 
-    async def go_live(self) -> bool:
-        """See ReportSource."""
-        if self._mass_requests.awaits_order_list or not self._reader.can_go_live(self._feeds()):
-            await wait_for_progress(self._dispatcher)
-            return False
-        self._reader.clear()
-        self._dispatcher.go_live(self._session, self.on_control_record)
-        return True
+    # --- reports
 
-    def suspend(self) -> None:
-        """See ReportSource."""
-        self._dispatcher.suspend(self._session)
-        self._state.read |= {feed.name: feed.end for feed in self._feeds()}
+    def subscribe(self, delivery: ReportDelivery, dispatcher: ReportDispatcher, participant: str) -> None:
+        """See ReportRenderer."""
+        dispatcher.subscribe_order_entry(participant, delivery, partial(self._on_control_record, delivery))
 
-    async def render_resend(self, run: ReportRun, position: int, dialect: str) -> Message | None:
-        """See ReportSource. Order-entry reports do not depend on the dialect."""
-        payload = await self._reader.read_sent(run.stream, position)
-        if payload is None:
-            return None
-        report = decode_user_feed(payload)
-        assert isinstance(report, Report)
-        return render(report, run.stream.partition("/")[0], self._session.name, dates=self._dispatcher.dates)
-
-    async def send_backlog(self) -> bool:
-        """See ReportSource. The list of live orders is requested once the backlog is empty."""
-        feed = self._next_backlog_feed()
-        if feed is not None:
-            try:
-                await self._send_batch(feed)
-            except HistoryRemovedError:  # removed or lost reports must not lock the session out
-                await self._reader.skip_missing(feed.name, self._state.read.get(feed.name, 0))
-        elif not self.is_order_list_due:
-            return False
-        elif (wait_ns := self._session.next_order_list_at - instant().monotonic) > 0:
-            await asyncio.sleep(wait_ns / NANOSECONDS_PER_SECOND)
-        else:
-            self._request_order_list()
-        self._session.check_in_flight()
-        return True
-
-    def _next_backlog_feed(self) -> Feed | None:
-        for feed in self._feeds():
-            if self._mass_requests.awaits_order_list and self._mass_requests.has_listed(feed.symbol_partition_name):
-                continue  # its later reports wait until the other partitions have listed their orders
-            if self._state.read.get(feed.name, 0) < feed.end and self._reader.is_committed(feed):
-                return feed
-        return None
-
-    async def _send_batch(self, feed: Feed) -> None:
-        first = self._state.read.get(feed.name, 0)
-        payloads = await self._reader.read_batch(feed, first)
-        if payloads is None:
-            return
-        records = self._truncate_at_order_list([decode_user_feed(payload) for payload in payloads])
-        for batch in render_reports(feed, records, first, {self._session.name: self._session}, [None] * len(records)):
-            if isinstance(batch, Batch):
-                send_reports(feed, batch, instant())
+    def render_backlog(self, delivery: ReportDelivery, feed: Feed, first: int, records: Records, unsent: int) -> int:
+        """See ReportRenderer. Without a FeedProgress, `first` is always `unsent`."""
+        records = self._truncate_at_order_list(records)
+        for _, output in render_reports(feed, records, first, {self._session.name: delivery}, [None] * len(records)):
+            if isinstance(output, ReportBatch):
+                delivery.send_reports(feed, output, instant())
             else:
-                self.on_control_record(feed, batch, instant())
-        # Journal the reports before any state record that counts them as sent.
-        self._owned.flush()
-        self._state.read[feed.name] = first + len(records)
+                self._on_control_record(delivery, feed, output, instant())
+        return len(records)
 
     def _truncate_at_order_list(self, records: Records) -> Records:
         """Truncate the records at the end of the Logon's order list, while that list is incomplete."""
@@ -135,46 +72,60 @@ class OrderReports:
                     return records[:index]
         return records
 
+    def render_resend(self, run: ReportRun, position: int, record: UserFeedPayload, dialect: str) -> Message:
+        """See ReportRenderer. Order-entry reports do not depend on the dialect."""
+        assert isinstance(record, Report)
+        return render(record, run.stream.partition("/")[0], self._session.name, dates=self._dates)
+
     # --- mass requests
+
+    async def send_requested(self, delivery: ReportDelivery, is_idle: bool) -> bool:
+        """Request the list of live orders, once the backlog is empty."""
+        if not (is_idle and self.is_order_list_due):
+            return False
+        if (wait_ns := self._session.next_order_list_at - instant().monotonic) > 0:
+            await asyncio.sleep(wait_ns / NANOSECONDS_PER_SECOND)
+        else:
+            self._request_order_list()
+        return True
 
     def _request_order_list(self) -> None:
         """Send a mass status request for the session's live orders to every symbol partition."""
         self.is_order_list_due = False
         self._session.next_order_list_at = instant().monotonic + _ORDER_LIST_INTERVAL_NS
         index, number = self._orders.last_received
-        request_id = f"LOGON-{index}-{self._owned.store.writer.fencing_token}"
-        targets = tuple(self._orders.writers)
-        request = MassStatusRequest(index, number, b"", request_id, MassScope.AT_LOGON, None, None, False, targets)
+        request = MassStatusRequest(
+            sequence_index=index,
+            msg_seq_num=number,
+            route=b"",
+            request_id=f"LOGON-{index}-{self._owned.fencing_token}",
+            scope=MassScope.AT_LOGON,
+            symbol=None,
+            side=None,
+            whole_participant=False,
+            targets=tuple(self._orders.writers),
+        )
         self._mass_requests.track_logon_request(request, instant().monotonic)
-        self._session.in_flight += len(targets)
+        self._session.in_flight += len(request.targets)
         self._orders.broadcast(encode(request))
 
-    def on_control_record(self, feed: Feed, control: ControlRecord, now: Instant) -> None:
+    def _on_control_record(self, delivery: ReportDelivery, feed: Feed, control: ControlRecord, now: Instant) -> None:
         """Handle a user stream record that updates the connection state or a mass request."""
-        _, position, record = control
-        symbol_partition = feed.symbol_partition_name
+        position, record = control
         if isinstance(record, ConnectionStateReported):
-            self._orders.on_connection_state(symbol_partition, record)
+            self._orders.on_connection_state(feed.symbol_partition_name, record)
             return
-        if position < self._state.poss_resend_below_position.get(feed.name, 0):
+        if delivery.is_requeued(feed.name, position):
             return  # counted before a reset, which requeues the original response
-        answer = self._mass_requests.on_record(symbol_partition, record, now.monotonic)
-        if answer is not None:
-            msg_type, body = answer
-            is_poss_resend = record.cause < self._state.poss_resend_below_cause.get(symbol_partition, 0)
-            self._owned.fix.send_stored(msg_type, POSS_RESEND + body if is_poss_resend else body, now)
-        self._control_record_ends[feed.name] = position + 1
-        self._owned.store.request_state(self._save_progress)
+        response = self._mass_requests.on_record(feed.symbol_partition_name, record, now.monotonic)
+        if response is not None:
+            delivery.send_summary(feed, record.cause, response, now)
+        # The cursor and the open requests are saved together, so that the next owner counts each response once.
+        delivery.mark_consumed(feed.name, position)
+        delivery.save_state(self._orders.save_mass_requests)
 
-    def send_partial_responses(self, now: Instant) -> None:
+    def send_partial_responses(self, delivery: ReportDelivery, now: Instant) -> None:
         """Send one partial response for each mass request that has timed out."""
-        for answer in self._mass_requests.overdue(now.monotonic):
-            self._owned.fix.send_stored(*answer, now)
-            self._owned.store.request_state(self._save_progress)
-
-    def _save_progress(self) -> None:
-        """Update the journal state, so that the next owner counts each partition's response exactly once."""
-        for feed, end in self._control_record_ends.items():
-            self._state.read[feed] = max(end, self._state.read.get(feed, 0))
-        self._control_record_ends.clear()
-        self._orders.save_mass_requests()
+        for response in self._mass_requests.overdue(now.monotonic):
+            self._owned.fix.send_stored(*response, now)
+            delivery.save_state(self._orders.save_mass_requests)

@@ -27,7 +27,7 @@ from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.dictionary.wire_format import WireFormat, select_wire_format
 from ordinal.gateway.messages.venue_session import create_session
 from ordinal.gateway.sessions.handler import SessionHandler
-from ordinal.gateway.sessions.journal import LOSS, JournalState, Resets, SessionJournal, recover
+from ordinal.gateway.sessions.journal import LOSS, JournalState, ReadCursor, Resets, SessionJournal, recover
 from ordinal.gateway.sessions.journal_reader import tail
 from ordinal.gateway.sessions.message_store import MessageStore
 from ordinal.gateway.sessions.owned_session import OwnedSession
@@ -165,14 +165,14 @@ class SessionAcquirer:
         if lost:
             return await self._reset_after_loss(entry, profile, payloads, lost, writer.next), StateChangeReason.RESET
         if not payloads:
-            return JournalState(1, read=dict(start), acked_read=dict(start)), StateChangeReason.OPENED
+            return JournalState(1, read=ReadCursor(start), acked_read=dict(start)), StateChangeReason.OPENED
         state, last_state, is_last = recover(payloads)
         if has_changed := _has_changed_participant(entry, profile, state):
             log.warning(
                 "session reset because its participant changed", session=entry.comp_id, participant=entry.participant
             )
         if has_changed or profile.reset_on_logon:
-            new_state = JournalState(state.sequence_index + 1, read=dict(start), acked_read=dict(start))
+            new_state = JournalState(state.sequence_index + 1, read=ReadCursor(start), acked_read=dict(start))
             new_state.acked_position, new_state.applied_resets = writer.next, state.applied_resets
             new_state.old_logons_from = 0 if profile.reset_on_logon else FIRST_OLD_LOGON
             return new_state, StateChangeReason.RESET
@@ -232,5 +232,5 @@ class SessionAcquirer:
 
 def _has_changed_participant(entry: SessionEntry, profile: SessionProfile, state: JournalState) -> bool:
     """Return whether the session last belonged to another participant, whose reports must never be resent."""
-    owners = (stream.partition("/")[2] for stream in state.read)
+    owners = (stream.partition("/")[2] for stream in state.read.to_dict())
     return not profile.reads_other_participants and any(owner != entry.participant for owner in owners)

@@ -78,14 +78,6 @@ class SessionContext:
         if disabled and not was_disabled:
             self.log_out(GatewayRejectReason.SESSION_DISABLED.format(), ConnectionEnd.LOST)
 
-    def count_response(self, stream: str, position: int) -> bool:
-        """Count the response at a user stream position, unless it was sent before a reset. Return True if counted."""
-        assert self.owned is not None
-        if position < self.owned.journal.state.poss_resend_below_position.get(stream, 0):
-            return False
-        self.on_response()
-        return True
-
     def on_response(self) -> None:
         """Record that one in-flight request has been answered."""
         if self.in_flight:

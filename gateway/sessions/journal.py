@@ -45,6 +45,39 @@ LOSS_NOTICE = "loss notice"
 """The key of `applied_resets` that tracks the losses for which the session was sent a News(B). It causes no reset."""
 
 
+class ReadCursor:
+    """A session's first unsent position in each user stream. Only the journal and ReportDelivery move it.
+
+    While the session is live, it may lag behind records that produced no report.
+    """
+
+    __slots__ = ("_ends",)
+
+    def __init__(self, ends: Mapping[str, int] | None = None) -> None:
+        self._ends = dict(ends or {})
+
+    def end(self, stream: str) -> int:
+        """Return the end up to which a stream has been sent, which is 0 for an unknown stream."""
+        return self._ends.get(stream, 0)
+
+    def to_dict(self) -> dict[str, int]:
+        """Return a copy of all positions."""
+        return dict(self._ends)
+
+    def start_at(self, stream: str, first: int) -> None:
+        """Set the position in a stream, unless it has one."""
+        self._ends.setdefault(stream, first)
+
+    def advance(self, stream: str, end: int) -> None:
+        """Move forward to `end`, unless the position is already beyond it."""
+        if end >= self._ends.get(stream, 0):
+            self._ends[stream] = end
+
+    def rewind(self, ends: Mapping[str, int]) -> None:
+        """Move back to `ends`, and to 0 in the streams that it lacks."""
+        self._ends = {stream: ends.get(stream, 0) for stream in self._ends}
+
+
 @dataclass(slots=True)
 class JournalState:
     """The mutable form of SessionState, which documents the fields."""
@@ -54,7 +87,7 @@ class JournalState:
     last_application: int = 0
     settled_inbound_seq_num: int = 0
     acked_seq_num: int = 0
-    read: dict[str, int] = field(default_factory=dict)
+    read: ReadCursor = field(default_factory=ReadCursor)
     acked_read: dict[str, int] = field(default_factory=dict)
     acked_position: int = 0
     poss_resend_below_position: dict[str, int] = field(default_factory=dict)
@@ -76,7 +109,7 @@ class JournalState:
             last_application=state.last_application,
             settled_inbound_seq_num=state.settled_inbound_seq_num,
             acked_seq_num=state.acked_seq_num,
-            read=state.read,
+            read=ReadCursor(state.read),
             acked_read=state.acked_read,
             acked_position=state.acked_position,
             poss_resend_below_position=state.poss_resend_below_position,
@@ -100,7 +133,7 @@ class JournalState:
             last_application=self.last_application,
             settled_inbound_seq_num=self.settled_inbound_seq_num,
             acked_seq_num=self.acked_seq_num,
-            read=self.read,
+            read=self.read.to_dict(),
             acked_read=self.acked_read,
             acked_position=self.acked_position,
             poss_resend_below_position=self.poss_resend_below_position,
@@ -125,8 +158,7 @@ class JournalState:
                 self.next_out += len(run.positions)
                 if not run.replayed:
                     end = ends[run.stream] = run.positions[-1] + 1
-                    if end > self.read.get(run.stream, 0):
-                        self.read[run.stream] = end
+                    self.read.advance(run.stream, end)
             else:
                 self.next_out += run.count
             if type(run) is not AdministrativeRun:
@@ -183,7 +215,7 @@ class SessionJournal:
         """Set by an application whose state changes too often to keep `state.application_state` up to date."""
         self._unacked = UnackedRecords()
         if state.next_out - 1 > state.acked_seq_num:
-            self._unacked.append(state.next_out - 1, position, state.read)
+            self._unacked.append(state.next_out - 1, position, state.read.to_dict())
 
     def has_applied_resets(self, resets: Resets) -> bool:
         """Return whether `resets` and all resets announced to the member have been applied."""
@@ -271,7 +303,7 @@ class SessionJournal:
             state.acked_seq_num, state.acked_position, read = self._unacked.pop_acked(number)
             state.acked_read.update(read)
         if not unacked_seq_nums:
-            state.acked_read = dict(state.read)
+            state.acked_read = state.read.to_dict()
 
     def reset(self, sequence_index: int, settled_inbound_seq_num: int = 0) -> bytes:
         """Reset both sequence numbers and requeue unacknowledged messages. Return the record.
@@ -281,14 +313,11 @@ class SessionJournal:
         self._rewind_to_acked()
         state = self.state
         state.sequence_index = sequence_index
-        state.next_out, state.last_application, state.settled_inbound_seq_num, state.acked_seq_num = (
-            1,
-            0,
-            settled_inbound_seq_num,
-            0,
-        )
+        state.next_out = 1
+        state.last_application = state.acked_seq_num = 0
+        state.settled_inbound_seq_num = settled_inbound_seq_num
         state.old_logons_from = 0 if settled_inbound_seq_num else FIRST_OLD_LOGON
-        state.acked_read, state.acked_position = dict(state.read), self.position
+        state.acked_read, state.acked_position = state.read.to_dict(), self.position
         self._unacked = UnackedRecords()
         return self.record_state(StateChangeReason.RESET)
 
@@ -297,12 +326,12 @@ class SessionJournal:
         self._rewind_to_acked()
         self._unacked = UnackedRecords()
         self.state.acked_position = self.position  # or a second requeue would send each message twice
-        self._unacked.append(self.state.next_out - 1, self.position, self.state.read)
+        self._unacked.append(self.state.next_out - 1, self.position, self.state.read.to_dict())
         return self.record_state(StateChangeReason.UPDATED)
 
     def _rewind_to_acked(self) -> None:
         state = self.state
-        for stream, read in state.read.items():
+        for stream, read in state.read.to_dict().items():
             state.poss_resend_below_position[stream] = max(read, state.poss_resend_below_position.get(stream, 0))
         if state.last_application > state.acked_seq_num:
             first = (
@@ -311,4 +340,4 @@ class SessionJournal:
                 else min(state.acked_position, state.requeued_range.first)
             )
             state.requeued_range = JournalRange(first, self.position)
-            state.read = {stream: state.acked_read.get(stream, 0) for stream in state.read}
+            state.read.rewind(state.acked_read)

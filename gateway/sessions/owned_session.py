@@ -75,6 +75,11 @@ class OwnedSession:
         self._reset_unsettled = False
         self._pending_close_reason: str | None = None
 
+    @property
+    def fencing_token(self) -> int:
+        """A number above that of every previous owner. The session's other streams are claimed with it."""
+        return self.store.writer.fencing_token
+
     def start(self, logon_seq_num: int, logon_events: list[Event], now: Instant) -> None:
         """Take over the connection, once the reply to its Logon is durable."""
         self.active, self._logon_seq_num = True, logon_seq_num

@@ -20,8 +20,8 @@ from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.gateway.drop_copy.application import RECEIVED_TYPES
 from ordinal.gateway.drop_copy.application_replay import create_application_replay
-from ordinal.gateway.drop_copy.dispatcher import AnyReplay
 from ordinal.gateway.drop_copy.encoder import build_business_reject
+from ordinal.gateway.drop_copy.renderer import AnyReplay
 from ordinal.gateway.drop_copy.trade_replay import Replay, create_trade_replay
 from ordinal.gateway.fix.codec.fields import FieldViolation
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message

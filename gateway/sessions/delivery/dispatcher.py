@@ -3,7 +3,7 @@
 User partition records are derived from settled input, so they can be sent from the live edge. A new epoch restores them
 at the same stream positions, and those already sent are skipped (architecture, rule 3). Sent reports are therefore
 identified by (stream, stream position), never by partition position. Sessions with a backlog are served by
-ordinal.gateway.sessions.replayer.
+ordinal.gateway.sessions.delivery.report_delivery.
 """
 
 import asyncio
@@ -11,10 +11,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from itertools import groupby
 from typing import NamedTuple, Protocol
-
-import msgspec
 
 from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.trade_tape import (
@@ -38,15 +35,13 @@ from ordinal.exchange.streams.levels import SEQUENCED
 from ordinal.exchange.telemetry.status import ReaderStatus
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
 from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.recipients import ControlReport, RejectReport, recipients
+from ordinal.gateway.sessions.delivery.recipients import ControlReport, RejectReport, ReportBatch, recipients
 from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
-from ordinal.gateway.sessions.order_latency import MessageKey
 
 Records = Sequence[UserFeedPayload]
 
@@ -63,11 +58,11 @@ class Feed:
     name: str
     number: int
     end: int
-    live: dict[str, SessionContext]
-    """The participant's live sessions, by name."""
+    live: "dict[str, Recipient]"
+    """The participant's live order-entry sessions, by name."""
     watched: "dict[str, ConnectionStateCallback]"
     """Sessions that are logging on and waiting for connection state reports."""
-    drop_copies: "dict[SessionContext, DropCopyReader]"
+    drop_copies: "dict[SessionContext, DropCopyCallback]"
     """The live drop copy sessions that cover the participant."""
     dates: TradeDates = UTC_DATES
     symbol_partition_name: str = field(init=False)
@@ -78,36 +73,31 @@ class Feed:
         self.is_heartbeat_stream = self.name == feed_heartbeat_stream(self.name)
 
 
-class DropCopyReader(Protocol):
-    """A live drop copy session."""
+class Recipient(Protocol):
+    """The part of an order-entry session's ReportDelivery that the dispatcher uses."""
 
-    def on_records(self, feed: Feed, first: int, records: Records, reports: list[Message | None], now: Instant) -> None:
-        """Handle a feed's records from position `first`. `reports` has each one's rendered report, if available."""
+    session: SessionContext
+
+    def is_requeued(self, stream: str, position: int) -> bool:
+        """Return whether the record at a position was delivered before a sequence reset."""
+
+    def send_reports(self, feed: Feed, batch: ReportBatch, now: Instant) -> None:
+        """Send reports under new sequence numbers."""
 
 
 class ControlRecord(NamedTuple):
     """A record that updates a session's state and is not itself a report."""
 
-    session: SessionContext
     position: int
     report: ControlReport
 
 
 ControlCallback = Callable[[Feed, ControlRecord, Instant], None]
 """Applies a control record, after the reports that precede it have been sent."""
+DropCopyCallback = Callable[[Feed, int, Records, list[Message | None], Instant], None]
+"""Receives a feed's records from a position, and each one's rendered report if that is available."""
 ConnectionStateCallback = Callable[[str, ConnectionStateReported], None]
 """Receives a symbol partition's name and its report."""
-
-
-class Batch(msgspec.Struct, frozen=True, gc=False):
-    """Reports of one stream to one session, (MsgType, body) each, with their stream positions and causes."""
-
-    session: SessionContext
-    positions: list[int]
-    messages: list[Message]
-    causes: list[int]
-    new_orders: list[MessageKey] = []
-    """The orders that these reports accept or reject."""
 
 
 class ReportDispatcher:
@@ -135,10 +125,10 @@ class ReportDispatcher:
         self._now: Instant | None = None
         """The arrival time of the current batch of blocks, used as the sending time of all its reports."""
         self._next_update: asyncio.Future[None] | None = None
-        self._live: dict[str, dict[str, SessionContext]] = {}
+        self._live: dict[str, dict[str, Recipient]] = {}
         self._control_callbacks: dict[SessionContext, ControlCallback] = {}
         self._watched: dict[str, dict[str, ConnectionStateCallback]] = {}
-        self._drop_copies: dict[str, dict[SessionContext, DropCopyReader]] = {}
+        self._drop_copies: dict[str, dict[SessionContext, DropCopyCallback]] = {}
         self._feeds: dict[str, Feed] = {}
         self._feeds_of: dict[str, list[Feed]] = {}
         self._feed_names = feed_names
@@ -177,7 +167,7 @@ class ReportDispatcher:
         if self._unflushed_records + count > self._flush_records:
             self._flush()
         if count > self._max_live_records or (count >= _BULK_RECORDS and _is_bulk(payloads)):
-            for session in (*feed.live.values(), *feed.drop_copies):
+            for session in (*(each.session for each in feed.live.values()), *feed.drop_copies):
                 assert session.owned is not None
                 session.owned.catch_up()  # before the end advances, so that the backlog starts with this run
         feed.end += count
@@ -191,15 +181,17 @@ class ReportDispatcher:
         now = self._now = self._now or instant()
         records = list(map(decode_user_feed, payloads))
         reports: list[Message | None] = [None] * len(records)
-        for batch in render_reports(feed, records, expected, live, reports) if live else ():
-            if isinstance(batch, Batch):
-                send_reports(feed, batch, now)
-            else:
-                self._control_callbacks[batch.session](feed, batch, now)
-            self._touched[batch.session] = None
+        if live:
+            for name, output in render_reports(feed, records, expected, live, reports):
+                recipient = live[name]
+                if isinstance(output, ReportBatch):
+                    recipient.send_reports(feed, output, now)
+                else:
+                    self._control_callbacks[recipient.session](feed, output, now)
+                self._touched[recipient.session] = None
         if drop_copies:
-            for session, drop_copy in drop_copies.items():
-                drop_copy.on_records(feed, expected, records, reports, now)
+            for session, send_copies in drop_copies.items():
+                send_copies(feed, expected, records, reports, now)
                 self._touched[session] = None
         self._unflushed_records += len(records)
 
@@ -253,7 +245,8 @@ class ReportDispatcher:
     def _add_feed(self, stream: str, end: int) -> Feed:
         participant = stream.partition("/")[2]
         live, watched = self._live.setdefault(participant, {}), self._watched.setdefault(participant, {})
-        feed = Feed(stream, len(self._feed_names), end, live, watched, self.drop_copies_of(participant), self.dates)
+        drop_copies = self._drop_copies.setdefault(participant, {})
+        feed = Feed(stream, len(self._feed_names), end, live, watched, drop_copies, self.dates)
         self._feed_names.append(stream)
         self._feeds[stream] = feed
         self._feeds_of.setdefault(participant, []).append(feed)
@@ -265,18 +258,21 @@ class ReportDispatcher:
         """Return a participant's feeds, one for each symbol partition that has reported to it."""
         return self._feeds_of.get(participant, ())
 
-    def drop_copies_of(self, participant: str) -> dict[SessionContext, DropCopyReader]:
-        """Return a participant's live drop copy sessions. Add an entry to subscribe."""
-        return self._drop_copies.setdefault(participant, {})
+    def subscribe_order_entry(self, participant: str, recipient: Recipient, on_control_record: ControlCallback) -> None:
+        """Start sending a session its own reports. They are rendered in one pass for all sessions of a participant."""
+        self._control_callbacks[recipient.session] = on_control_record
+        self._live.setdefault(participant, {})[recipient.session.name] = recipient
 
-    def go_live(self, session: SessionContext, on_control_record: ControlCallback) -> None:
-        """Start live delivery to the session."""
-        self._control_callbacks[session] = on_control_record
-        self._live.setdefault(session.entry.participant, {})[session.name] = session
+    def subscribe_drop_copy(self, participant: str, session: SessionContext, on_records: DropCopyCallback) -> None:
+        """Start passing all of a participant's records to a session."""
+        self._drop_copies.setdefault(participant, {})[session] = on_records
 
-    def suspend(self, session: SessionContext) -> None:
-        """Stop live delivery to the session."""
-        del self._live[session.entry.participant][session.name], self._control_callbacks[session]
+    def unsubscribe(self, participant: str, session: SessionContext) -> None:
+        """Stop live delivery of a participant's records to a session."""
+        if session in self._control_callbacks:
+            del self._live[participant][session.name], self._control_callbacks[session]
+        else:
+            del self._drop_copies[participant][session]
 
     @contextmanager
     def watch_connection_state(self, session: SessionContext, on_report: ConnectionStateCallback) -> Iterator[None]:
@@ -311,35 +307,38 @@ def _forward_connection_states(feed: Feed, payloads: Sequence[bytes]) -> None:
 
 
 def render_reports(
-    feed: Feed, records: Records, first: int, sessions: Mapping[str, SessionContext], reports: list[Message | None]
-) -> Collection[Batch | ControlRecord]:
+    feed: Feed, records: Records, first: int, sessions: Mapping[str, Recipient], reports: list[Message | None]
+) -> Collection[tuple[str, ReportBatch | ControlRecord]]:
     """Render a feed's records, starting at position `first`, for `sessions`, and update their in-flight counts.
 
-    A response is counted once, even if it is sent again. `reports` has a slot for each record, and receives the report
-    to the record's own session for drop copies to reuse, unless it has routing fields.
+    Return (session name, output) in the order in which to send. A response is counted once, even if it is sent again.
+    `reports` has a slot for each record, and receives the report to the record's own session for drop copies to reuse,
+    unless it has routing fields.
     """
-    batches: dict[str, Batch] = {}
-    completed: list[Batch | ControlRecord] = []
+    batches: dict[str, ReportBatch] = {}
+    completed: list[tuple[str, ReportBatch | ControlRecord]] = []
     partition = feed.symbol_partition_name
     for position, record in enumerate(records, first):
         for name, request_sequence_index in recipients(record):
-            session = sessions.get(name)
-            if session is None:
+            recipient = sessions.get(name)
+            if recipient is None:
                 continue
-            is_response = request_sequence_index is not None and session.count_response(feed.name, position)
+            is_response = request_sequence_index is not None and not recipient.is_requeued(feed.name, position)
+            if is_response:
+                recipient.session.on_response()
             # The exact types come first, because a test for a base class of a schema is three times slower.
             if not (type(record) is Fill or type(record) is OrderAccepted or isinstance(record, OrderReport)):
                 if isinstance(record, ControlReport):
                     if name in batches:  # the session's earlier reports must be sent first
-                        completed.append(batches.pop(name))
-                    completed.append(ControlRecord(session, position, record))
+                        completed.append((name, batches.pop(name)))
+                    completed.append((name, ControlRecord(position, record)))
                     continue
                 assert isinstance(record, RejectReport)
                 if is_response:
-                    session.on_reject(record.reject_reason)
+                    recipient.session.on_reject(record.reject_reason)
             batch = batches.get(name)
             if batch is None:
-                batch = batches[name] = Batch(session, [], [], [])
+                batch = batches[name] = ReportBatch([], [], [])
             batch.positions.append(position)
             batch.messages.append(message := render(record, partition, name, True, feed.dates))
             batch.causes.append(record.cause)
@@ -347,32 +346,4 @@ def render_reports(
                 batch.new_orders.append((record.sequence_index, record.msg_seq_num))
             if name == record.session and not record.route:
                 reports[position - first] = message
-    return [*completed, *batches.values()] if completed else batches.values()
-
-
-def send_reports(feed: Feed, batch: Batch, now: Instant) -> None:
-    """Send reports under new sequence numbers. Possible duplicates carry PossResend(97)=Y."""
-    owned = batch.session.owned
-    assert owned is not None
-    if batch.new_orders and owned.latency is not None:
-        owned.latency.on_reported(feed.symbol_partition_name, batch.new_orders, owned.store.writer.next)
-    fix, state = owned.fix, owned.journal.state
-    positions, messages, causes = batch.positions, batch.messages, batch.causes
-    position_end = state.poss_resend_below_position.get(feed.name, 0)
-    cause_end = state.poss_resend_below_cause.get(feed.symbol_partition_name, 0)
-    if positions[0] >= position_end and causes[0] >= cause_end:
-        fix.send_applications(feed.number, positions, messages, now)
-        return
-    flags = [position < position_end or cause < cause_end for position, cause in zip(positions, causes, strict=True)]
-    for is_poss_resend, group in groupby(range(len(flags)), flags.__getitem__):
-        indexes = list(group)
-        prefix = POSS_RESEND if is_poss_resend else b""
-        fix.send_applications(
-            feed.number,
-            [positions[index] for index in indexes],
-            [(messages[index][0], prefix + messages[index][1]) for index in indexes],
-            now,
-            is_poss_resend,
-        )
-    if positions[-1] >= position_end:
-        state.poss_resend_below_position.pop(feed.name, None)
+    return [*completed, *batches.items()] if completed else batches.items()

@@ -1,4 +1,6 @@
-"""Determines the recipients of a report. Sans-I/O."""
+"""Determines the recipients of a report, and holds the reports for one recipient. Sans-I/O."""
+
+import msgspec
 
 from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.trade_tape import (
@@ -17,6 +19,8 @@ from ordinal.exchange.records.trading.trade_tape import (
     StatusUnknown,
 )
 from ordinal.exchange.records.trading.user_feed import Fill, UserFeedPayload
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.sessions.order_latency import MessageKey
 
 ControlReport = MassCanceled | MassStatusReported | ConnectionStateReported
 """The records that the gateway consumes instead of rendering.
@@ -29,6 +33,16 @@ RejectReport = OrderRejected | CancelRejected | ReplaceRejected | StatusUnknown
 """The records that reject a request about a single order."""
 
 _MASS_CANCEL = CancelReason.MASS_CANCEL
+
+
+class ReportBatch(msgspec.Struct, frozen=True, gc=False):
+    """Reports of one user stream to one session, with the stream position and the cause of each."""
+
+    positions: list[int]
+    messages: list[Message]
+    causes: list[int]
+    new_orders: list[MessageKey] = []
+    """The orders that these reports accept or reject."""
 
 
 def recipients(record: UserFeedPayload) -> tuple[tuple[str, int | None], ...]:

@@ -12,12 +12,12 @@ from ordinal.exchange.records.trading.trade_tape import OrderAccepted
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
 from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
+from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.messages.news import RunningTotals
-from ordinal.gateway.sessions.delivery.recipients import RejectReport
+from ordinal.gateway.sessions.delivery.recipients import RejectReport, ReportBatch
 from tests.laws.programs import user_program
 from tests.records import amend
 
@@ -65,7 +65,7 @@ def test_scope_and_totals_do_not_depend_on_batching(seed: int, second: Scope) ->
             end = min(len(records), end + rng.choice((1, 5, 40)))
             sent: list[tuple[int, Message]] = []
             for output in feed_state.on_records(name, first, records[first:end], [None] * (end - first), unsent):
-                if isinstance(output, DropCopyBatch):
+                if isinstance(output, ReportBatch):
                     sent += zip(output.positions, output.messages, strict=True)
             assert sent == [(at, expected[at]) for at in range(unsent, end) if at in expected]
             copied += len(sent)

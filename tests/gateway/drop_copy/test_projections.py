@@ -17,10 +17,11 @@ from ordinal.exchange.records.trading.reference_data import CONFIG, DropCopyScop
 from ordinal.exchange.records.trading.trade_tape import MassCanceled
 from ordinal.exchange.records.trading.user_feed import NotDelivered, decode_user_feed
 from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.gateway.drop_copy.feed_state import DropCopyBatch, DropCopyFeedState
+from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.sessions.delivery.recipients import ReportBatch
 from tests.gateway.drop_copy.test_application_replay import run_replay
 from tests.gateway.drop_copy.test_sessions import as_resent, original, totals, trade
 from tests.gateway.fix.wire import text
@@ -57,7 +58,7 @@ def deliver(records: list[Record], scopes: ScopeHistory) -> Sent:
             for output in feed_state.on_records(
                 record.stream, position, [decode_user_feed(record.payload)], [None], position
             ):
-                messages = output.messages if isinstance(output, DropCopyBatch) else [output]
+                messages = output.messages if isinstance(output, ReportBatch) else [output]
                 sent += [(record.stream, int(position), message) for message in messages]
     return sent
 

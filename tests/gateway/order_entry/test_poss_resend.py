@@ -1,91 +1,51 @@
-"""PossResend(97)=Y on reports after a failover or a sequence reset."""
-
-from collections.abc import AsyncIterator
+"""PossResend(97)=Y after a failover that may have lost journal records. For resets, see test_epochs.py."""
 
 import pytest
 
-from ordinal.exchange.records.positions import StreamPosition
-from ordinal.exchange.records.trading.trade_tape import MassCanceled
-from ordinal.gateway.drop_copy.dispatcher import DropCopyDispatcher
-from ordinal.gateway.drop_copy.scope_history import Scope, ScopeHistory
-from ordinal.gateway.fix.instant import Instant
-from ordinal.gateway.fix.session.sent_messages import ReportsSent, StoredMessageSent
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.messages.trade_dates import UTC_DATES
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.dispatcher import Batch, ControlRecord, Feed, send_reports
-from ordinal.gateway.sessions.journal import JournalState
-from ordinal.gateway.transport.fix_connection import FixConnection
-from tests.gateway.in_process_venue import Venue, venue
-
-FEED = Feed("sym-1/ACME", 3, StreamPosition(0), {}, {}, {})
+from tests.gateway.fix_client import FixClient, values
+from tests.gateway.in_process_venue import on_uvloop, until, venue
 
 
-async def make_session(running: Venue, state: JournalState) -> SessionContext:
-    """Acquire ACME-1 without a client, and give it the PossResend limits of `state`."""
-    port, session = running.fix_port(), running.session()
-    owned = await port.registry.acquire(session, FixConnection(port.acceptor, GatewayLimits()), "FIX.4.4")
-    owned.journal.state.poss_resend_below_cause = state.poss_resend_below_cause
-    owned.journal.state.poss_resend_below_position = state.poss_resend_below_position
-    return session
+async def cancel_all(client: FixClient, request_id: str) -> None:
+    await client.send(client.frame("q", f"11={request_id}|530=1|55=ALFA|60=20260105-09:00:00|"))
 
 
-@pytest.fixture
-async def running() -> AsyncIterator[Venue]:
-    async with venue() as started:
-        yield started
+def summarize(messages: list[str]) -> list[tuple[str, str, bool]]:
+    """Return the MsgType and ClOrdID of each message, and whether it has PossResend."""
+    return [(message[3], values([message], 11)[0], "|97=Y|" in message) for message in messages]
 
 
-def sent(session: SessionContext, *reports: tuple[int, int]) -> list[ReportsSent]:
-    """Send reports, given as (stream position, cause position), and return the sequence numbers used."""
-    positions, causes = zip(*reports, strict=True)
-    send_reports(FEED, Batch(session, list(positions), [(b"8", b"")] * len(reports), list(causes)), Instant(0, 5))
-    assert session.owned is not None
-    return session.owned.fix.drain_sent()  # type: ignore[return-value]
-
-
-async def test_poss_resend_after_failover_depends_on_the_cause(running: Venue) -> None:
-    session = await make_session(running, JournalState(poss_resend_below_cause={"sym-1": 40, "sym-2": 90}))
-    assert sent(session, (7, 38), (8, 39), (9, 40)) == [
-        ReportsSent(1, 5, 3, [7, 8], True),
-        ReportsSent(3, 5, 3, [9], False),
-    ]
-    assert session.owned is not None
-
-
-async def test_poss_resend_after_a_reset_depends_on_the_stream_position(running: Venue) -> None:
-    session = await make_session(running, JournalState(poss_resend_below_position={"sym-1/ACME": 8}))
-    assert sent(session, (7, 38)) == [ReportsSent(1, 5, 3, [7], True)]
-    assert sent(session, (8, 39)) == [ReportsSent(2, 5, 3, [8], False)]
-
-
-async def test_poss_resend_on_a_mass_cancel_report_depends_on_the_cause(running: Venue) -> None:
-    session = await make_session(running, JournalState(poss_resend_below_cause={"sym-1": 40}))
-    assert session.owned is not None
-    for cause in (39, 40):
-        session.owned.handler.reports.on_control_record(
-            FEED, ControlRecord(session, cause, mass_canceled(cause)), Instant(0, 5)
-        )
-    assert stored_messages(session) == [[b"97=Y", b"37=sym-1-39"], [b"37=sym-1-40", b"11=M40"]]
-
-
-async def test_poss_resend_on_a_mass_cancel_drop_copy_depends_on_the_cause(running: Venue) -> None:
-    session = await make_session(running, JournalState(poss_resend_below_cause={"sym-1": 40}))
-    scopes = ScopeHistory([(0, Scope(frozenset({"ACME"})))])
-    copies = DropCopyDispatcher(session, session.owned, scopes, lambda _: None, UTC_DATES)
-    for cause in (39, 40):
-        copies.on_records(FEED, cause, [mass_canceled(cause)], [None], Instant(0, 5))
-    assert stored_messages(session) == [[b"97=Y", b"115=ACME-1"], [b"115=ACME-1", b"627=1"]]
-
-
-def mass_canceled(cause: int) -> MassCanceled:
-    """Return the response record of a mass cancel that has one target."""
-    request = (b"", 1, cause, f"M{cause}", 7, None, None, False, ("sym-1",))
-    return MassCanceled(cause, 0, 5, "ACME", "ACME-1", *request, 0, None, "")
-
-
-def stored_messages(session: SessionContext) -> list[list[bytes]]:
-    """Return the first two fields of each stored message."""
-    assert session.owned is not None
-    used = session.owned.fix.drain_sent()
-    return [made.body.split(b"\x01")[:2] for made in used if isinstance(made, StoredMessageSent)]
+@pytest.mark.parametrize("reader", ["ACME-1", "ACME-DC"])
+@on_uvloop
+async def test_messages_about_events_before_an_unclean_failover_have_poss_resend(reader: str) -> None:
+    async with venue() as running:
+        await running.set_scopes()
+        clients = {name: await running.logged_on(name) for name in ("ACME-1", "ACME-DC")}
+        await running.stop_client("partitioner")
+        await clients["ACME-1"].order("A1", "buy 10 ALFA 9.90")
+        await cancel_all(clients["ACME-1"], "M1")
+        await until(lambda: running.session().in_flight == 2)
+        await running.orders().writers["sym-1"].drain()
+        await clients["ACME-1"].heartbeat("JOURNALS THE SETTLED REQUESTS")
+        await running.kill_gateway()
+        await running.stop_sequencer()
+        await running.start_sequencer()
+        await running.start_gateway()
+        for name, before in clients.items():
+            clients[name] = await running.connect(name, number=before.number)
+            await clients[name].log_on()
+            await clients[name].frames(1)
+        acme = clients["ACME-1"]
+        await acme.order("A2", "buy 10 ALFA 9.90")
+        running.start_partitioner()
+        messages = await clients[reader].until("|11=A2|")
+        await cancel_all(acme, "M2")
+        messages += await clients[reader].frames(2)
+        assert summarize(messages) == [
+            ("8", "A1", True),
+            ("8", "A1", True),
+            ("r", "M1", True),
+            ("8", "A2", False),
+            ("8", "A2", False),
+            ("r", "M2", False),
+        ]

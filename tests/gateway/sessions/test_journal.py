@@ -16,7 +16,7 @@ def test_large_report_batch_is_split_across_records() -> None:
     positions = [position for record in records for run in record.runs for position in run.positions]
     assert positions == list(range(2**40, 2**40 + 100_000))
     state, _, _ = recover(payloads)
-    assert (state.next_out, state.read) == (100_001, {"sym-1/ACME": 2**40 + 100_000})
+    assert (state.next_out, state.read.to_dict()) == (100_001, {"sym-1/ACME": 2**40 + 100_000})
 
 
 def test_transient_messages_are_not_tracked_one_by_one() -> None:

@@ -1,0 +1,199 @@
+"""Renders a drop-copy session's messages: copies of the events in its scope, status responses and replays.
+
+The streams may be in several user partitions. The session's journal defines the order of messages across streams
+(architecture, sessions: drop copy).
+"""
+
+from collections.abc import Sequence
+from functools import partial
+
+from ordinal.exchange.records.platform.session_journal import ReportRun
+from ordinal.exchange.records.positions import StreamEnd
+from ordinal.exchange.records.trading.user_feed import UserFeedPayload, cause_of, feed_heartbeat_stream
+from ordinal.gateway.clock import instant
+from ordinal.gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies, create_application_replay
+from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
+from ordinal.gateway.drop_copy.pending_requests import PendingStatusRequests
+from ordinal.gateway.drop_copy.trade_replay import Replay, TradeReplay, create_trade_replay
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
+from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportDispatcher
+from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
+from ordinal.gateway.sessions.delivery.recipients import ReportBatch
+from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
+from ordinal.gateway.sessions.owned_session import OwnedSession
+
+AnyReplay = TradeReplay | ApplicationReplay
+
+
+class DropCopyRenderer:
+    """The ReportRenderer of a drop-copy session."""
+
+    def __init__(
+        self, session: SessionContext, owned: OwnedSession, reader: FeedReader, feed_state: DropCopyFeedState
+    ) -> None:
+        self._session = session
+        self._owned = owned
+        self._reader = reader
+        self._feed_state = feed_state
+        self._pending_requests = PendingStatusRequests(session.name, feed_state.mass_status)
+        self._replay: AnyReplay | None = None
+        """The replay in progress, if the client has requested one."""
+        self._is_feed_heartbeat_due = False
+        """Whether a feed heartbeat is waiting for the backlog to drain."""
+
+    def participants(self) -> list[str]:
+        """See ReportRenderer."""
+        return sorted(self._feed_state.scopes.read_participants())
+
+    def is_held(self, feed: Feed) -> bool:
+        """Return False: the feeds do not wait for each other."""
+        return False
+
+    def awaits_responses(self) -> bool:
+        """Return whether the session is scanning for status responses."""
+        return bool(self._pending_requests.read)
+
+    # --- drop copies
+
+    def subscribe(self, delivery: ReportDelivery, dispatcher: ReportDispatcher, participant: str) -> None:
+        """See ReportRenderer."""
+        dispatcher.subscribe_drop_copy(participant, self._session, partial(self._send_copies, delivery))
+
+    def render_backlog(self, delivery: ReportDelivery, feed: Feed, first: int, records: Records, unsent: int) -> int:
+        """See ReportRenderer."""
+        self._send_copies(delivery, feed, first, records, [None] * len(records), instant(), unsent)
+        return len(records)
+
+    def _send_copies(
+        self,
+        delivery: ReportDelivery,
+        feed: Feed,
+        first: int,
+        records: Records,
+        reports: list[Message | None],
+        now: Instant,
+        unsent: int = 0,
+    ) -> None:
+        feed_state = self._feed_state
+        for output in feed_state.on_records(feed.name, first, records, reports, unsent):
+            if not isinstance(output, ReportBatch):
+                # Built from one of these records, so it is a possible resend if the first record is.
+                delivery.send_summary(feed, cause_of(records[0]), output, now)
+                delivery.save_state()
+            elif output.positions:
+                delivery.send_reports(feed, output, now)
+        while feed_state.completed_requests:
+            feed_state.completed_requests -= 1
+            self._session.on_response()
+
+    def render_resend(self, run: ReportRun, position: int, record: UserFeedPayload, dialect: str) -> Message:
+        """See ReportRenderer."""
+        return self._feed_state.render_resend(run.stream, position, record, dialect, run.replayed)
+
+    async def send_requested(self, delivery: ReportDelivery, is_idle: bool) -> bool:
+        """Send the next batch of status responses or replay output, in turn with the backlog."""
+        if self._is_feed_heartbeat_due:
+            self.send_feed_heartbeat(delivery, instant())
+            self._owned.flush()
+        if await self._scan_for_responses(delivery):
+            return True
+        replay = self._replay
+        if replay is None:
+            return False
+        assert replay.next_read is not None
+        await delivery.replay(*replay.next_read, partial(self._continue_replay, delivery, replay))
+        return True
+
+    # --- feed heartbeats
+
+    def send_feed_heartbeat(self, delivery: ReportDelivery, now: Instant) -> None:
+        """Send a feed heartbeat once the backlog is empty: it must not overtake the drop copies that it counts."""
+        self._is_feed_heartbeat_due = not delivery.is_current()
+        if not self._is_feed_heartbeat_due:
+            self._owned.fix.send_transient(*self._build_feed_heartbeat(now), now)
+
+    def _build_feed_heartbeat(self, now: Instant) -> Message:
+        """Build a feed heartbeat with each stream's totals and its symbol partition's last clock tick."""
+        last_ticks = {
+            feed.name: dispatcher.last_ticks[feed_heartbeat_stream(feed.name)]
+            for participant in self.participants()
+            if (dispatcher := self._reader.dispatcher_of(participant)) is not None
+            for feed in dispatcher.feeds(participant)
+            if feed_heartbeat_stream(feed.name) in dispatcher.last_ticks
+        }
+        return self._feed_state.feed_heartbeat(last_ticks, now.wall)
+
+    # --- status responses
+
+    def on_status_request(self, request_key: tuple[int, int], participant: str) -> None:
+        """Track a status request that was just published for a participant's orders.
+
+        If the session reads the participant's own streams, the response arrives with the drop copies. Otherwise those
+        streams are scanned for it.
+        """
+        if participant not in self.participants():
+            self._owned.suspend()
+            ends = {feed.name: feed.end for feed in self._reader.feeds_of(participant)}
+            self._pending_requests.add(request_key, participant, ends)
+
+    async def _scan_for_responses(self, delivery: ReportDelivery) -> bool:
+        """Scan the next batch of records for status responses. Return whether there was a batch to scan.
+
+        A client that stalls until retention has removed them can repeat its request.
+        """
+        for participant, read in self._pending_requests.read.items():
+            for feed in self._reader.feeds_of(participant):
+                first = read.get(feed.name, 0)
+                if first < feed.end and self._reader.is_committed(feed):
+                    await delivery.scan(feed, first, partial(self._send_responses, feed))
+                    return True
+        return False
+
+    def _send_responses(self, feed: Feed, first: int, records: Records) -> None:
+        responses, completed = self._pending_requests.on_records(feed.name, first, records)
+        now = instant()
+        for response in responses:
+            self._owned.fix.send_stored(*response, now)
+        for _ in range(completed):
+            self._session.on_response()
+
+    # --- replays
+
+    def on_replay_request(self, delivery: ReportDelivery, message: ApplicationMessage, now: Instant) -> None:
+        """Answer a TradeCaptureReportRequest(AD) or ApplicationMessageRequest(BW), or start the replay that does."""
+        response = self._create_replay(delivery, message)
+        if not isinstance(response, Replay):
+            self._owned.fix.send_stored(*response, now)
+            return
+        self._send_replayed(delivery, response.start(), now)
+        if response.next_read is not None:
+            self._replay = response
+            self._owned.catch_up()
+
+    def _create_replay(self, delivery: ReportDelivery, message: ApplicationMessage) -> AnyReplay | Message:
+        state, in_progress, feeds = self._feed_state, self._replay is not None, delivery.feeds()
+        ends = {feed.name: StreamEnd(delivery.delivered_end(feed.name)) for feed in feeds}
+        if message.msg_type == APPLICATION_MESSAGE_REQUEST:
+            return create_application_replay(message, state.scopes, ends, in_progress, state.dates)
+        if self._session.level is None:  # otherwise a replay of unsent trades would bypass the commit level
+            ends = {feed.name: StreamEnd(feed.end) for feed in feeds}
+        return create_trade_replay(message.fields, state.scopes, ends, in_progress, state.dialect, state.dates)
+
+    def _continue_replay(self, delivery: ReportDelivery, replay: AnyReplay, payloads: list[bytes] | None) -> None:
+        self._send_replayed(delivery, replay.on_records(payloads), instant())
+        if replay.next_read is None:
+            self._replay = None
+
+    def _send_replayed(
+        self, delivery: ReportDelivery, outputs: Sequence[Message | ReplayedCopies], now: Instant
+    ) -> None:
+        fix = self._owned.fix
+        for output in outputs:
+            if isinstance(output, ReplayedCopies):
+                number = next(feed.number for feed in delivery.feeds() if feed.name == output.stream)
+                fix.send_applications(number, output.positions, output.messages, now, poss_resend=True, replayed=True)
+            else:
+                fix.send_stored(*output, now)

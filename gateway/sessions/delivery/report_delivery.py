@@ -1,0 +1,343 @@
+"""Delivers one session's reports from the user streams, live or as backlog (architecture, sessions: delivery).
+
+No report may be lost or repeated unmarked, whenever the gateway fails. Three rules ensure this, and only this module
+applies them:
+
+1. The read cursor gives each stream's first unsent position. A backlog is only that position, so it uses no memory.
+2. Messages are journalled before the cursor passes their records, because any state record may save the cursor.
+3. A resend, a reset or a logout may intervene during any await. Records that were read meanwhile are discarded.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import groupby
+from typing import Protocol
+
+from ordinal.exchange.records.platform.session_journal import ReportRun
+from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.exchange.telemetry.log import logger
+from ordinal.gateway.clock import instant
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
+from ordinal.gateway.fix.instant import Instant
+from ordinal.gateway.messages.news import LostRange, never_sent_news
+from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportDispatcher
+from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
+from ordinal.gateway.sessions.delivery.recipients import ReportBatch
+from ordinal.gateway.sessions.owned_session import OwnedSession
+
+log = logger()
+
+
+class ReportRenderer(Protocol):
+    """An application's part in delivery: it selects the records for a session, and turns them into messages.
+
+    It is passed its delivery and must not keep it, because gateways do not collect reference cycles.
+    """
+
+    def participants(self) -> Sequence[str]:
+        """Return the participants whose user streams the session reads, in the order in which to catch up."""
+
+    def is_held(self, feed: Feed) -> bool:
+        """Return whether a feed's backlog must wait for the other feeds."""
+
+    def awaits_responses(self) -> bool:
+        """Return whether the session waits for responses that it cannot receive live."""
+
+    def subscribe(self, delivery: "ReportDelivery", dispatcher: ReportDispatcher, participant: str) -> None:
+        """Add the session to a participant's live readers."""
+
+    def render_backlog(self, delivery: "ReportDelivery", feed: Feed, first: int, records: Records, unsent: int) -> int:
+        """Send the messages for records from position `first`, except those below `unsent`. Return the records used."""
+
+    def render_resend(self, run: ReportRun, position: int, record: UserFeedPayload, dialect: str) -> Message:
+        """Render a record as it was first sent, without PossResend(97)."""
+
+    async def send_requested(self, delivery: "ReportDelivery", is_idle: bool) -> bool:
+        """Do the next step of any work besides the backlog, and return whether there was one.
+
+        It is called after each batch of the backlog, and with `is_idle` when no backlog can be sent.
+        """
+
+
+class FeedProgress(Protocol):
+    """The progress of a renderer that must process each record once, even if its report has been sent already."""
+
+    def end(self, stream: str) -> int | None:
+        """Return the end up to which a stream has been processed, or None if it has not been started."""
+
+    def reads_since(self, stream: str) -> int:
+        """Return the time at which to start a stream, in nanoseconds UTC."""
+
+    def start_at(self, stream: str, first: int) -> None:
+        """Start a stream at position `first`."""
+
+    def skip_to(self, stream: str, end: int) -> None:
+        """Skip the missing records below `end`."""
+
+
+class ReportDelivery:
+    """The ReportSource of an order-entry or drop-copy session.
+
+    A session that requires a higher commit level never goes live. Each report then waits only for its own symbol
+    partition.
+    """
+
+    def __init__(
+        self,
+        session: SessionContext,
+        owned: OwnedSession,
+        reader: FeedReader,
+        renderer: ReportRenderer,
+        progress: FeedProgress | None = None,
+    ) -> None:
+        self.session = session
+        self._owned = owned
+        self._fix = owned.fix
+        self._store = owned.store
+        self._state = owned.journal.state
+        self._cursor = owned.journal.state.read
+        self._reader = reader
+        self._renderer = renderer
+        self._progress = progress
+        self._subscriptions: list[tuple[ReportDispatcher, str]] = []
+        """The dispatcher and participant of each live subscription."""
+        self._unsaved_ends: dict[str, int] = {}
+        """By user stream: the end of the records whose effects the next state record will include."""
+
+    # --- the session's progress
+
+    def feeds(self) -> list[Feed]:
+        """Return every feed that the session reads."""
+        return [feed for participant in self._renderer.participants() for feed in self._reader.feeds_of(participant)]
+
+    def has_backlog(self) -> bool:
+        """See ReportSource."""
+        return any(map(self._is_behind, self.feeds()))
+
+    def has_requeued(self) -> bool:
+        """See ReportSource."""
+        requeued = self._state.poss_resend_below_position
+        return any(self._cursor.end(feed.name) < min(requeued.get(feed.name, 0), feed.end) for feed in self.feeds())
+
+    def is_requeued(self, stream: str, position: int) -> bool:
+        """Return whether the record at a position was delivered before a sequence reset."""
+        return position < self._state.poss_resend_below_position.get(stream, 0)
+
+    def is_current(self) -> bool:
+        """Return whether the session has nothing to catch up with now, even if it is not live."""
+        if self._owned.live:
+            return True
+        return self._may_send() and self._state.requeued_range is None and not self.has_backlog()
+
+    def count_backlog(self) -> int:
+        """Return the number of user stream records that the session has not processed or sent yet."""
+        if self._owned.live:
+            return 0
+        return sum(max(0, feed.end - self._next_position(feed.name)) for feed in self.feeds())
+
+    def delivered_end(self, stream: str) -> int:
+        """Return the end up to which a user stream has been sent or processed."""
+        return max(self._processed_end(stream), self._cursor.end(stream))
+
+    def _next_position(self, stream: str) -> int:
+        return min(self._processed_end(stream), self._cursor.end(stream))
+
+    def _processed_end(self, stream: str) -> int:
+        if self._progress is None:
+            return self._cursor.end(stream)
+        return self._progress.end(stream) or 0
+
+    def _is_behind(self, feed: Feed) -> bool:
+        return self._next_position(feed.name) < feed.end
+
+    def _may_send(self) -> bool:
+        return self._fix.established and not self._fix.resending
+
+    # --- live delivery
+
+    async def go_live(self) -> bool:
+        """See ReportSource."""
+        if self._renderer.awaits_responses() or self._reader.level is not None or self._is_ahead():
+            await self._reader.wait_for_progress()
+            return False
+        self._reader.clear()
+        for participant in self._renderer.participants():
+            dispatcher = self._reader.dispatcher_of(participant)
+            if dispatcher is not None:
+                self._renderer.subscribe(self, dispatcher, participant)
+                self._subscriptions.append((dispatcher, participant))
+        return True
+
+    def _is_ahead(self) -> bool:
+        """Return whether the session was sent records that this gateway has yet to receive.
+
+        That happens after a failover or a new epoch. Live delivery would send those records again as new.
+        """
+        ends = {feed.name: feed.end for feed in self.feeds()}
+        return any(end > ends.get(stream, 0) for stream, end in self._cursor.to_dict().items())
+
+    def suspend(self) -> None:
+        """See ReportSource."""
+        for dispatcher, participant in self._subscriptions:
+            dispatcher.unsubscribe(participant, self.session)
+            for feed in dispatcher.feeds(participant):
+                self._cursor.advance(feed.name, feed.end)
+        self._subscriptions.clear()
+
+    # --- sending
+
+    def send_reports(self, feed: Feed, batch: ReportBatch, now: Instant) -> None:
+        """Send reports under new sequence numbers. Possible duplicates carry PossResend(97)=Y."""
+        fix, state, latency = self._fix, self._state, self._owned.latency
+        if batch.new_orders and latency is not None:
+            latency.on_reported(feed.symbol_partition_name, batch.new_orders, self._store.writer.next)
+        positions, messages, causes = batch.positions, batch.messages, batch.causes
+        position_end = state.poss_resend_below_position.get(feed.name, 0)
+        cause_end = state.poss_resend_below_cause.get(feed.symbol_partition_name, 0)
+        if positions[0] >= position_end and causes[0] >= cause_end:
+            fix.send_applications(feed.number, positions, messages, now)
+            return
+        flags = [each < position_end or cause < cause_end for each, cause in zip(positions, causes, strict=True)]
+        for is_poss_resend, group in groupby(range(len(flags)), flags.__getitem__):
+            indexes = list(group)
+            prefix = POSS_RESEND if is_poss_resend else b""
+            fix.send_applications(
+                feed.number,
+                [positions[index] for index in indexes],
+                [(messages[index][0], prefix + messages[index][1]) for index in indexes],
+                now,
+                is_poss_resend,
+            )
+        if positions[-1] >= position_end:
+            state.poss_resend_below_position.pop(feed.name, None)
+
+    def send_summary(self, feed: Feed, cause: int, message: Message, now: Instant) -> None:
+        """Send a message that was built from several records, the last of which is in `feed` and has `cause`.
+
+        Follow it with `save_state`, or the next owner would build the message again.
+        """
+        msg_type, body = message
+        if cause < self._state.poss_resend_below_cause.get(feed.symbol_partition_name, 0):
+            body = POSS_RESEND + body
+        self._fix.send_stored(msg_type, body, now)
+
+    def mark_consumed(self, stream: str, position: int) -> None:
+        """Have the next `save_state` move the cursor past a record that changed the application's state."""
+        self._unsaved_ends[stream] = position + 1
+
+    def save_state(self, update: Callable[[], None] | None = None) -> None:
+        """Journal the cursor and the application's state, after the messages so far. `update` is called just before."""
+        self._store.request_state(partial(self._prepare_state, update))
+
+    def _prepare_state(self, update: Callable[[], None] | None) -> None:
+        for stream, end in self._unsaved_ends.items():
+            self._cursor.advance(stream, end)
+        self._unsaved_ends.clear()
+        if update is not None:
+            update()
+
+    def _flush_and_advance(self, stream: str, end: int) -> None:
+        self._owned.flush()
+        self._cursor.advance(stream, end)
+
+    # --- the backlog and resends
+
+    async def send_backlog(self) -> bool:
+        """See ReportSource."""
+        feed = next(filter(self._has_sendable, self.feeds()), None)
+        if feed is not None:
+            try:
+                await self._send_batch(feed)
+            except HistoryRemovedError:  # removed or lost reports must not lock the session out
+                await self._skip_missing(feed.name)
+        elif not await self._renderer.send_requested(self, is_idle=True):
+            return False
+        self.session.check_in_flight()
+        return True
+
+    def _has_sendable(self, feed: Feed) -> bool:
+        return not self._renderer.is_held(feed) and self._is_behind(feed) and self._reader.is_committed(feed)
+
+    async def _send_batch(self, feed: Feed) -> None:
+        if self._progress is not None:
+            await self._start_stream(feed, self._progress)
+        first, unsent = self._next_position(feed.name), self._cursor.end(feed.name)
+        if first == feed.end:
+            return
+        records = await self._read_batch(feed, first)
+        if records is None:
+            return
+        used = self._renderer.render_backlog(self, feed, first, records, unsent)
+        self._flush_and_advance(feed.name, first + used)
+        await self._renderer.send_requested(self, is_idle=False)
+
+    async def _start_stream(self, feed: Feed, progress: FeedProgress) -> None:
+        """Give the renderer and the cursor a position in a stream that is new to them."""
+        first = progress.end(feed.name)
+        if first is None:
+            first = await self._reader.find_time(feed, progress.reads_since(feed.name), self._owned.batch_size)
+            progress.start_at(feed.name, first)
+            self._state.acked_read.setdefault(feed.name, first)  # or a reset would rewind to position 0
+        self._cursor.start_at(feed.name, first)
+
+    async def _read_batch(self, feed: Feed, first: int) -> Records | None:
+        """Read the next records that may be sent, or return None to retry. Raises HistoryRemovedError."""
+        unsent = self._cursor.end(feed.name)
+        count = min(feed.end - first, self._owned.batch_size)  # later records are left to the live edge
+        payloads = await self._reader.read(feed.name, first, count)
+        if self._was_interrupted(feed.name, unsent):
+            return None
+        return self._reader.committed_prefix(feed, [decode_user_feed(payload) for payload in payloads])
+
+    async def _skip_missing(self, stream: str) -> None:
+        """Skip the missing range at a stream's next position, and announce its unsent part in a News."""
+        unsent = self._cursor.end(stream)
+        retained = await self._reader.find_first_retained(stream, self._next_position(stream))
+        if self._was_interrupted(stream, unsent):
+            return
+        if retained > unsent:
+            log.warning("reports skipped", session=self.session.name, stream=stream, first=unsent, end=retained)
+            self._fix.send_stored(*never_sent_news(LostRange(stream, unsent, retained - 1)), instant())
+            self._flush_and_advance(stream, retained)
+        if self._progress is not None:
+            self._progress.skip_to(stream, retained)
+
+    def _was_interrupted(self, stream: str, unsent: int) -> bool:
+        """Return whether a resend, a logout or a reset has intervened since the cursor was at `unsent`."""
+        return not self._may_send() or self._cursor.end(stream) != unsent
+
+    async def render_resend(self, run: ReportRun, position: int, dialect: str) -> Message | None:
+        """See ReportSource."""
+        # The resend so far is flushed before a read, which blocks while the sequencer is down.
+        payload = await self._reader.read_sent(run.stream, position, before_waiting=self._owned.flush)
+        if payload is None:
+            return None
+        return self._renderer.render_resend(run, position, decode_user_feed(payload), dialect)
+
+    # --- reads that the client has requested, which leave the cursor alone
+
+    async def scan(self, feed: Feed, first: int, on_records: Callable[[int, Records], None]) -> None:
+        """Pass the next committed records to `on_records`, with their position, unless the session is interrupted.
+
+        If they were removed, it gets no records and the feed's end.
+        """
+        try:
+            records = await self._read_batch(feed, first)
+        except HistoryRemovedError:
+            first, records = feed.end, []
+        if records is not None and self._may_send():
+            on_records(first, records)
+
+    async def replay(
+        self, stream: str, first: int, count: int, on_payloads: Callable[[list[bytes] | None], None]
+    ) -> None:
+        """Pass up to `count` payloads to `on_payloads`, or None if removed, unless the session is interrupted."""
+        try:
+            payloads = await self._reader.read(stream, first, count, for_replay=True)
+        except HistoryRemovedError:
+            payloads = None
+        if self._may_send():
+            on_payloads(payloads)
