@@ -430,7 +430,7 @@ def _session_status(gateway: str, session: SessionContext, drop_copy_lag: int | 
         purpose=session.entry.purpose,
         home_partition=session.entry.home_partition,
         first_password=first_password(session.entry),
-        connected=session.owned is not None and session.owned.fix.established,
+        connected=session.is_logged_on,
         next_in=next_in,
         next_out=next_out,
         in_flight=session.in_flight,

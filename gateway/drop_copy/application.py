@@ -49,6 +49,7 @@ from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.journal_reader import read_records
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import BULK_COST
+from ordinal.gateway.transport.fix_connection import PauseReason
 
 RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
 """Types passed up by the session layer. Most then get a drop-copy reject instead of a generic "unsupported"."""
@@ -109,11 +110,10 @@ class DropCopyApplication:
         if scopes.latest.projections:
             session.in_flight = 0  # the previous connection's status requests are dropped
         home, options = self._dispatchers[session.user_partition], session.entry.options
-        saved = owned.journal.state.application_state
         feed_state = DropCopyFeedState(
-            session.name, scopes, options.feed_heartbeat_s > 0, saved, options.dialect, home.dates
+            session.name, scopes, options.feed_heartbeat_s > 0, owned.application_state, options.dialect, home.dates
         )
-        owned.journal.encode_application_state = feed_state.state
+        owned.set_state_encoder(feed_state.state)
         reader = FeedReader(home, self._dispatcher_of, session.level, self._levels)
         self.handlers[session] = DropCopyHandler(self, session, owned, reader, feed_state)
         return self.handlers[session]
@@ -143,6 +143,7 @@ class DropCopyHandler(SessionHandler):
         self._application = application
         self._session = session
         self._owned = owned
+        self._connection = owned.connection
         self._feed_heartbeat_at: int | None = None
         self._status_requests: deque[_StatusRequest] = deque()
         """Status requests not yet published: at most those of one read, because reading pauses meanwhile."""
@@ -176,7 +177,7 @@ class DropCopyHandler(SessionHandler):
         """Send a feed heartbeat unless the client is not reading: a missing heartbeat signals a delayed feed."""
         if self._feed_heartbeat_at is not None and self._feed_heartbeat_at <= now.monotonic:
             self._schedule_feed_heartbeat(now)
-            if not self._owned.connection.pause_reasons:
+            if not self._connection.is_paused:
                 self._renderer.send_feed_heartbeat(self.reports, now)
 
     def _schedule_feed_heartbeat(self, now: Instant) -> None:
@@ -203,7 +204,7 @@ class DropCopyHandler(SessionHandler):
             detail = f"longer than {max_bytes} bytes"
             self._owned.reject(message, SessionRejectReason.VALUE_INCORRECT, id_tag, detail, now)
             return
-        self._owned.connection.charge(BULK_COST)
+        self._connection.charge(BULK_COST)
         self._renderer.on_replay_request(self.reports, message, now)
 
     def _reject_request(self, message: ApplicationMessage, reject_reason: GatewayRejectReason, now: Instant) -> None:
@@ -232,13 +233,13 @@ class DropCopyHandler(SessionHandler):
         payload = encode(restrict_to_scope(participant, scope, request))
         key = message.sequence_index, message.msg_seq_num
         self._status_requests.append(_StatusRequest(key, targets, participant, payload))
-        if "status_requests" not in self._owned.connection.pause_reasons:
-            self._owned.connection.pause_reading("status_requests")
-            self._owned.connection.run(self._publish_status_requests())
+        if not self._connection.is_paused_for(PauseReason.STATUS_REQUESTS):
+            self._connection.pause_reading(PauseReason.STATUS_REQUESTS)
+            self._connection.run(self._publish_status_requests())
 
     def _convert_mass_status(self, message: ApplicationMessage) -> tuple[tuple[str, ...], MassRequest] | SessionReject:
         """Convert a request that this session's participant pays for, whichever participant's orders it lists."""
-        self._owned.connection.charge(BULK_COST)
+        self._connection.charge(BULK_COST)
         entry = self._session.entry
         routed = self._application.converter.convert_mass_request(entry.home_partition, message, whole_participant=True)
         if isinstance(routed, SessionReject):
@@ -267,7 +268,7 @@ class DropCopyHandler(SessionHandler):
                 self._renderer.on_status_request(request.key, request.participant)
                 if not self._owned.live:
                     self._owned.catch_up()
-        self._owned.connection.resume_reading("status_requests")
+        self._connection.resume_reading(PauseReason.STATUS_REQUESTS)
 
     async def _order_stream(self, request: _StatusRequest, target: str) -> ExclusivePublication:
         key = f"{target}/{request.participant}"

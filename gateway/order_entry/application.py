@@ -228,7 +228,7 @@ class OrderEntryHandler(SessionHandler):
         self._application.requests += len(payloads)
         writer = self.orders.writers[partition]
         writer.stage(payloads, Nanoseconds(self._dispatcher.stalls.receive_time(partition, now.wall)))
-        self._owned.store.on_published(first.sequence_index, first.msg_seq_num, writer)
+        self._owned.on_published(first.sequence_index, first.msg_seq_num, writer)
         self._latency.on_published(partition, (first.sequence_index, first.msg_seq_num), now.monotonic)
 
     # --- stalled partitions
@@ -243,20 +243,20 @@ class OrderEntryHandler(SessionHandler):
         `in_flight_orders`, so that unread orders would appear new after the stall and trade. A connection that is still
         being read has no unread orders, so it may wait `election_ms` for its journal.
         """
-        owned, pause_reasons = self._owned, self._owned.connection.pause_reasons
+        owned = self._owned
         if not owned.active or not owned.fix.established:
             return
-        is_delayed = owned.fix.has_inbound_gap or owned.connection.has_held_input or "outbound_bytes" in pause_reasons
-        if news := self._gate.check(is_delayed, now.monotonic):
+        if news := self._gate.check(owned.is_input_delayed, now.monotonic):
             for message in news:
                 owned.fix.send_transient(*message, now)
             owned.flush()
         blocked_on = None
-        if "in_flight_orders" in pause_reasons:
+        if self._session.is_waiting_for_responses:
             blocked_on = "in_flight_orders", self._session.in_flight
-        elif owned.store.held_bytes:
-            blocked_on = "session journal", owned.store.writer.appended
-        has_timed_out = self._gate.check_blocked(blocked_on, timeout_ms, 0 if pause_reasons else election_ms)
+        elif owned.awaited_journal_position is not None:
+            blocked_on = "session journal", owned.awaited_journal_position
+        allowed_ms = 0 if owned.connection.is_paused else election_ms
+        has_timed_out = self._gate.check_blocked(blocked_on, timeout_ms, allowed_ms)
         if has_timed_out and blocked_on is not None:
             log.error("client disconnected because the venue is stalled", session=owned.name, blocked_on=blocked_on[0])
             owned.connection.abort()

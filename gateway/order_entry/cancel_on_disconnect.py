@@ -41,17 +41,15 @@ class CancelOnDisconnect:
         """Publish the connect, and wait until all partitions agree on the outcome of the previous disconnect."""
         options = session.entry.options
         settings = DisconnectSettings(
-            options.cancel_on_disconnect, options.disconnect_grace_s * BASE_TICKS_PER_SECOND,
-            options.cancel_good_till_cancel, options.cancel_on_logout,
-        ).at_logon(logon)  # fmt: skip
-        if not settings.cancels and not orders.saved.cancel_on_disconnect:
-            return
-        orders.saved.cancel_on_disconnect = settings.cancels
-        orders.saved.save(orders.owned.journal.state)
-        self._start_heartbeats(orders.writers)
-        orders.connection_state = connection_state = SessionConnectionState(
-            orders.writers, settings, orders.owned.store.writer.fencing_token
+            cancels=options.cancel_on_disconnect,
+            grace_ticks=options.disconnect_grace_s * BASE_TICKS_PER_SECOND,
+            good_till_cancel=options.cancel_good_till_cancel,
+            always=options.cancel_on_logout,
         )
+        connection_state = orders.begin_connection(settings.at_logon(logon))
+        if connection_state is None:
+            return
+        self._start_heartbeats(orders.writers)
         orders.broadcast(connection_state.begin(self._gateway, self._instance_id, *orders.last_received))
         with dispatcher.watch_connection_state(session, orders.on_connection_state):
             await self._wait_for_agreement(session, orders, connection_state, dispatcher)

@@ -10,10 +10,9 @@ from ordinal.exchange.records.trading.order_stream import decode_order_stream, i
 from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported
 from ordinal.exchange.streams.api import ExclusivePublication, HistoryRemovedError, StreamClient
 from ordinal.gateway.clock import instant
-from ordinal.gateway.order_entry.connection_state import SessionConnectionState
+from ordinal.gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
 from ordinal.gateway.order_entry.saved_state import SavedState
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
-from ordinal.gateway.sessions.journal import JournalState
 from ordinal.gateway.sessions.journal_reader import read_records
 from ordinal.gateway.sessions.owned_session import OwnedSession
 
@@ -26,27 +25,26 @@ class OrderStreams:
     def __init__(
         self, entry: SessionEntry, owned: OwnedSession, clients: Mapping[str, StreamClient], mass_timeout_s: int
     ) -> None:
-        self.owned = owned
         self.writers: dict[str, ExclusivePublication] = {}
         self.sequenced: set[int] = set()
         """MsgSeqNums above `settled_inbound_seq_num` that are already in a stream. They are skipped if resent."""
         self.mass_requests = MassRequests(entry.comp_id, mass_timeout_s)
         self.connection_state: SessionConnectionState | None = None
         """Set if the session uses cancel on disconnect."""
-        self.saved = SavedState.load(owned.journal.state)
+        self._owned = owned
+        self._saved = SavedState.decode(owned.application_state)
         self._stream = order_stream(entry.participant, entry.comp_id)
         self._clients = clients
 
     @property
     def last_received(self) -> tuple[int, int]:
         """The sequence index and MsgSeqNum of the last inbound message. Gateway-generated records carry these."""
-        return self.owned.fix.sequence_index, max((self.owned.fix.next_in - 1, *self.sequenced))
+        return self._owned.fix.sequence_index, max((self._owned.fix.next_in - 1, *self.sequenced))
 
     async def claim(self, partitions: Sequence[str]) -> dict[str, ExclusivePublication]:
         """Claim the stream in each of `partitions` that has none yet, and return those. Raises ClaimRejectedError."""
         missing = [name for name in partitions if name not in self.writers]
-        fencing_token = self.owned.store.writer.fencing_token
-        claims = (self._clients[name].claim(name, self._stream, fencing_token) for name in missing)
+        claims = (self._clients[name].claim(name, self._stream, self._owned.fencing_token) for name in missing)
         added = dict(zip(missing, await asyncio.gather(*claims), strict=True))
         self.writers |= added
         return added
@@ -61,23 +59,31 @@ class OrderStreams:
         if self.connection_state is not None:
             self.connection_state.on_report(symbol_partition, report)
             # If a partition considered this gateway dead and canceled the orders, disconnect so that the others do too.
-            self.owned.must_abort = self.connection_state.is_canceled
+            self._owned.must_abort = self.connection_state.is_canceled
+
+    def begin_connection(self, settings: DisconnectSettings) -> SessionConnectionState | None:
+        """Start tracking a connection. Return None if neither it nor the previous one has cancel on disconnect."""
+        if not settings.cancels and not self._saved.cancel_on_disconnect:
+            return None
+        self._saved.cancel_on_disconnect = settings.cancels
+        self._owned.application_state = self._saved.encode()
+        self.connection_state = SessionConnectionState(self.writers, settings, self._owned.fencing_token)
+        return self.connection_state
 
     def save_mass_requests(self) -> None:
         """Include the open mass requests in the journal's later state records."""
-        self.saved.mass_requests, self.saved.as_of = self.mass_requests.state(), self.last_received
-        self.saved.save(self.owned.journal.state)
+        self._saved.mass_requests, self._saved.as_of = self.mass_requests.state(), self.last_received
+        self._owned.application_state = self._saved.encode()
 
     async def recover(self) -> None:
         """Find the requests that the previous owner sequenced, and complete its mass requests."""
-        state, writers = self.owned.journal.state, self.writers
-        recent = {name: await self._read_sequenced_requests(name, writers[name], state) for name in writers}
+        recent = {name: await self._read_sequenced_requests(name, self.writers[name]) for name in self.writers}
         self.sequenced = {request.msg_seq_num for records in recent.values() for request in records}
         if self.sequenced:  # the previous owner may have died before it could journal this
-            self.owned.fix.confirm_reset()
-        self.mass_requests.restore(self.saved.mass_requests, instant().monotonic)
-        sequence_index, seq_num = self.saved.as_of
-        await self._complete_mass_requests(seq_num if sequence_index == state.sequence_index else 0, recent)
+            self._owned.fix.confirm_reset()
+        self.mass_requests.restore(self._saved.mass_requests, instant().monotonic)
+        sequence_index, seq_num = self._saved.as_of
+        await self._complete_mass_requests(seq_num if sequence_index == self._owned.fix.sequence_index else 0, recent)
 
     async def _complete_mass_requests(
         self, journalled_seq_num: int, recent: Mapping[str, Sequence[SessionRecord]]
@@ -104,9 +110,7 @@ class OrderStreams:
         for partition in missing:
             await self.writers[partition].drain()
 
-    async def _read_sequenced_requests(
-        self, partition: str, writer: ExclusivePublication, state: JournalState
-    ) -> list[SessionRecord]:
+    async def _read_sequenced_requests(self, partition: str, writer: ExclusivePublication) -> list[SessionRecord]:
         """Return the requests in an order stream that follow `settled_inbound_seq_num`, searching from the end."""
         messages: list[SessionRecord] = []
         end, count = int(writer.next), _FIRST_READ_COUNT
@@ -122,7 +126,7 @@ class OrderStreams:
                     break  # records removed by retention were settled long ago
                 count //= 2
                 continue
-            settled = state.sequence_index, state.settled_inbound_seq_num
+            settled = self._owned.settled_inbound
             recent = [record for record in records if (record.sequence_index, record.msg_seq_num) > settled]
             messages = [*filter(is_request, recent), *messages]
             if not recent:

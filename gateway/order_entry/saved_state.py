@@ -2,8 +2,6 @@
 
 import msgspec
 
-from ordinal.gateway.sessions.journal import JournalState
-
 
 class SavedState(msgspec.Struct, array_like=True):
     """The `application_state` of an order-entry session.
@@ -17,10 +15,10 @@ class SavedState(msgspec.Struct, array_like=True):
     as_of: tuple[int, int] = (0, 0)
 
     @classmethod
-    def load(cls, journal: JournalState) -> "SavedState":
-        """Decode the state, or return that of a new session."""
-        return msgspec.msgpack.decode(journal.application_state, type=cls) if journal.application_state else cls()
+    def decode(cls, state: bytes) -> "SavedState":
+        """Decode the state. It is empty for a new session."""
+        return msgspec.msgpack.decode(state, type=cls) if state else cls()
 
-    def save(self, journal: JournalState) -> None:
-        """Include the state in the journal's later state records."""
-        journal.application_state = msgspec.msgpack.encode(self)
+    def encode(self) -> bytes:
+        """Encode the state."""
+        return msgspec.msgpack.encode(self)

@@ -111,7 +111,7 @@ class SessionAcquirer:
             owned.close()
             raise ClaimRejectedError(ClaimRejectReason.FENCED, f"{entry.comp_id} was acquired by another gateway")
         journal.partition_epoch = self._epoch  # it may have changed while the application recovered
-        writer.stage([journal.record_state(reason)])
+        store.write_state(reason)
         writer.on_resumed = partial(self._resume, journal)
         return owned
 
@@ -218,14 +218,14 @@ class SessionAcquirer:
 
         The session is released even if one of these steps fails.
         """
-        journal, writer = owned.journal, owned.store.writer
+        journal, store = owned.journal, owned.store
         try:
             await owned.handler.wait_settled()
-            owned.store.update_settled_inbound()
+            store.update_settled_inbound()
             reset = journal.apply_resets(resets)
             if reset:
-                log.info("session reset", session=writer.name, sequence_index=journal.state.sequence_index)
-            writer.stage([*reset, journal.record_state(StateChangeReason.YIELDED)])
+                log.info("session reset", session=owned.name, sequence_index=journal.state.sequence_index)
+            store.writer.stage([*reset, journal.record_state(StateChangeReason.YIELDED)])
         finally:
             owned.close()
 

@@ -6,13 +6,12 @@ from dataclasses import dataclass, field, replace
 
 from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
 from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import QUEUED_COST, QUEUED_REQUESTS, REJECT_COST
-from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
 
 
 @dataclass(slots=True, weakref_slot=True, eq=False)
@@ -65,6 +64,16 @@ class SessionContext:
             return self.owned.fix.next_in, self.owned.fix.next_out
         return self.last_numbers or (None, None)
 
+    @property
+    def is_logged_on(self) -> bool:
+        """Whether this gateway has exchanged Logons with the client, and no Logout."""
+        return self.owned is not None and self.owned.fix.established
+
+    @property
+    def is_waiting_for_responses(self) -> bool:
+        """Whether `check_in_flight` has paused reading."""
+        return self.connection is not None and self.connection.is_paused_for(PauseReason.IN_FLIGHT_ORDERS)
+
     def update(self, entry: SessionEntry, level: int | None) -> None:
         """Change the password at once, and the other settings as soon as no client is connected."""
         if self.connection is None:
@@ -100,9 +109,9 @@ class SessionContext:
         if connection is None:
             return
         if self.in_flight >= self.max_in_flight:
-            connection.pause_reading("in_flight_orders")
-        elif connection.pause_reasons and self.in_flight * 2 <= self.max_in_flight:
-            connection.resume_reading("in_flight_orders")
+            connection.pause_reading(PauseReason.IN_FLIGHT_ORDERS)
+        elif connection.is_paused and self.in_flight * 2 <= self.max_in_flight:
+            connection.resume_reading(PauseReason.IN_FLIGHT_ORDERS)
 
     def log_out(self, reason: Reason, end: ConnectionEnd) -> None:
         """Send a Logout if the client is logged on, otherwise close its connection, if any."""
@@ -110,8 +119,6 @@ class SessionContext:
         if owned is not None:
             owned.end = end
         if owned is not None and owned.active and owned.fix.established:
-            owned.suspend()
-            owned.fix.logout(reason, instant())
-            owned.flush()
+            owned.log_out(reason)
         elif self.connection is not None:
             self.connection.close("logged out by the venue")

@@ -131,6 +131,10 @@ class MessageStore:
         """
         self._is_state_due, self._update_state = True, update
 
+    def write_state(self, reason: StateChangeReason) -> None:
+        """Journal the state now. Messages that it counts as sent must be in the journal already."""
+        self.writer.stage([self.journal.record_state(reason)])
+
     def close(self) -> None:
         """Give up the journal, so that any gateway can acquire the session."""
         self._update_state = None

@@ -4,14 +4,15 @@ The sans-I/O session makes all protocol decisions.
 """
 
 import asyncio
+from collections.abc import Callable
 
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import printable_value
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.fix.instant import Instant
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import (
     Event,
     ExpectedSeqNumAdvanced,
@@ -24,13 +25,15 @@ from ordinal.gateway.fix.session.events import (
 )
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
+from ordinal.gateway.sessions.journal import Resets
 from ordinal.gateway.sessions.message_store import MessageStore
 from ordinal.gateway.sessions.order_latency import LatencyTracker
 from ordinal.gateway.sessions.replay_pacer import ReplayPacer
 from ordinal.gateway.sessions.replayer import Replayer, batch_size
 from ordinal.gateway.transport.allowance import BULK_COST, REJECT_COST
-from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
 
 _JOURNAL_WINDOW_BYTES = 512 * 1024
 """Output that a replay may queue ahead of the journal. Without a window, every batch would wait for a round trip."""
@@ -38,7 +41,10 @@ log = logger()
 
 
 class OwnedSession:
-    """A session that this gateway has acquired for one connection. Send messages with `fix`, then call `flush`."""
+    """A session that this gateway has acquired for one connection. Send messages with `fix`, then call `flush`.
+
+    Applications also use `connection`. Only this package uses `store` and `journal`.
+    """
 
     def __init__(
         self, fix: Session, store: MessageStore, connection: FixConnection, limits: GatewayLimits, pacer: ReplayPacer
@@ -61,6 +67,8 @@ class OwnedSession:
         """The maximum number of backlog messages to send between two calls of `drained`."""
         self.latency: LatencyTracker | None = None
         """Set by the order-entry application."""
+        self.on_published = store.on_published
+        """See MessageStore. It is bound here, to save a call on the order path."""
         self._limits = limits
         self._max_journal_lag = limits.unsettled_seq_nums // 2
         """Above this many unsettled sequence numbers, reports wait, because a failover skips only `unsettled_seq_nums`.
@@ -79,6 +87,43 @@ class OwnedSession:
     def fencing_token(self) -> int:
         """A number above that of every previous owner. The session's other streams are claimed with it."""
         return self.store.writer.fencing_token
+
+    def watch_ownership(self, on_lost: Callable[[], None]) -> None:
+        """Call `on_lost` if another gateway takes the session over, and probe the client if one wants to."""
+        self.store.writer.on_lost = on_lost
+        self.store.writer.on_wanted = self.probe
+
+    async def accept_logon(self, now: Instant) -> list[Event]:
+        """Journal the reply to a Logon, and return the events for `start` once it is settled.
+
+        It must be durable before it is sent, because another gateway may answer the next Logon.
+        """
+        events = self.fix.accept_logon(now)
+        self.journal.state.wire_format = wire_format_of(self.fix)
+        self.store.record_sent()
+        await self.store.writer.wait_settled()
+        return events
+
+    async def reject_logon(self, reason: Reason, requires_logout: bool) -> None:
+        """Send the Logout for a rejected Logon once it is settled. A reused MsgSeqNum would lock out a standard client.
+
+        A client with unacknowledged reports may count the Logout in place of one, unless it resets its sequence
+        numbers. It gets a Logout only with `requires_logout`, and those reports are then sent again.
+        """
+        fix, store, reports = self.fix, self.store, self.handler.reports
+        has_unacked_reports = (
+            fix.has_unacked_messages
+            or self.journal.state.requeued_range is not None
+            or (reports is not None and reports.has_backlog())
+        )
+        if has_unacked_reports and not requires_logout and not fix.logon_requests_reset:
+            return
+        fix.reject_logon(reason, instant())
+        store.record_sent()
+        if has_unacked_reports and requires_logout:
+            store.writer.stage([self.journal.requeue_unacked()])
+        await store.writer.wait_settled()
+        self.connection.write(fix.data_to_send())
 
     def start(self, logon_seq_num: int, logon_events: list[Event], now: Instant) -> None:
         """Take over the connection, once the reply to its Logon is durable."""
@@ -103,6 +148,41 @@ class OwnedSession:
         self.handler = SessionHandler()  # the handler refers back to this object, and the garbage collector is disabled
         self.store.close()
 
+    # --- state that survives a failover
+
+    @property
+    def application_state(self) -> bytes:
+        """The application's own state. Every later state record includes it; `request_state` writes one."""
+        return self.journal.state.application_state
+
+    @application_state.setter
+    def application_state(self, state: bytes) -> None:
+        self.journal.state.application_state = state
+
+    def set_state_encoder(self, encode: Callable[[], bytes]) -> None:
+        """Have `application_state` computed for each state record, because it changes too often to keep current."""
+        self.journal.encode_application_state = encode
+
+    def request_state(self) -> None:
+        """Have the next `flush` journal the state, after the messages sent so far."""
+        self.store.request_state()
+
+    @property
+    def settled_inbound(self) -> tuple[int, int]:
+        """The sequence index and MsgSeqNum up to which all inbound messages are settled."""
+        return self.journal.state.sequence_index, self.journal.state.settled_inbound_seq_num
+
+    def announce_resets(self, resets: Resets) -> None:
+        """Journal that the member is about to be told of `resets`, so that any next owner applies them."""
+        self.store.writer.stage([self.journal.announce_resets(resets)])
+
+    def send_notice(self, message: Message, mark_sent: Callable[[], None], now: Instant) -> None:
+        """Send a message, then journal what `mark_sent` changes. A failover may repeat it, but never omits it."""
+        self.fix.send_stored(*message, now)
+        self.store.record_sent()
+        self.store.request_state(mark_sent)
+        self.flush()
+
     # --- input
 
     def on_data(self, data: bytes, now: Instant) -> None:
@@ -120,7 +200,7 @@ class OwnedSession:
 
     def on_time(self, now: Instant) -> None:
         """See ConnectionHandler."""
-        if self.connection.pause_reasons and self.connection.writable.is_set():
+        if self.connection.is_paused and self.connection.writable.is_set():
             self.fix.restart_inbound_timer(now)  # but not for a client that does not read, which may be gone
         self.handler.on_time(now)
         self._handle_events(self.fix.on_time(now), now)
@@ -130,6 +210,16 @@ class OwnedSession:
         """See ConnectionHandler."""
         self._pending_close_reason = self._pending_close_reason or "by peer"
         return self.store.held_bytes > 0
+
+    @property
+    def is_input_delayed(self) -> bool:
+        """Whether input waits behind a sequence gap, for the allowance, or for the client to read its output."""
+        connection = self.connection
+        return (
+            self.fix.has_inbound_gap
+            or connection.has_held_input
+            or connection.is_paused_for(PauseReason.OUTBOUND_BYTES)
+        )
 
     def _handle_events(self, events: list[Event], now: Instant) -> None:
         messages: list[ApplicationMessage] = []
@@ -150,7 +240,7 @@ class OwnedSession:
             case ResetReceived():
                 self._logon_seq_num = 1
                 self.connection.charge(BULK_COST)
-                self.connection.pause_reading("reset")
+                self.connection.pause_reading(PauseReason.RESET)
                 self.suspend()
                 self.connection.run(self._reset_in_session())
             case LoggedOn():
@@ -204,7 +294,7 @@ class OwnedSession:
         self._reset_unsettled = False
         if self.active:
             self.on_data(b"", instant())  # pipelined messages, now that their sequence index is durable
-            self.connection.resume_reading("reset")
+            self.connection.resume_reading(PauseReason.RESET)
 
     # --- output
 
@@ -213,6 +303,12 @@ class OwnedSession:
     ) -> None:
         """Send a session-level Reject(3) and log it. `tag` is RefTagID(371); `detail` may be empty."""
         _log_reject(self.name, self.fix.reject(message.msg_seq_num, message.fields, reason, tag, detail, now))
+
+    def log_out(self, reason: Reason) -> None:
+        """Stop live delivery and send a Logout."""
+        self.suspend()
+        self.fix.logout(reason, instant())
+        self.flush()
 
     def probe(self) -> None:
         """Check whether the client is alive, because another connection, on any gateway, wants the session."""
@@ -230,12 +326,12 @@ class OwnedSession:
             connection.abort()
             return
         if store.held_bytes > limits.outbound_bytes:
-            connection.pause_reading("journal")  # or replies would accumulate while the journal lags
+            connection.pause_reading(PauseReason.JOURNAL)  # or replies would accumulate while the journal lags
         if (unsettled := store.count_unsettled()) > self._max_journal_lag:
             if self.live:
                 self.catch_up()
             if fix.established and unsettled * 5 > limits.unsettled_seq_nums * 4:
-                connection.pause_reading("unsettled_seq_nums")  # each reply consumes a MsgSeqNum; heartbeats continue
+                connection.pause_reading(PauseReason.UNSETTLED_SEQ_NUMS)  # each reply consumes a MsgSeqNum
         if fix.progress.is_closing:
             self._pending_close_reason = fix.close_reason
         else:
@@ -256,8 +352,8 @@ class OwnedSession:
         if self.latency is not None and self.latency.unwritten:
             self.latency.on_written(self.store.writer.appended, instant().monotonic)
         if not self.store.held_bytes:
-            if self.connection.pause_reasons:
-                self.connection.resume_reading("journal")
+            if self.connection.is_paused:
+                self.connection.resume_reading(PauseReason.JOURNAL)
             if self._pending_close_reason is not None:
                 self.connection.close(self._pending_close_reason)
 
@@ -271,6 +367,11 @@ class OwnedSession:
             return 0
         return max(0, self._limits.outbound_bytes - self.store.held_bytes)
 
+    @property
+    def awaited_journal_position(self) -> int | None:
+        """The journal's next position to be sequenced, or None if no output waits for the journal."""
+        return self.store.writer.appended if self.store.held_bytes else None
+
     def suspend(self) -> None:
         """Stop live delivery. Later reports become the session's backlog."""
         if self.live:
@@ -282,17 +383,18 @@ class OwnedSession:
         """Suspend live delivery until requested resends and the backlog have been sent."""
         self.suspend()
         if self.active and (self._replay is None or self._replay.done()):  # a running replay picks up new work itself
-            self._replay = self.connection.run(Replayer(self, self.handler.reports, self._pacer).run())
+            replayer = Replayer(self, self.store, self.handler.reports, self._pacer)
+            self._replay = self.connection.run(replayer.run())
 
     def on_writable(self, is_writable: bool) -> None:
         """See ConnectionHandler. Reading stops too: unlike reports, replies would accumulate in memory."""
         if is_writable:
-            self.connection.resume_reading("outbound_bytes")
+            self.connection.resume_reading(PauseReason.OUTBOUND_BYTES)
             self.catch_up()
             return
         log.warning("client reads too slowly", session=self.name, limit="outbound_bytes")
         self.suspend()
-        self.connection.pause_reading("outbound_bytes")
+        self.connection.pause_reading(PauseReason.OUTBOUND_BYTES)
         self.handler.on_input_delayed(instant().monotonic)
 
     async def drained(self) -> None:
@@ -302,7 +404,7 @@ class OwnedSession:
         await self.connection.writable.wait()
         if self.active and self._is_journal_lagging():
             await self.store.writer.drain()
-        self.connection.resume_reading("unsettled_seq_nums")
+        self.connection.resume_reading(PauseReason.UNSETTLED_SEQ_NUMS)
 
     def _is_journal_lagging(self) -> bool:
         return self.store.count_unsettled() > self._max_journal_lag

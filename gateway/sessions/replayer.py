@@ -20,6 +20,7 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, POSS_RESEND, REJECT
+from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.fix.session.events import ResendRange
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.messages.application_sequencing import NOT_RESENT_AFTER_RESET
@@ -68,12 +69,13 @@ class _ReplayedSession(Protocol):
 
     name: str
     fix: Session
-    store: MessageStore
     batch_size: int
     active: bool
     live: bool
 
     def flush(self) -> None: ...
+
+    def log_out(self, reason: Reason) -> None: ...
 
     async def drained(self) -> None: ...
 
@@ -86,9 +88,12 @@ def batch_size(unsettled_seq_nums: int) -> int:
 class Replayer:
     """Serves one session until it has caught up."""
 
-    def __init__(self, owned: _ReplayedSession, reports: ReportSource | None, pacer: ReplayPacer) -> None:
+    def __init__(
+        self, owned: _ReplayedSession, store: MessageStore, reports: ReportSource | None, pacer: ReplayPacer
+    ) -> None:
         self._owned = owned
-        self._journal = owned.store.journal
+        self._store = store
+        self._journal = store.journal
         self._reports = reports
         self._pacer = pacer
 
@@ -98,8 +103,7 @@ class Replayer:
             await self._pacer.meter(self._catch_up())
         except LogError as error:
             log.warning("reports cannot be read", session=self._owned.name, reason=str(error))
-            self._owned.fix.logout(GatewayRejectReason.REPORTS_UNREADABLE.format(), instant())
-            self._owned.flush()
+            self._owned.log_out(GatewayRejectReason.REPORTS_UNREADABLE.format())
 
     async def _catch_up(self) -> None:
         fix, state, reports = self._owned.fix, self._journal.state, self._reports
@@ -129,7 +133,7 @@ class Replayer:
     async def _resend(self, request: ResendRange) -> None:
         """Resend a range of sequence numbers from the journal."""
         owned, sequence_index = self._owned, self._journal.state.sequence_index
-        runs = read_runs_from(owned.store.client, owned.name, self._journal.position, sequence_index, request.begin)
+        runs = read_runs_from(self._store.client, owned.name, self._journal.position, sequence_index, request.begin)
         sent = 0
         async with aclosing(self._messages_of(runs, request)) as messages:
             async for wire_format, (msg_seq_num, sending_time, msg_type, body) in messages:
@@ -189,7 +193,7 @@ class Replayer:
         """Send the stored messages in a journal range under new sequence numbers."""
         fix, state = self._owned.fix, self._journal.state
         sent = 0
-        runs = read_runs_between(self._owned.store.client, self._owned.name, requeued.first, requeued.end)
+        runs = read_runs_between(self._store.client, self._owned.name, requeued.first, requeued.end)
         async for run, following in runs:
             if state.requeued_range != requeued or not fix.established:
                 return  # another reset extended the range, or the session ended
@@ -213,4 +217,4 @@ class Replayer:
             self._owned.flush()  # journal the messages before the state record
             if fix.established:
                 # Without this record, the next owner would send them again.
-                self._owned.store.writer.stage([self._journal.record_state(StateChangeReason.UPDATED)])
+                self._store.write_state(StateChangeReason.UPDATED)

@@ -5,6 +5,7 @@ import socket
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from enum import Enum, auto
 from typing import Protocol, cast
 
 from ordinal.exchange.telemetry.log import logger
@@ -21,6 +22,27 @@ _SUSPENDED_AFTER_NS = 500_000_000
 _READ_FIRST_NS = 5_000_000
 _HELD_INPUT_POLL_S = 0.005
 log = logger()
+
+
+class PauseReason(Enum):
+    """Why a connection is not being read. Only the object that sets a reason asks for it or clears it."""
+
+    ALLOWANCE = auto()
+    """The participant has used up its allowance."""
+    CREDENTIALS = auto()
+    """Messages have followed a Logon that is still being checked."""
+    RESET = auto()
+    """A sequence reset in mid-session is not durable yet."""
+    JOURNAL = auto()
+    """More than `outbound_bytes` of output waits for the journal."""
+    UNSETTLED_SEQ_NUMS = auto()
+    """The session is close to the limit `unsettled_seq_nums`."""
+    OUTBOUND_BYTES = auto()
+    """The client does not read its output."""
+    IN_FLIGHT_ORDERS = auto()
+    """The session has `in_flight_orders` unanswered requests."""
+    STATUS_REQUESTS = auto()
+    """A drop-copy session's status requests are being published."""
 
 
 class ConnectionHandler(Protocol):
@@ -64,10 +86,11 @@ class FixConnection(asyncio.Protocol):
         self.peer = ""
         """The address with its port."""
         self.message_log: ConnectionLog | None = None
-        self.pause_reasons: dict[str, int] = {}
-        """Why the socket is not being read, and since when, in monotonic nanoseconds."""
+        self.is_paused = False
+        """Whether reading is paused, for any reason."""
         self.writable = asyncio.Event()
         self.writable.set()
+        self._pause_reasons: set[PauseReason] = set()
         self._owner = owner
         self._message_logs = message_log
         self._outbound_bytes = limits.outbound_bytes
@@ -102,9 +125,10 @@ class FixConnection(asyncio.Protocol):
         if self.handler is None:
             return
         self._held_input += data
-        # TLS may deliver data that it has already decrypted although reading is paused.
-        if "allowance" not in self.pause_reasons and (self._process_slice() or self._held_input):
-            self.pause_reading("allowance")
+        if self.is_paused and self.is_paused_for(PauseReason.ALLOWANCE):
+            return  # TLS may deliver data that it has already decrypted although reading is paused
+        if self._process_slice() or self._held_input:
+            self.pause_reading(PauseReason.ALLOWANCE)
             self.run(self._process_held_input())
 
     def write(self, data: bytes) -> None:
@@ -141,8 +165,9 @@ class FixConnection(asyncio.Protocol):
             return
         self._detach(reason)
         self._start_linger_timer()
-        if self.pause_reasons:
-            self.pause_reasons.clear()
+        if self.is_paused:
+            self._pause_reasons.clear()
+            self.is_paused = False
             transport.resume_reading()
         if not transport.can_write_eof():  # TLS has no half-close; close() sends buffered output first
             transport.close()
@@ -221,24 +246,30 @@ class FixConnection(asyncio.Protocol):
     async def _process_held_input(self) -> None:
         await self.wait_for_allowance()
         while self._held_input:
-            if len(self.pause_reasons) > 1:  # held input is subject to the same flow control as the socket
+            if len(self._pause_reasons) > 1:  # held input is subject to the same flow control as the socket
                 await asyncio.sleep(_HELD_INPUT_POLL_S)
             elif self._process_slice():
                 await self.wait_for_allowance()
-        self.resume_reading("allowance")
+        self.resume_reading(PauseReason.ALLOWANCE)
 
-    def pause_reading(self, reason: str) -> None:
+    def is_paused_for(self, reason: PauseReason) -> bool:
+        """Return whether `reason` is one of the reasons for which reading is paused."""
+        return reason in self._pause_reasons
+
+    def pause_reading(self, reason: PauseReason) -> None:
         """Stop reading the socket until `resume_reading` is called with the same reason."""
-        if not self.pause_reasons and self.transport is not None and not self.transport.is_closing():
+        if not self.is_paused and self.transport is not None and not self.transport.is_closing():
             self.transport.pause_reading()
-        self.pause_reasons.setdefault(reason, time.monotonic_ns())
+        self._pause_reasons.add(reason)
+        self.is_paused = True
 
-    def resume_reading(self, reason: str) -> None:
+    def resume_reading(self, reason: PauseReason) -> None:
         """Clear one pause reason, and resume reading if none remains."""
-        if reason not in self.pause_reasons:
+        if reason not in self._pause_reasons:
             return
-        del self.pause_reasons[reason]
-        if not self.pause_reasons and self.transport is not None and not self.transport.is_closing():
+        self._pause_reasons.remove(reason)
+        self.is_paused = bool(self._pause_reasons)
+        if not self.is_paused and self.transport is not None and not self.transport.is_closing():
             self.transport.resume_reading()
 
     def pause_writing(self) -> None:

@@ -63,7 +63,7 @@ def stale_session_state(_: World) -> Iterator[Replacement]:
 
     async def release_and_cache(self: SessionAcquirer, owned: OwnedSession, *arguments: Any) -> None:
         await release(self, owned, *arguments)
-        cache[self, owned.store.writer.name] = owned.journal.state
+        cache[self, owned.name] = owned.journal.state
 
     async def recover_state(
         self: SessionAcquirer, entry: SessionEntry, *arguments: Any

@@ -14,15 +14,13 @@ from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConn
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
-from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.credentials import Authenticator, NotCheckedError, is_address_allowed
-from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.sessions.passwords import Passwords
 from ordinal.gateway.sessions.ports.allowed_versions import validate_version
 from ordinal.gateway.sessions.ports.registry import SessionRegistry
 from ordinal.gateway.transport.allowance import BULK_COST
-from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
 from ordinal.gateway.transport.rejected_logons import RejectedLogons
 
 log = logger()
@@ -53,12 +51,14 @@ class LogonHandler:
         """The session whose Logon is being checked."""
         self._logon: LogonReceived | None = None
         """The Logon without its credentials, for the log."""
+        self._paused_since: int | None = None
+        """When messages began to wait behind the Logon, in monotonic nanoseconds."""
 
     def on_data(self, data: bytes, now: Instant) -> None:
         """See ConnectionHandler."""
         if self._session_name is not None:
             self._unidentified.framing.receive(data)
-            self._connection.pause_reading("credentials")
+            self._pause_reading()
         elif (logon := self._unidentified.receive(data, now)) is not None:
             self._identify(logon)
         elif self._unidentified.close_reason is not None:
@@ -82,6 +82,11 @@ class LogonHandler:
         """Abandon the Logon."""
         return False
 
+    def _pause_reading(self) -> None:
+        if self._paused_since is None:
+            self._paused_since = instant().monotonic
+        self._connection.pause_reading(PauseReason.CREDENTIALS)
+
     # --- checks
 
     def _identify(self, logon: LogonReceived) -> None:
@@ -102,7 +107,7 @@ class LogonHandler:
         else:
             # Keep reading until more data arrives, to detect a client that disconnects while it waits.
             if self._unidentified.framing.unread_bytes:
-                self._connection.pause_reading("credentials")
+                self._pause_reading()
             self._session_name = session.name
             self._connection.run(self._check(session, logon))
 
@@ -180,8 +185,7 @@ class LogonHandler:
         except ClaimRejectedError:
             self._reject_duplicate(session)
             return
-        owned.store.writer.on_lost = self._on_ownership_lost
-        owned.store.writer.on_wanted = owned.probe
+        owned.watch_ownership(self._on_ownership_lost)
         reason = validate_version(session.entry.options, owned.journal.state, logon)
         reason = reason or owned.fix.validate_logon(logon, instant())
         if not reason:  # a rejected Logon must have no effects, such as cancel on disconnect
@@ -190,20 +194,16 @@ class LogonHandler:
         now = instant()
         owned.fix.connect(self._unidentified, logon, now)
         if reason:
-            await self._send_logout(owned, reason)
+            await owned.reject_logon(reason, reason.code in LOGOUT_REQUIRED)
             self._reject(session.name, reason)
             return
         session.authentication_failed = False
-        events = owned.fix.accept_logon(now)
-        owned.journal.state.wire_format = wire_format_of(owned.fix)
-        owned.store.record_sent()
-        # The state must be durable before the reply, because another gateway may answer the next Logon.
-        await owned.store.writer.wait_settled()
-        if "credentials" in connection.pause_reasons:
-            owned.handler.on_input_delayed(connection.pause_reasons["credentials"])
+        events = await owned.accept_logon(now)
+        if self._paused_since is not None:
+            owned.handler.on_input_delayed(self._paused_since)
         owned.start(logon.msg_seq_num, events, instant())
         self._registry.announce_losses(owned, instant())  # before the backlog, which a task sends
-        connection.resume_reading("credentials")
+        connection.resume_reading(PauseReason.CREDENTIALS)
 
     async def _change_password(self, session: SessionContext, logon: LogonReceived) -> None:
         """Apply the Logon's NewPassword(925), if present.
@@ -251,27 +251,6 @@ class LogonHandler:
                     owned = await self._registry.acquire(session, self._connection, begin_string, is_wanted=False)
                     try:
                         owned.fix.connect(self._unidentified, logon, instant())
-                        await self._send_logout(owned, reason)
+                        await owned.reject_logon(reason, reason.code in LOGOUT_REQUIRED)
                     finally:
                         self._registry.release(session)
-
-    async def _send_logout(self, owned: OwnedSession, reason: Reason) -> None:
-        """Send the Logout for a rejected Logon once it is settled. A reused MsgSeqNum would lock out a standard client.
-
-        A client with unacknowledged reports may count the Logout in place of one, unless it resets its sequence
-        numbers. It gets a Logout only for LOGOUT_REQUIRED codes, and those reports are then sent again.
-        """
-        has_unacked_reports = (
-            owned.fix.has_unacked_messages
-            or owned.journal.state.requeued_range is not None
-            or (owned.handler.reports is not None and owned.handler.reports.has_backlog())
-        )
-        requires_logout = reason.code in LOGOUT_REQUIRED
-        if has_unacked_reports and not requires_logout and not owned.fix.logon_requests_reset:
-            return
-        owned.fix.reject_logon(reason, instant())
-        owned.store.record_sent()
-        if has_unacked_reports and requires_logout:
-            owned.store.writer.stage([owned.journal.requeue_unacked()])
-        await owned.store.writer.wait_settled()
-        self._connection.write(owned.fix.data_to_send())

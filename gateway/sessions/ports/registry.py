@@ -70,7 +70,7 @@ class SessionRegistry:
             owned = session.owned = await self._acquirer.acquire(
                 session.entry, profile, resets, connection, open_handler, begin_string, is_wanted
             )
-            fencing_token = owned.store.writer.fencing_token
+            fencing_token = owned.fencing_token
             if fencing_token > session.fencing_token + 1:
                 session.in_flight = 0  # another gateway received the responses
             session.fencing_token = fencing_token
@@ -122,7 +122,7 @@ class SessionRegistry:
                 continue
             resets = self._resets_of(session.entry)
             if not owned.journal.has_applied_resets(resets):
-                owned.store.writer.stage([owned.journal.announce_resets(resets)])
+                owned.announce_resets(resets)
                 session.log_out(SessionRejectReason.SESSION_RESET.format(), ConnectionEnd.RESET)
 
     def announce_resets(self, next_reset: Callable[[SessionEntry], int], now: Instant) -> None:
@@ -144,11 +144,8 @@ class SessionRegistry:
         announced_end = state.applied_resets.get(LOSS_NOTICE, 0)
         losses = [(partition, loss) for partition, loss in self._list_losses() if loss.next_id >= announced_end]
         if losses and owned.fix.established:
-            owned.fix.send_stored(*data_lost_news(losses), now)
             notice = {LOSS_NOTICE: max(loss.next_id for _, loss in losses)}
-            owned.store.record_sent()  # first, so that a failover may repeat the News but never omits it
-            owned.store.request_state(partial(state.mark_resets_applied, notice))
-            owned.flush()
+            owned.send_notice(data_lost_news(losses), partial(state.mark_resets_applied, notice), now)
 
     def remove_session(self, name: str) -> None:
         """Remove a session and log out its client. Messages received until then are still processed."""

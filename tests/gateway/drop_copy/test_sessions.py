@@ -19,6 +19,7 @@ from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.transport.fix_connection import PauseReason
 from tests.exchange.matching.tape import BUY
 from tests.exchange.matching.test_mass_requests import MassRequestPartition
 from tests.gateway.fix_client import FixClient, numbers, utc_now, values
@@ -403,6 +404,6 @@ async def test_unpublished_status_requests_are_not_in_flight() -> None:
         drop_copy = await running.logged_on("ACME-DC")
         running.hold_disk("sym-1")  # the order stream for status requests is never claimed
         await drop_copy.send(b"".join(drop_copy.frame("H", f"11=A{n}|55=ALFA|54=1|") for n in range(9)))
-        await until(lambda: "status_requests" in running.connection("ACME-DC").pause_reasons)
+        await until(lambda: running.connection("ACME-DC").is_paused_for(PauseReason.STATUS_REQUESTS))
         running.connection("ACME-DC").abort()
         assert running.session("ACME-DC").in_flight == 0

@@ -6,7 +6,7 @@ import pytest
 
 from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
 from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
 from tests.gateway.fix_client import numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
@@ -46,12 +46,16 @@ async def test_reading_pauses_while_the_client_does_not_read_replies() -> None:
     async with venue(outbound_bytes=LIMIT) as running:
         acme = await running.logged_on(receive_buffer=4_096)
         asking = asyncio.create_task(acme.send(b"".join(acme.frame("1", f"112=TEST{n}|") for n in range(20_000))))
-        await until(lambda: "outbound_bytes" in running.connection().pause_reasons)
+        await until(lambda: running.connection().is_paused_for(PauseReason.OUTBOUND_BYTES))
         most = unsent(running)
         assert most < 16 * LIMIT
         answers = await acme.frames(20_000)
         await asking
         assert values(answers, 112) == [f"TEST{n}" for n in range(20_000)]
+
+
+def list_pause_reasons(running: Venue) -> list[str]:
+    return [reason.name for reason in PauseReason if running.connection().is_paused_for(reason)]
 
 
 async def end_with_megabytes_unsent(running: Venue) -> FixConnection:
@@ -64,7 +68,7 @@ async def end_with_megabytes_unsent(running: Venue) -> FixConnection:
     stuck = running.connection()
     assert unsent(running) > 0
     running.session().log_out(GatewayRejectReason.SESSION_REMOVED.format(), ConnectionEnd.LOST)
-    stuck.resume_reading("outbound_bytes")
+    stuck.resume_reading(PauseReason.OUTBOUND_BYTES)
     await acme.send(acme.frame("5"))
     await running.released()
     return stuck
@@ -91,7 +95,7 @@ async def test_gateway_survives_thousands_of_open_mass_requests() -> None:
         asking = asyncio.create_task(
             client.send(b"".join(client.frame("q", f"11={name}|530=7|60={utc_now()}|") for name in names))
         )
-        await until(lambda: "in_flight_orders" in running.connection().pause_reasons)
+        await until(lambda: running.connection().is_paused_for(PauseReason.IN_FLIGHT_ORDERS))
         running.start_matcher()
         answers = await client.frames(5_000)
         await asking
@@ -126,7 +130,7 @@ async def test_reading_pauses_at_in_flight_orders_and_resumes() -> None:
         await running.stop_client("matcher")
         orders = b"".join(acme.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(12_000))
         sending = asyncio.create_task(acme.send(orders))
-        await until(lambda: "in_flight_orders" in running.connection().pause_reasons)
+        await until(lambda: running.connection().is_paused_for(PauseReason.IN_FLIGHT_ORDERS))
         held_at = running.session().in_flight
         assert 100 <= held_at < 6_000
         running.start_matcher()
@@ -134,7 +138,7 @@ async def test_reading_pauses_at_in_flight_orders_and_resumes() -> None:
         await sending
         assert values(reports, 11) == [f"A{n}" for n in range(12_000)]
         assert running.session().in_flight == 0
-        assert running.connection().pause_reasons.keys() == set()
+        assert not running.connection().is_paused
 
 
 @on_uvloop
@@ -147,7 +151,7 @@ async def test_in_flight_count_survives_a_logon_and_a_reset() -> None:
         running.connection().abort()
         acme = await running.logged_on()
         await acme.send(b"".join(acme.order_frame(f"B{n}", "buy 1 ALFA 9.90") for n in range(200)))
-        await until(lambda: running.connection().pause_reasons.keys() == {"in_flight_orders"})
+        await until(lambda: list_pause_reasons(running) == ["IN_FLIGHT_ORDERS"])
         assert running.session().in_flight == 250
         running.start_matcher()
         reports = await acme.frames(450)
@@ -185,7 +189,7 @@ async def test_replies_respect_unsettled_seq_nums() -> None:
     async with venue(unsettled_seq_nums=100) as running:
         client = await running.logged_on()
         running.hold_disk("session")
-        while "unsettled_seq_nums" not in running.connection().pause_reasons:
+        while not running.connection().is_paused_for(PauseReason.UNSETTLED_SEQ_NUMS):
             await client.heartbeat("A")
         asking = asyncio.create_task(client.send(b"".join(client.frame("1", f"112=B{n}|") for n in range(1_000))))
         for _ in range(100):
@@ -196,7 +200,7 @@ async def test_replies_respect_unsettled_seq_nums() -> None:
         await asking
         answers = await client.frames(1_000)
         assert values(answers, 112) == [f"B{number}" for number in range(1_000)]
-        await until(lambda: not running.connection().pause_reasons and running.is_live())
+        await until(lambda: not running.connection().is_paused and running.is_live())
 
 
 @pytest.mark.parametrize(
@@ -268,7 +272,7 @@ async def test_slow_reader_times_out_even_with_orders_in_flight() -> None:
         await running.stop_client("matcher")
         running.start_matcher(("sym-1",))
         await acme.send(b"".join(acme.order_frame(f"A{n}", "buy 1 GAMA 9.90") for n in range(100)))
-        await until(lambda: running.connection().pause_reasons.keys() == {"in_flight_orders"})
+        await until(lambda: list_pause_reasons(running) == ["IN_FLIGHT_ORDERS"])
         await bolt.send(b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(2_000)))
-        await until(lambda: running.connection().pause_reasons.keys() == {"in_flight_orders", "outbound_bytes"})
+        await until(lambda: list_pause_reasons(running) == ["OUTBOUND_BYTES", "IN_FLIGHT_ORDERS"])
         await running.released()

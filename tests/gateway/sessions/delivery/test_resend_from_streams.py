@@ -9,6 +9,7 @@ from ordinal.exchange.records.platform.session_journal import STATE_EVERY
 from ordinal.exchange.streams.local.storage.archive import write_archive
 from ordinal.exchange.streams.local.storage.disk import DISK
 from ordinal.exchange.streams.local.storage.segment import Segment, SegmentBytes, read_blocks
+from ordinal.gateway.transport.fix_connection import PauseReason
 from tests.gateway.fix_client import FixClient, numbers, utc_now, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 
@@ -71,7 +72,7 @@ async def test_live_reports_wait_for_the_resend() -> None:
         await until(running.is_live)
         await acme.send(acme.frame("2", "7=2|16=0|"))
         # The socket blocks during the resend, and new fills must not overtake it.
-        await until(lambda: "outbound_bytes" in running.connection().pause_reasons)
+        await until(lambda: running.connection().is_paused_for(PauseReason.OUTBOUND_BYTES))
         assert running.fix().resending
         await bolt.send(b"".join(bolt.order_frame(f"C{n}", "sell 1 ALFA 9.90") for n in range(300)))
         await bolt.until("|11=C299|")

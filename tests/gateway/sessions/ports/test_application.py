@@ -29,7 +29,7 @@ class Recorder(SessionHandler):
         self.calls.append("validate_logon")
 
     async def open_session(self, session: SessionContext, owned: OwnedSession) -> SessionHandler:
-        self.owned, self.recovered = owned, owned.journal.state.application_state
+        self.owned, self.recovered = owned, owned.application_state
         return self
 
     async def prepare_logon(self, logon: LogonReceived) -> None:
@@ -42,8 +42,8 @@ class Recorder(SessionHandler):
         for message in messages:
             self.calls.append(message.fields[b"11"])
             self.owned.fix.send_transient(*news("SEEN", ("an order",)), now)
-            self.owned.journal.state.application_state = message.fields[b"11"]
-            self.owned.store.request_state()
+            self.owned.application_state = message.fields[b"11"]
+            self.owned.request_state()
 
     def on_logout(self, end: ConnectionEnd) -> None:
         self.calls.append(end)
