@@ -44,7 +44,9 @@ def admit(
     if message.msg_type in MASS_REQUEST_TYPES:
         whole_participant = entry.options.mass_cancel == "participant"
         request = converter.convert_mass_request(home, message, whole_participant, route)
-        return request if isinstance(request, SessionReject) else routing_reject or request, False
+        if isinstance(request, SessionReject) or routing_reject is None:
+            return request, False
+        return routing_reject, False
     if stalled and reject_reason is None and message.msg_type in (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST):
         routed = converter.convert(home, message)
         if not isinstance(routed, SessionReject) and routed[0] in stalled:

@@ -14,7 +14,7 @@ from ordinal.gateway.order_entry.connection_state import SessionConnectionState
 from ordinal.gateway.order_entry.order_streams import OrderStreams
 from ordinal.gateway.sessions.acquirer import SessionAcquirer
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
-from ordinal.gateway.sessions.delivery.history_reader import HistoryReader
+from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
 from ordinal.gateway.sessions.journal import JournalState, SessionJournal
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.sessions.replayer import Replayer
@@ -172,9 +172,10 @@ def gap_filled_report(_: World) -> Iterator[Replacement]:
         except _NotRepublishedError:
             return
 
-    async def read_range(self: HistoryReader, stream: str, first: StreamPosition) -> list[bytes]:
+    async def read_range(self: FeedReader, stream: str, first: StreamPosition) -> list[bytes]:
+        dispatcher = self.dispatcher_of(stream.partition("/")[2])
         try:
-            payloads, _ = await self._client.read_stream(self._read.partition, stream, first)
+            payloads, _ = await dispatcher.client.read_stream(dispatcher.partition, stream, first)
         except ConnectionError:
             payloads = []
         if not payloads:
@@ -182,7 +183,7 @@ def gap_filled_report(_: World) -> Iterator[Replacement]:
         return payloads
 
     yield Replayer, "_messages_of", messages_of
-    yield HistoryReader, "_read_range", read_range
+    yield FeedReader, "_read_range", read_range
 
 
 class _NotRepublishedError(Exception):

@@ -1,5 +1,6 @@
 """Import rules beyond the layer contracts, which import-linter checks from pyproject.toml."""
 
+import re
 import subprocess
 import sys
 
@@ -99,6 +100,11 @@ def test_a_checkout_cannot_load_a_package_under_a_second_name(name: str) -> None
         [sys.executable, "-c", f"import {name}"], cwd=ROOT, capture_output=True, text=True, check=False
     )
     assert done.stderr.endswith(f"ImportError: import this package as ordinal.{name}\n")
+
+
+def test_applications_do_not_reach_into_the_journal_of_a_session() -> None:
+    users = [name for name, path in modules().items() if re.search(r"owned\.(store|journal)\b", path.read_text())]
+    assert [name for name in users if not within(name, "ordinal.gateway.sessions")] == []
 
 
 def test_only_the_log_module_imports_structlog() -> None:

@@ -8,7 +8,6 @@ from ordinal.exchange.records.trading.trade_tape import Report
 from ordinal.exchange.records.trading.user_feed import cause_of, decode_user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportDispatcher
-from ordinal.gateway.sessions.delivery.history_reader import HistoryReader
 from ordinal.gateway.sessions.delivery.levels import Levels
 from ordinal.gateway.sessions.journal_reader import find_first_retained
 
@@ -34,7 +33,8 @@ class FeedReader:
         self.level = level
         self._home = home
         self._levels = levels
-        self._histories: dict[tuple[ReportDispatcher, bool], HistoryReader] = {}
+        self._cache: dict[tuple[str, bool], tuple[int, list[bytes]]] = {}
+        """By user stream and `for_replay`: the first position and the payloads of the last range read."""
         self._missing: dict[str, range] = {}
         """By user stream: the last range of positions that a resend found removed or lost."""
         self._awaited_causes: dict[str, int] = {}
@@ -56,16 +56,17 @@ class FeedReader:
 
         A replay has its own cache, because it alternates with the backlog at other positions of the same streams.
         """
-        return await self._history(stream, for_replay).records(stream, StreamPosition(first), count)
+        if not self._is_cached(stream, first, for_replay):
+            self._cache[stream, for_replay] = first, await self._read_range(stream, first)
+        start, payloads = self._cache[stream, for_replay]
+        return payloads[first - start : first - start + count]
 
     async def read_sent(self, stream: str, position: int, before_waiting: Callable[[], None]) -> bytes | None:
         """Return the payload of a report to resend, or None if it was removed."""
         if position in self._missing.get(stream, ()):
             return None
-        payload = self._history(stream).cached(stream, StreamPosition(position))
-        if payload is not None:
-            return payload
-        before_waiting()
+        if not self._is_cached(stream, position, for_replay=False):
+            before_waiting()
         try:
             return (await self.read(stream, position, 1))[0]
         except HistoryRemovedError:
@@ -74,15 +75,29 @@ class FeedReader:
 
     def clear(self) -> None:
         """Free the cached records, because the session has caught up."""
-        self._histories.clear()
+        self._cache.clear()
         self._missing.clear()
 
-    def _history(self, stream: str, for_replay: bool = False) -> HistoryReader:
+    def _is_cached(self, stream: str, position: int, for_replay: bool) -> bool:
+        start, payloads = self._cache.get((stream, for_replay), (0, ()))
+        return start <= position < start + len(payloads)
+
+    async def _read_range(self, stream: str, first: int) -> list[bytes]:
+        """Read a range, waiting for the sequencer to restart or for a new epoch to restore the records.
+
+        A report that was sent before is never gap-filled (architecture, sessions).
+        """
         dispatcher = self.dispatcher_of(stream.partition("/")[2])
         assert dispatcher is not None, "the session has been served from this stream"
-        if (dispatcher, for_replay) not in self._histories:
-            self._histories[dispatcher, for_replay] = HistoryReader(dispatcher.client, dispatcher)
-        return self._histories[dispatcher, for_replay]
+        while True:
+            updated = dispatcher.next_update()
+            try:
+                payloads, _ = await dispatcher.client.read_stream(dispatcher.partition, stream, StreamPosition(first))
+            except ConnectionError:
+                payloads = []
+            if payloads:
+                return payloads
+            await asyncio.wait((updated,))
 
     # --- searches
 
