@@ -5,7 +5,7 @@ import socket
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from enum import Enum, auto
+from enum import IntEnum, auto
 from typing import Protocol, cast
 
 from ordinal.exchange.telemetry.log import logger
@@ -24,7 +24,7 @@ _HELD_INPUT_POLL_S = 0.005
 log = logger()
 
 
-class PauseReason(Enum):
+class PauseReason(IntEnum):  # a plain Enum is hashed in Python, and a saturated session is often paused
     """Why a connection is not being read. Only the object that sets a reason asks for it or clears it."""
 
     ALLOWANCE = auto()
