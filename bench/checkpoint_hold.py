@@ -72,7 +72,7 @@ class _Workload:
         ticks = 10_000 - distance if side == Side.BUY else 10_000 + distance
         cl_ord_id = f"o{len(self._resting)}-{self._rng.getrandbits(40)}"
         attributes = OrderAttributes("HOUSE", "ALFA", side, OrderType.LIMIT, TimeInForce.DAY, 100, ticks)
-        order = NewOrder(1, 1, b"", cl_ord_id, attributes)
+        order = NewOrder(1, 1, b"", cl_ord_id, attributes, (1, 2, 1, 0))
         self._apply(order_stream(participant, f"{participant}-1"), encode(order))
         self._resting.append((participant, cl_ord_id, side))
 

@@ -18,6 +18,7 @@ from ordinal.admin.operator_peer import operator_peer
 from ordinal.config.loader import load_venue
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading import reference_data
+from ordinal.exchange.records.trading.zone_offsets import UTC
 
 RESTING = 100_000
 PRICES = 1_000
@@ -121,7 +122,9 @@ async def _end_day(venue: VenueProcess) -> None:
     async with operator_peer(load_venue(CONFIG), venue.data) as peer:
         await peer.open("sym-1", reference_data.STREAM)
         day_end = int(time.time() + 1.2)
-        await peer.publish("sym-1", reference_data.STREAM, [encode(reference_data.DayEndSet(day_end % 86_400))])
+        await peer.publish(
+            "sym-1", reference_data.STREAM, [encode(reference_data.CalendarSet(day_end % 86_400, UTC, initial=True))]
+        )
     await asyncio.sleep(day_end - time.time())
 
 

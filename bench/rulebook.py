@@ -35,6 +35,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.trade_tape import TradingPhase
 
+_UNITS = (1, 2, 1, 0)
 REQUESTS = AUCTION_ORDERS = 100_000
 STOP_COUNTS = (10, 100_000)
 PLAIN, BASELINE, UNCROSS = "plain", "baseline", "uncross"
@@ -87,7 +88,7 @@ def _time_matcher(tree: Path, file: Path) -> tuple[float, int]:
 def _build_listing() -> list[_Input]:
     records = (
         reference_data.LimitSet("remembered_trades", MatcherLimits().remembered_trades),
-        reference_data.InstrumentAdded("ALFA", (1, 2, 1, 0), 1_000_000),
+        reference_data.InstrumentAdded("ALFA", _UNITS, 1_000_000),
         reference_data.ParticipantAdded("ACME", "user-1"),
         reference_data.ParticipantAdded("BOLT", "user-1"),
     )
@@ -102,7 +103,7 @@ def _build_order(cl_ord_id: str, side: Side, quantity: int, price: int, stop_pri
     order_type = OrderType.STOP_LIMIT if stop_price else OrderType.LIMIT
     options = OrderOptions(stop_price=stop_price) if stop_price else None
     attributes = OrderAttributes(None, "ALFA", side, order_type, TimeInForce.DAY, quantity, price, options)
-    return _STREAMS[side], NewOrder(1, 1, b"", cl_ord_id, attributes)
+    return _STREAMS[side], NewOrder(1, 1, b"", cl_ord_id, attributes, _UNITS)
 
 
 def _build_plain_flow() -> list[_Input]:

@@ -9,7 +9,7 @@ from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.records.trading import operator_commands, reference_data
 from ordinal.exchange.records.trading.listings import Listings
 from ordinal.exchange.records.trading.reference_data import (
-    CalendarRecord,
+    CalendarSet,
     DropCopyScopeSet,
     LimitSet,
     Listing,
@@ -136,7 +136,7 @@ class OperatorReader:
                 self._on_changed(added.session)
             elif isinstance(added, LimitSet) and added.name == reference_data.STALL_TIMEOUT_MS:
                 self.stall_timeout_ms = added.value
-            elif isinstance(added, CalendarRecord):
+            elif isinstance(added, CalendarSet):
                 self._dates.apply(self._partition, self._created, added, run.sequencing_time)
             elif isinstance(added, ResetScheduleSet):
                 self._schedule(added.schedule, run.sequencing_time // NANOSECONDS_PER_SECOND)

@@ -2,22 +2,24 @@
 
 from typing import Any
 
-from msgspec import structs
 from msgspec.structs import replace
 
 from ordinal.exchange.records.trading.order_entry import (
     NewOrder,
-    NewOrderInUnits,
     OrderAttributes,
-    ReplaceOrder,
-    ReplaceOrderInUnits,
 )
-from ordinal.exchange.records.trading.reference_data import Units
+from ordinal.exchange.records.trading.reference_data import CalendarSet, Units
+from ordinal.exchange.records.trading.zone_offsets import UTC
+
+UNITS: Units = (1, 2, 1, 0)
+"""A tick of 0.01 and a lot of 1."""
 
 
-def new_order(sequence_index: int, msg_seq_num: int, cl_ord_id: str, *attributes: Any) -> NewOrder:
+def new_order(
+    sequence_index: int, msg_seq_num: int, cl_ord_id: str, *attributes: Any, units: Units = UNITS
+) -> NewOrder:
     """Build a NewOrder without a route. `attributes` are the fields of OrderAttributes."""
-    return NewOrder(sequence_index, msg_seq_num, b"", cl_ord_id, OrderAttributes(*attributes))
+    return NewOrder(sequence_index, msg_seq_num, b"", cl_ord_id, OrderAttributes(*attributes), units)
 
 
 def amend(record: Any, **changes: Any) -> Any:
@@ -28,7 +30,6 @@ def amend(record: Any, **changes: Any) -> Any:
     return replace(record, **changes)
 
 
-def in_units(request: NewOrder | ReplaceOrder, units: Units) -> NewOrderInUnits | ReplaceOrderInUnits:
-    """Return an order or replace that names the units with which it was converted."""
-    kind = NewOrderInUnits if isinstance(request, NewOrder) else ReplaceOrderInUnits
-    return kind(**structs.asdict(request), units=units)
+def day_end_at(time_of_day: int) -> CalendarSet:
+    """Build the initial calendar of a venue in UTC whose days end `time_of_day` seconds after midnight."""
+    return CalendarSet(time_of_day, UTC, initial=True)

@@ -43,7 +43,7 @@ class AssetCredit(msgspec.Struct, array_like=True, gc=False):
     set_aside: Amount = 0
 
 
-class LedgerState(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     """The state after transaction `last_id`. Only `apply` changes it. Tables are in order of insertion."""
 
     last_id: int = 0

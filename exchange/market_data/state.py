@@ -62,12 +62,6 @@ class PriceLadder(msgspec.Struct, array_like=True):
         prices = self.prices[-depth:][::-1] if self.side is Side.BUY else self.prices[: depth or None]
         return [self.levels[price] for price in prices]
 
-    def is_crossed_by(self, price: int) -> bool:
-        """Return whether an order on the opposite side with this limit price is marketable."""
-        if not self.prices:
-            return False
-        return price <= self.prices[-1] if self.side is Side.BUY else price >= self.prices[0]
-
 
 class InstrumentState(msgspec.Struct):
     """Everything that is public about one instrument.
@@ -87,22 +81,17 @@ class InstrumentState(msgspec.Struct):
     bids: PriceLadder = msgspec.field(default_factory=lambda: PriceLadder(Side.BUY))
     asks: PriceLadder = msgspec.field(default_factory=lambda: PriceLadder(Side.SELL))
     summary: TradeSummary = msgspec.field(default_factory=TradeSummary)
-    indication: IndicationChanged | msgspec.UnsetType = msgspec.UNSET
-
-    @property
-    def is_crossed(self) -> bool:
-        """Whether the best bid is at or above the best ask."""
-        return bool(self.bids.prices) and self.asks.is_crossed_by(self.bids.prices[-1])
+    indication: IndicationChanged | None = None
 
     def redefine(self, definition: InstrumentDefined) -> None:
         """Replace the definition."""
         if definition.units != self.definition.units:
-            self.indication = msgspec.UNSET
+            self.indication = None
         self.definition = definition
 
     def enter_phase(self, phase: TradingPhase) -> None:
         """Change the trading phase. A halt or a delisting neither sets nor withdraws the closing price."""
-        self.phase, self.indication = phase, msgspec.UNSET
+        self.phase, self.indication = phase, None
         if phase not in (TradingPhase.HALTED, TradingPhase.DELISTED):
             self.summary.is_closed = phase is TradingPhase.CLOSED
 
@@ -154,7 +143,7 @@ class MarketState(msgspec.Struct):
         elif isinstance(record, PhaseChanged):
             self._advance(record).enter_phase(record.phase)
         elif isinstance(record, IndicationChanged):
-            self._advance(record).indication = msgspec.UNSET if record.price is None else record
+            self._advance(record).indication = None if record.price is None else record
         elif isinstance(record, PublicTradeAmended):
             self._advance(record).summary.amend(record)
         elif isinstance(record, InstrumentDefined):

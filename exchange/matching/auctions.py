@@ -17,7 +17,6 @@ def uncross(market: Market, instrument: Instrument, executor: Executor) -> int |
     outcome, has_two_parties = _find_outcome(instrument), False
     if outcome is not None:
         price, volume, _ = outcome
-        buy = sell = None
         while volume:
             buy = waiting.market_buys.first() or book.bids.first()
             sell = waiting.market_sells.first() or book.asks.first()
@@ -26,9 +25,6 @@ def uncross(market: Market, instrument: Instrument, executor: Executor) -> int |
             executor.trade_in_auction(instrument, buy, sell, price, lots)
             has_two_parties |= buy.participant != sell.participant
             volume -= lots
-        for order in (buy, sell):  # all earlier orders are filled
-            if order is not None and order.leaves and order.max_floor:
-                executor.show_full_peak(order)
     update_bars(market, instrument, has_two_parties)
     for order in _list_collected(instrument):
         executor.cancel(order, CancelReason.AUCTION_REMAINDER)

@@ -38,7 +38,7 @@ class Disconnect(NamedTuple):
     good_till_cancel: bool
 
 
-class ConnectionState(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+class ConnectionState(msgspec.Struct, forbid_unknown_fields=True):
     """This partition's view of one session's connection.
 
     `disconnected_at` is the tick count at the disconnect, or None while connected. `connections` holds (fencing token,
@@ -94,7 +94,7 @@ class ConnectionState(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=
         return before
 
 
-class GatewayState(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+class GatewayState(msgspec.Struct, forbid_unknown_fields=True):
     """A gateway's current instance, the tick count at its last heartbeat, and the instance before it.
 
     Instances are named by the gateway's clock, which may have been set back, so their order means nothing.
@@ -105,7 +105,7 @@ class GatewayState(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=Tru
     previous_id: int | None = None
 
 
-class ConnectionTracker(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+class ConnectionTracker(msgspec.Struct, forbid_unknown_fields=True):
     """The connection state of all sessions and gateways of one partition. Snapshots store it by field name."""
 
     ticks: int = 0

@@ -16,7 +16,6 @@ from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_rules import (
     AT_THE_CLOSE,
     FILL_OR_KILL,
-    GOOD_TILL_CANCEL,
     IMMEDIATE_OR_CANCEL,
     LIMIT,
     MARKET,
@@ -44,8 +43,8 @@ from ordinal.exchange.matching.volatility import (
 )
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.cancel_reasons import CancelReason
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, SelfTradeMode
-from ordinal.exchange.records.trading.trade_tape import AuctionTrade, Requester, TradingPhase
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, SelfTradeMode
+from ordinal.exchange.records.trading.trade_tape import Requester, TradingPhase
 
 MAX_STOPS_PER_RECORD = 1_000
 """The maximum number of triggered stops that one input record executes. The rest stay queued."""
@@ -96,9 +95,9 @@ class Executor:
                 self._cancel_remainder(order, _find_shortfall_reason(attributes))
             return
         _, opposite = instrument.sides[attributes.side]
-        band_limit, has_canceled = limit, False
+        band_limit = limit
         if instrument.volatility_auction_s:
-            has_canceled = self._cancel_through_band(instrument, order, opposite, limit)
+            self._cancel_through_band(instrument, order, opposite, limit)
             band_limit = restrict_to_band(instrument, opposite, limit)
         options, traded = attributes.options, 0
         minimum = order.leaves if time_in_force == FILL_OR_KILL else 0 if options is None else options.min_qty
@@ -123,42 +122,39 @@ class Executor:
             self._cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
         else:
             self.rest(instrument, order, traded)
-            if has_canceled and instrument.phase is _CONTINUOUS and _is_plain(order.attributes):
-                self._tape.write_displayed(order)  # it crossed the book on arrival, so readers cannot infer this
 
-    def execute_plain(self, instrument: Instrument, order: Order) -> None:
-        """Execute a new Day or GTC limit order without options in continuous trading. This is `execute`, but faster."""
-        attributes, market = order.attributes, self._market
-        own, opposite = instrument.sides[attributes.side]
-        if opposite.icebergs or instrument.volatility_auction_s or market.budgets:
+    def enter_plain(self, instrument: Instrument, order: Order, request: NewOrder) -> None:
+        """Accept and execute a new plain Day or GTC order. This is `write_accepted` and `execute`, but faster."""
+        own, opposite = instrument.sides[order.attributes.side]
+        if (opposite.icebergs or instrument.volatility_auction_s) and opposite.is_marketable(order.price):
+            self._tape.write_accepted(order, instrument.units, request, rests=False)
             self.execute(order)
-            return
-        if fills := opposite.match(order.price, order.leaves):
+        elif fills := opposite.match(order.price, order.leaves):
+            self._tape.write_accepted(order, instrument.units, request, rests=False)
             self._apply_fills(instrument, order, fills)
-            if not order.leaves:
-                return
-        force_setattr(attributes, "symbol", instrument.symbol)  # see `rest`
-        market.participants[order.participant].add_live(order)
-        own.add(order)
+            if order.leaves:
+                self.rest(instrument, order)
+        else:
+            self._tape.write_accepted(order, instrument.units, request, rests=True)
+            market = self._market
+            force_setattr(order.attributes, "symbol", instrument.symbol)  # see `rest`
+            market.participants[order.participant].add_live(order)
+            if market.budgets:
+                market.reserve(order, 0, order.leaves)
+            own.add(order)
 
     def rest(self, instrument: Instrument, order: Order, traded: int = 0) -> None:
-        """Register an order as live, reserve its credit and `place` it."""
+        """Register an incoming order as live, reserve its credit, `place` it and end its event."""
         market, attributes = self._market, order.attributes
         # Share the instrument's equal string. The decoded one would cost 64 bytes per resting order.
         force_setattr(attributes, "symbol", instrument.symbol)
         market.participants[order.participant].add_live(order)
         if market.budgets:
             market.reserve(order, 0, order.leaves)
-        if (
-            attributes.options is None
-            and attributes.order_type == LIMIT
-            and attributes.time_in_force <= GOOD_TILL_CANCEL
-            and instrument.phase is _CONTINUOUS
-        ):
-            instrument.sides[attributes.side][0].add(order)
-        else:
+        if attributes.options is not None:
             market.track_expiry(order)
-            self.place(instrument, order, traded)
+        self.place(instrument, order, traded)
+        self._tape.end_entry(order)
 
     def place(self, instrument: Instrument, order: Order, traded: int = 0) -> None:
         """Add a live order that is in no queue to the back of the one that its attributes and the phase select.
@@ -178,28 +174,25 @@ class Executor:
                 instrument.has_auction_orders = True
             side, _ = instrument.sides[attributes.side]
             side.add(order)
-            if max_floor := order.max_floor:
+            if attributes.options is not None and (max_floor := attributes.options.max_floor):
                 side.show(order, max_floor - traded % max_floor)
-            if instrument.phase is not _CONTINUOUS or not _is_plain(order.attributes):
-                self._tape.write_displayed(order)
 
     def trade_in_auction(self, instrument: Instrument, buy: Order, sell: Order, price: int, lots: int) -> None:
-        """Trade `lots` between two live orders, and move a completely filled one to the history."""
+        """Trade `lots` between two live orders, and move a completely filled one to the history.
+
+        An iceberg is refilled without moving.
+        """
         market = self._market
         fill = buy.level.side.fill(buy, price, lots)
         sell.level.side.fill(sell, price, lots)
-        trade = self._tape.write_trade(fill, sell, instrument.units, AuctionTrade)
+        buy.peak, sell.peak = buy.max_floor, sell.max_floor
+        trade = self._tape.write_trade(fill, sell, instrument.units, is_auction=True)
         for order in (buy, sell):
             if market.budgets:
                 market.reserve(order, order.leaves + lots, order.leaves)
                 market.spend(order, price, lots)
             if not order.leaves:
                 market.participants[order.participant].retire(order, trade, market.remembered_orders)
-
-    def show_full_peak(self, order: Order) -> None:
-        """Refill an iceberg in the book without moving it."""
-        order.peak = order.max_floor
-        self._tape.write_displayed(order)
 
     def run_stops(self, instrument: Instrument) -> None:
         """Execute the triggered stops in order, including those that they trigger. In an auction, they join it."""
@@ -227,7 +220,8 @@ class Executor:
         orig_cl_ord_id, keeps_priority = order.cl_ord_id, order.keeps_priority(attributes)
         leaves = attributes.quantity - order.cum_qty
         displayed = order.displayed if attributes.options is not None and not isinstance(side, OrderQueue) else 0
-        note_replace(self._market.instruments[attributes.symbol], order)
+        if (auction := self._market.instruments[attributes.symbol].auction) is not None:
+            note_replace(auction, order)
         ids.retire(order, None, self._market.remembered_orders)
         if self._market.budgets:
             self._market.reserve(order, order.leaves, leaves if keeps_priority else 0)
@@ -237,50 +231,59 @@ class Executor:
             side.remove(order)
             order.price, order.leaves = attributes.price or 0, leaves
         order.cl_ord_id, order.attributes = requester.cl_ord_id, attributes
-        report = self._tape.write_replaced(order, requester, orig_cl_ord_id, keeps_priority)
-        if not leaves:
-            self._remember(order, report)
-        elif keeps_priority:
+        if keeps_priority and leaves:
             ids.add_live(order)
             if attributes.options is not None:
                 self._market.track_expiry(order)
             if displayed and order.max_floor:
                 side.show(order, min(displayed, order.max_floor))
-            self._redisplay(order)
-        else:
+        report = self._tape.write_replaced(order, requester, orig_cl_ord_id, keeps_priority)
+        if not leaves:
+            self._remember(order, report)
+        elif not keeps_priority:
             self.execute(order)
 
-    def cancel(self, order: Order, reason: CancelReason, requester: Requester | None = None) -> None:
-        """Cancel a live order. `requester` is None for an unsolicited cancel."""
-        self._remove(order, self._tape.write_canceled(order, reason, requester))
+    def cancel(
+        self, order: Order, reason: CancelReason, requester: Requester | None = None, ends_event: bool = False
+    ) -> None:
+        """Cancel a live order. `requester` is None for an unsolicited cancel.
+
+        Unless `ends_event` is set, the caller must go on to write a record that ends the event, such as a response.
+        """
+        self._remove(order, self._tape.write_canceled(order, reason, requester, ends_event))
 
     def expire_good_till_date(self, now: int) -> None:
         """Expire the GTD orders that are due."""
-        for order in self._market.pop_expired_orders(now):
-            self._remove(order, self._tape.write_expired(order))
+        self._expire(self._market.pop_expired_orders(now))
 
     def end_day(self) -> None:
         """Expire the orders that end with the day, then restate the orders that carry over."""
         past_dates = self._market.pop_past_dates(self._tape.now)
-        for order in list(self._market.live_orders()):
-            if order.attributes.time_in_force not in OVERNIGHT or order.position in past_dates:
-                self._remove(order, self._tape.write_expired(order))
+        ending = [
+            order
+            for order in self._market.live_orders()
+            if order.attributes.time_in_force not in OVERNIGHT or order.position in past_dates
+        ]
+        self._expire(ending)
         for order in self._market.live_orders():
             self._tape.write_restated(order)
+
+    def _expire(self, orders: Sequence[Order]) -> None:
+        for order in orders:
+            self._remove(order, self._tape.write_expired(order, ends_event=order is orders[-1]))
 
     def _reset_counts(self) -> None:
         """Start the counts of stops and refills again if this is a new input record."""
         if self._cause != self._tape.cause:
             self._cause, self._stops, self._refills = self._tape.cause, 0, 0
 
-    def _cancel_through_band(self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None) -> bool:
-        """Cancel the orders through the band that `taker` reaches without an auction. Return whether there were any.
+    def _cancel_through_band(self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None) -> None:
+        """Cancel the orders through the band that `taker` reaches without an auction.
 
         They cannot trade, and would otherwise block the orders behind them.
         """
         market, now, attributes = self._market, self._tape.now, taker.attributes
         is_post_only = attributes.options is not None and attributes.options.post_only
-        has_canceled = False
         while (maker := opposite.first()) is not None and instrument.is_through_band(maker):
             if not opposite.is_within(maker.price, limit):
                 break
@@ -291,8 +294,6 @@ class Executor:
                 if can_start and not is_barred(market, instrument, maker, now):
                     break
             self.cancel(maker, CancelReason.THROUGH_BAND)
-            has_canceled = True
-        return has_canceled
 
     def _cancel_unless_fillable(self, taker: Order, opposite: BookSide, limit: int | None, lots: int) -> bool:
         """Cancel an order that cannot trade `lots` at once. Return whether it was canceled."""
@@ -339,13 +340,14 @@ class Executor:
             lots = min(taker.leaves, maker.leaves)
             if displayed < lots and self._admit_refill(maker):
                 lots = displayed
-            self._apply_fills(instrument, taker, (opposite.fill(maker, maker.price, lots),))
+            fill = opposite.fill(maker, maker.price, lots)
             if maker.leaves and maker.max_floor:
                 maker.peak = displayed - lots
                 if maker.peak <= 0:
                     self._refills += 1
                     opposite.remove(maker)
                     self.place(instrument, maker)
+            self._apply_fills(instrument, taker, (fill,))
         return True
 
     def _interrupt_if_crossing(
@@ -377,26 +379,20 @@ class Executor:
         if mode is SelfTradeMode.DECREMENT and lots < maker.leaves:
             self._market.reserve(maker, maker.leaves, maker.leaves - lots)
             maker.level.side.reduce(maker, lots)
-            self._report_decrement(maker, lots)
-            self._redisplay(maker)
+            self._report_decrement(maker, lots, is_resting=True)
         elif mode is not SelfTradeMode.CANCEL_NEWEST:
             self.cancel(maker, CancelReason.SELF_TRADE)
         if mode is SelfTradeMode.DECREMENT and lots < taker.leaves:
             taker.leaves -= lots
-            self._report_decrement(taker, lots)
+            self._report_decrement(taker, lots, is_resting=False)
         elif mode is not SelfTradeMode.CANCEL_OLDEST:
             self._cancel_remainder(taker, CancelReason.SELF_TRADE)
             return False
         return True
 
-    def _report_decrement(self, order: Order, lots: int) -> None:
+    def _report_decrement(self, order: Order, lots: int, is_resting: bool) -> None:
         order.attributes = structs.replace(order.attributes, quantity=order.attributes.quantity - lots)
-        self._tape.write_reduced(order)
-
-    def _redisplay(self, order: Order) -> None:
-        """Write the displayed quantity of an order that changed in place, unless readers can infer it."""
-        if not _is_plain(order.attributes) and not isinstance(order.level.side, OrderQueue):
-            self._tape.write_displayed(order)
+        self._tape.write_reduced(order, is_resting)
 
     def _apply_fills(self, instrument: Instrument, taker: Order, fills: Sequence[MakerFill]) -> None:
         """Write a Trade for each of one or more fills, and move the completely filled orders to the history."""
@@ -422,7 +418,7 @@ class Executor:
             instrument.move_band(price)
 
     def _cancel_remainder(self, order: Order, reason: CancelReason) -> None:
-        self._remember(order, self._tape.write_canceled(order, reason))
+        self._remember(order, self._tape.write_canceled(order, reason, None, ends_event=True))
 
     def _remove(self, order: Order, terminal_record: bytes) -> None:
         """Move a resting order from the book to the history."""
@@ -455,13 +451,3 @@ def _find_shortfall_reason(attributes: OrderAttributes) -> CancelReason:
         return CancelReason.FILL_OR_KILL
     has_minimum = attributes.options is not None and attributes.options.min_qty > 0
     return CancelReason.MIN_QTY_NOT_MET if has_minimum else CancelReason.IMMEDIATE_REMAINDER
-
-
-def _is_plain(attributes: OrderAttributes) -> bool:
-    """Return whether readers of the tape can infer from an order's reports what it displays (decision 87)."""
-    options = attributes.options
-    return (
-        attributes.order_type == LIMIT
-        and attributes.time_in_force <= GOOD_TILL_CANCEL
-        and (options is None or options == OrderOptions(options.min_qty))
-    )

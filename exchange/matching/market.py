@@ -27,7 +27,6 @@ from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
     AccountAdded,
     CalendarSet,
-    DayEndSet,
     LimitSet,
     ParticipantAdded,
     ParticipantLimitsSet,
@@ -67,7 +66,7 @@ class Market:
         self.expire_dates = Expiries(self.participants, "expire_date")
         self.accounts = Accounts()
         self.trades = TradeHistory()
-        self.day = TradingDay(None, None)
+        self.day = TradingDay()
         self.schedule: tuple[Schedule, Period] | None = None
         """The schedule, with the period that was last applied."""
         self.connections = ConnectionTracker()
@@ -97,7 +96,7 @@ class Market:
                 self.limits[record.participant] = record
             case AccountAdded():
                 self.accounts.add(record.account, record.participant)
-            case DayEndSet() | CalendarSet():
+            case CalendarSet():
                 self.day.set(record, now)
             case LimitSet(name="remembered_orders"):
                 self.remembered_orders = record.value

@@ -64,7 +64,7 @@ from ordinal.exchange.records.trading.reference_data import (
     decode_reference_data,
 )
 
-VERSION = 6
+VERSION = 7
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
 _IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, BUDGETS, market_data.STREAM, "streams")

@@ -8,14 +8,11 @@ from ordinal.exchange.matching.book.instrument import Instrument
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.order_entry import (
     NewOrder,
-    NewOrderInUnits,
     OrderAttributes,
     OrderType,
     ReplaceOrder,
-    ReplaceOrderInUnits,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.reference_data import Units
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import TradingPhase
 
@@ -43,16 +40,11 @@ _HALTED = TradingPhase.HALTED
 _DELISTED = TradingPhase.DELISTED
 
 
-def units_of(request: NewOrder | ReplaceOrder, instrument: Instrument) -> Units:
-    """Return the units with which the gateway converted a request."""
-    return request.units if isinstance(request, (NewOrderInUnits, ReplaceOrderInUnits)) else instrument.original_units
-
-
 def validate_listing(request: NewOrder | ReplaceOrder, instrument: Instrument) -> RejectReason | None:
     """Check that the instrument is listed, with the request's units. Return the reject reason, or None."""
     if instrument.phase is _DELISTED:
         return RejectReason.INSTRUMENT_DELISTED
-    return None if units_of(request, instrument) == instrument.units else RejectReason.UNITS_CHANGED
+    return None if request.units == instrument.units else RejectReason.UNITS_CHANGED
 
 
 def validate_order_attributes(

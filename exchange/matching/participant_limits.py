@@ -44,17 +44,12 @@ def check_notional(limits: ParticipantLimitsSet, attributes: OrderAttributes, in
     return Reject(RejectReason.NOTIONAL_TOO_LARGE, _describe(instrument, value, limits.max_notional))
 
 
-def check_open_orders(
-    attributes: OrderAttributes, instrument: Instrument, open_orders: int, maximum: int
-) -> Reject | None:
-    """Return a reject if a new order could stay open although the participant is at its maximum, otherwise None."""
-    if open_orders < maximum:
-        return None
-    if attributes.order_type not in STOP_TYPES and attributes.time_in_force != AT_THE_CLOSE:
-        is_market_order = attributes.order_type == MARKET and instrument.phase is TradingPhase.CONTINUOUS
-        if is_market_order or attributes.time_in_force in IMMEDIATE:
-            return None
-    return Reject(RejectReason.TOO_MANY_OPEN_ORDERS, f"open {open_orders}, limit {maximum}")
+def can_stay_open(attributes: OrderAttributes, instrument: Instrument) -> bool:
+    """Return whether a new order can still be live after its entry, and so counts against `max_open_orders`."""
+    if attributes.order_type in STOP_TYPES or attributes.time_in_force == AT_THE_CLOSE:
+        return True
+    is_market_order = attributes.order_type == MARKET and instrument.phase is TradingPhase.CONTINUOUS
+    return not is_market_order and attributes.time_in_force not in IMMEDIATE
 
 
 def _find_price(attributes: OrderAttributes, instrument: Instrument, best_opposite: int | None) -> int:

@@ -22,7 +22,7 @@ from ordinal.exchange.records.ledger.amounts import Amount, pack_amount
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Route
 from ordinal.exchange.records.trading.phases import Schedule
-from ordinal.exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, ParticipantLimitsSet, Units
+from ordinal.exchange.records.trading.reference_data import ParticipantLimitsSet, Units
 from ordinal.exchange.records.trading.trade_tape import Notional, TradingPhase, pack_notional
 from ordinal.exchange.reference.phase_schedule import Period
 
@@ -43,39 +43,38 @@ class OrderSnapshot(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fi
     price: int
 
 
-class InstrumentSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
-    """An instrument with its bids and then its asks, in price-time priority; see Instrument."""
+class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
+    """An instrument with its orders; see Instrument and Auction for the fields."""
 
     symbol: str
     units: Units
     max_order_qty: int
+    base_asset: str
+    quote_asset: str
+    min_notional: tuple[int, int] | None
     price_band: int | None
-    last_price: int | None
-    """Instrument.band_center. The name is part of the stored format."""
+    protection: int | None
+    reference_price: int | None
+    volatility_auction_s: int | None
     phase: TradingPhase
+    last_trade_price: int | None
+    prices_start: int
+    band_center: int | None
+    band_start: int
+    barred: dict[str, int]
     orders: list[OrderSnapshot]
-    assets: tuple[str, str] | None = None
-    """The base and the quote asset, unless both are the defaults."""
-    original_units: Units | None = None
-    """None if they equal `units`."""
-    last_trade_price: int | None = None
-    price_settings: tuple[int | None, int | None, int | None] | None = None
-    """Price protection, reference price and volatility auction."""
-    peaks: dict[int, int] = {}
+    """The bids and then the asks, in price-time priority."""
+    peaks: dict[int, int]
     """The peak of each iceberg in the book, by order position."""
-    waiting: list[tuple[int, int, OrderSnapshot]] = []
+    waiting: list[tuple[int, int, OrderSnapshot]]
     """The orders outside the book, in queue order: (index of the queue, key in it, order)."""
-    auction_end: int | None = None
-    indicated: tuple[int, str, str] | None = None
+    auction_end: int | None
+    indicated: tuple[int, str, str] | None
     """The last indicative price. Its volume and surplus are decimal text, because they can exceed 64 bits."""
-    prices_start: int = 0
-    band_start: int = 0
-    starter: Starter | None = None
-    barred: dict[str, int] = {}
-    min_notional: tuple[int, int] | None = None
+    starter: Starter | None
 
 
-class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     """The changing state; see Market. `participants` holds the older and the younger generation of ClOrdIDs."""
 
     instruments: list[InstrumentSnapshot]
@@ -88,15 +87,15 @@ class MarketSnapshot(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=T
     trades: TradeHistorySnapshot
     max_open_orders: int
     quotas: Quotas
-    budgets: dict[str, list[tuple[str, int | None, Amount, dict[str, Amount]]]] = {}
+    budgets: dict[str, list[tuple[str, int | None, Amount, dict[str, Amount]]]]
     """The asset, scale, amount and prepayments of each budget, by participant. Reservations follow from the orders."""
-    adopted_ids: dict[str, int] = {}
+    adopted_ids: dict[str, int]
     """The number of adopted ClOrdIDs in the younger generation, for each participant that has any."""
-    kill_switches: list[KillSwitchSet] = []
-    limits: list[ParticipantLimitsSet] = []
-    amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]] = {}
+    kill_switches: list[KillSwitchSet]
+    limits: list[ParticipantLimitsSet]
+    amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]]
     """Those of the older and of the younger generation, for each participant that has any."""
-    schedule: tuple[Schedule, Period] | None = None
+    schedule: tuple[Schedule, Period] | None
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -192,23 +191,35 @@ def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
     ]
     auction = instrument.auction or Auction()
     indicated = None if (it := auction.indicated) is None else (it.price, str(it.volume), str(it.surplus))
-    settings = instrument.protection, instrument.reference_price, instrument.volatility_auction_s
-    assets = instrument.base_asset, instrument.quote_asset
     return InstrumentSnapshot(
-        instrument.symbol, instrument.units, instrument.max_order_qty, instrument.price_band, instrument.band_center,
-        instrument.phase, orders, None if assets == (instrument.symbol, DEFAULT_QUOTE_ASSET) else assets,
-        None if instrument.original_units == instrument.units else instrument.original_units,
-        instrument.last_trade_price, settings if any(settings) else None, peaks, waiting, auction.end, indicated,
-        instrument.prices_start, instrument.band_start,
-        auction.starter, instrument.barred,
+        symbol=instrument.symbol,
+        units=instrument.units,
+        max_order_qty=instrument.max_order_qty,
+        base_asset=instrument.base_asset,
+        quote_asset=instrument.quote_asset,
         min_notional=instrument.min_notional,
-    )  # fmt: skip
+        price_band=instrument.price_band,
+        protection=instrument.protection,
+        reference_price=instrument.reference_price,
+        volatility_auction_s=instrument.volatility_auction_s,
+        phase=instrument.phase,
+        last_trade_price=instrument.last_trade_price,
+        prices_start=instrument.prices_start,
+        band_center=instrument.band_center,
+        band_start=instrument.band_start,
+        barred=instrument.barred,
+        orders=orders,
+        peaks=peaks,
+        waiting=waiting,
+        auction_end=auction.end,
+        indicated=indicated,
+        starter=auction.starter,
+    )
 
 
 def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
     instrument = Instrument(state.symbol, state.units, state.max_order_qty, state.price_band)
     market.instruments[state.symbol] = instrument
-    instrument.original_units = state.original_units or state.units
     instrument.enter_phase(state.phase, state.auction_end)
     if instrument.auction is not None and state.indicated is not None:
         instrument.auction.indicated = AuctionPrice(state.indicated[0], *map(int, state.indicated[1:]))
@@ -216,15 +227,14 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
         instrument.auction.starter = state.starter
     instrument.barred = state.barred
     instrument.has_auction_orders = state.phase is not TradingPhase.CONTINUOUS
-    if state.assets is not None:
-        instrument.base_asset, instrument.quote_asset = state.assets
-    if state.last_price is not None:
-        instrument.move_band(state.last_price)
+    instrument.base_asset, instrument.quote_asset = state.base_asset, state.quote_asset
+    if state.band_center is not None:
+        instrument.move_band(state.band_center)
     instrument.last_trade_price = state.last_trade_price
     instrument.prices_start, instrument.band_start = state.prices_start, state.band_start
     instrument.min_notional = state.min_notional
-    if state.price_settings is not None:
-        instrument.protection, instrument.reference_price, instrument.volatility_auction_s = state.price_settings
+    instrument.protection, instrument.reference_price = state.protection, state.reference_price
+    instrument.volatility_auction_s = state.volatility_auction_s
     for saved in state.orders:
         order = _restore_order(market, instrument, saved)
         side, _ = instrument.sides[order.attributes.side]

@@ -10,10 +10,10 @@ from ordinal.exchange.matching.activity import Activity
 from ordinal.exchange.matching.auction_price import AuctionPrice
 from ordinal.exchange.matching.book.instrument import Instrument
 from ordinal.exchange.matching.book.order_book import MakerFill, Order
+from ordinal.exchange.matching.book.waiting_orders import OrderQueue
 from ordinal.exchange.matching.connection_tracker import ConnectionState
 from ordinal.exchange.matching.market import OrderSource
 from ordinal.exchange.matching.order_lookup import ResolvedOrder
-from ordinal.exchange.matching.order_rules import units_of
 from ordinal.exchange.matching.rejects import Reject
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.credit import BUDGETS, BudgetReport
@@ -44,6 +44,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     CancelRejected,
     CommandRejected,
     ConnectionStateReported,
+    Display,
     InputRejected,
     InstrumentStateChanged,
     KillSwitchChanged,
@@ -53,6 +54,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Notional,
     OrderAccepted,
     OrderCanceled,
+    OrderChange,
     OrderDisplayed,
     OrderExpired,
     OrderListed,
@@ -88,6 +90,8 @@ class TapeWriter:
         self._to_budgets = (partition, BUDGETS)
         self._instruments = instruments
         self._buffer = bytearray()
+        self._last: TapeRecord | None = None
+        """The last record about an order, which `end_entry` can revise, or any later record."""
         self.activity = Activity()
         self.begin(0, 0)
 
@@ -101,18 +105,22 @@ class TapeWriter:
 
     # Changes to orders
 
-    def write_accepted(self, order: Order, units: Units, request: NewOrder) -> None:
-        """Write an OrderAccepted. This runs for every order, so it inlines `_order_fields` and `_append`."""
-        record = OrderAccepted(
+    def write_accepted(self, order: Order, units: Units, request: NewOrder, rests: bool) -> None:
+        """Write an OrderAccepted. `rests` is whether the whole order joins the book, which replaces `end_entry`.
+
+        This runs for every order, so it inlines `_order_fields` and `_append`.
+        """
+        self._last = record = OrderAccepted(
             self.cause, self._ordinal, self.now, order.participant, order.session, order.route, order.position,
             order.cl_ord_id, order.attributes, units, 0, order.leaves, 0, request.sequence_index, request.msg_seq_num,
+            display=(order.price, order.leaves) if rests else None, ends_event=rests,
         )  # fmt: skip
         self._outputs.append((self._destination, encode(record)))
         self._ordinal += 1
         self.activity.orders[order.attributes.symbol] += 1
 
-    def write_trade(self, fill: MakerFill, taker: Order, units: Units, schema: type[Trade] = Trade) -> bytes:
-        """Write a Trade, which takes one ordinal for each side. `taker` must already include the fill."""
+    def write_trade(self, fill: MakerFill, taker: Order, units: Units, is_auction: bool = False) -> bytes:
+        """Write a Trade, which takes one ordinal for each side. Both orders must already include the fill."""
         maker, price, lots, leaves, notional = fill
         self._trades += 1
         activity, symbol = self.activity, maker.attributes.symbol
@@ -126,30 +134,41 @@ class TapeWriter:
             taker.participant, taker.session, taker.route, taker.position, taker.cl_ord_id, taker.attributes,
             taker.attributes.quantity - taker.leaves, taker.leaves, pack_notional(taker.notional),
         )  # fmt: skip
-        record = schema(self.cause, self._ordinal, self.now, self._trades, units, price, lots, maker_half, taker_half)
+        record = Trade(
+            self.cause, self._ordinal, self.now, self._trades, units, price, lots, maker_half, taker_half, is_auction,
+            maker_display=_find_display(maker) if leaves else None,
+            taker_display=_find_display(taker) if is_auction else None,
+            ends_event=not (is_auction or taker.leaves),
+        )  # fmt: skip
         payload = self._append(record, 2)
         self._remember_trade(symbol, payload)
         return payload
 
-    def write_canceled(self, order: Order, reason: CancelReason, requester: Requester | None = None) -> bytes:
+    def write_canceled(
+        self, order: Order, reason: CancelReason, requester: Requester | None, ends_event: bool
+    ) -> bytes:
         """Write an OrderCanceled. A mass cancel calls this for every order, so it inlines `_order_fields`."""
         attributes = order.attributes
         record = OrderCanceled(
             self.cause, self._ordinal, self.now, order.participant, order.session, order.route, order.position,
             order.cl_ord_id, attributes, self._instruments[attributes.symbol].units, attributes.quantity - order.leaves,
-            0, pack_notional(order.notional), requester, reason,
+            0, pack_notional(order.notional), requester, reason, ends_event=ends_event,
         )  # fmt: skip
         return self._append(record)
 
     def write_replaced(self, order: Order, requester: Requester, orig_cl_ord_id: str, keeps_priority: bool) -> bytes:
-        """Write an OrderReplaced for an order that has its new attributes."""
+        """Write an OrderReplaced for an order that has its new attributes. If it loses priority, it enters anew."""
+        fields = self._order_fields(order, order.leaves)
+        display = _find_display(order) if keeps_priority else None
         return self._append(
-            OrderReplaced(*self._order_fields(order, order.leaves), requester, orig_cl_ord_id, keeps_priority)
+            OrderReplaced(
+                *fields, requester, orig_cl_ord_id, keeps_priority, display=display, ends_event=keeps_priority
+            )
         )
 
-    def write_expired(self, order: Order) -> bytes:
+    def write_expired(self, order: Order, ends_event: bool) -> bytes:
         """Write an OrderExpired."""
-        return self._append(OrderExpired(*self._order_fields(order, 0)))
+        return self._append(OrderExpired(*self._order_fields(order, 0), ends_event=ends_event))
 
     def write_restated(self, order: Order) -> None:
         """Write an OrderRestated."""
@@ -159,9 +178,23 @@ class TapeWriter:
         """Write an OrderTriggered for an order that has its new type."""
         self._append(OrderTriggered(*self._order_fields(order, order.leaves)))
 
-    def write_reduced(self, order: Order) -> None:
-        """Write an OrderReduced for an order that has its new quantity."""
-        self._append(OrderReduced(*self._order_fields(order, order.leaves)))
+    def write_reduced(self, order: Order, is_resting: bool) -> None:
+        """Write an OrderReduced for a resting or incoming order that has its new quantity."""
+        display = _find_display(order) if is_resting else None
+        self._append(OrderReduced(*self._order_fields(order, order.leaves), display=display))
+
+    def end_entry(self, order: Order) -> None:
+        """End the event of an incoming order that stays live, and state what it displays.
+
+        The last record is revised if it is about this order. An additional record would burden every reader.
+        """
+        last, display = self._last, _find_display(order)
+        if isinstance(last, OrderChange) and last.order_position == order.position:
+            self._outputs[-1] = self._destination, encode(structs.replace(last, display=display, ends_event=True))
+        elif isinstance(last, Trade):  # this order is the taker
+            self._outputs[-1] = self._destination, encode(structs.replace(last, taker_display=display, ends_event=True))
+        elif display is not None:
+            self.write_displayed(order)
 
     def write_displayed(self, order: Order) -> None:
         """Write an OrderDisplayed for an order in the book. It takes no ordinal."""
@@ -206,7 +239,7 @@ class TapeWriter:
         echoed = request.attributes if isinstance(request, NewOrder) else request
         attributes = units = None
         if isinstance(request, NewOrder) and echoed.symbol in self._instruments:
-            attributes, units = request.attributes, units_of(request, self._instruments[echoed.symbol])
+            attributes, units = request.attributes, request.units
         record = OrderRejected(
             *self._response_fields(source, request), request.cl_ord_id, echoed.account, echoed.symbol, echoed.side,
             attributes, units, reject.reason, reject.detail, b"" if isinstance(request, NewOrder) else request.amounts,
@@ -304,6 +337,7 @@ class TapeWriter:
         payload = b"" + self._buffer  # faster than calling `bytes`
         self._outputs.append((self._destination, payload))
         self._ordinal += reports
+        self._last = record
         return payload
 
     def _header(self) -> tuple[int, int, int]:
@@ -329,3 +363,10 @@ class TapeWriter:
             order.cl_ord_id, attributes, self._instruments[attributes.symbol].units,
             attributes.quantity - order.leaves, leaves_qty, pack_notional(order.notional),
         )  # fmt: skip
+
+
+def _find_display(order: Order) -> Display | None:
+    """Return what an order displays. It must be in the book or in a queue, or have no leaves."""
+    if not order.leaves or isinstance(order.level.side, OrderQueue):
+        return None
+    return order.price, order.displayed

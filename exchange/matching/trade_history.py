@@ -8,9 +8,9 @@ from typing import NamedTuple
 import msgspec
 
 from ordinal.exchange.decoding.trade_window import Page, TradeKey, TradeWindow, WindowSnapshot
-from ordinal.exchange.records.trading.trade_tape import AuctionTrade, Trade, TradeAmended
+from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 
-_decode_trade = msgspec.msgpack.Decoder(Trade | AuctionTrade).decode
+_decode_trade = msgspec.msgpack.Decoder(Trade).decode
 
 
 class TradePrice(NamedTuple):

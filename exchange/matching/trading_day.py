@@ -2,23 +2,23 @@
 
 import msgspec
 
-from ordinal.exchange.records.trading.reference_data import CalendarRecord
+from ordinal.exchange.records.trading.reference_data import CalendarSet
 from ordinal.exchange.records.trading.zone_offsets import UTC, ZoneOffsets
 from ordinal.exchange.reference.trading_calendar import DayRule, to_date_number
 
 
-class TradingDay(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
     """Tracks the end of the trading day. `next_end` is in nanoseconds UTC, or None if no day end is set.
 
-    The other fields are those of the DayRule in force. The first two have no default, so that snapshots include them.
+    The other fields are those of the DayRule in force.
     """
 
-    time_of_day: int | None
-    next_end: int | None
+    time_of_day: int | None = None
+    next_end: int | None = None
     zone: ZoneOffsets = UTC
     carried: tuple[int, int] | None = None
 
-    def set(self, record: CalendarRecord, now: int) -> None:
+    def set(self, record: CalendarSet, now: int) -> None:
         """Apply a calendar record sequenced at `now`.
 
         An end of day that has passed but was not applied yet is kept, because its orders are already due to expire.

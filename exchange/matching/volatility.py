@@ -1,6 +1,6 @@
 """Volatility auctions: an order that could trade outside the price band starts an auction instead (decision 95)."""
 
-from ordinal.exchange.matching.book.instrument import Instrument, Starter
+from ordinal.exchange.matching.book.instrument import Auction, Instrument, Starter
 from ordinal.exchange.matching.book.order_book import BookSide, Order
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_rules import OVERNIGHT
@@ -45,9 +45,9 @@ def start_auction(market: Market, instrument: Instrument, order: Order, maker: O
     tape.write_phase(instrument)
 
 
-def note_replace(instrument: Instrument, order: Order) -> None:
+def note_replace(auction: Auction, order: Order) -> None:
     """Record a replace of the order that caused the current auction, which counts as withdrawing it."""
-    if (auction := instrument.auction) and auction.starter and auction.starter.position == order.position:
+    if auction.starter and auction.starter.position == order.position:
         auction.starter.was_replaced = True
 
 

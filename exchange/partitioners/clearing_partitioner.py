@@ -3,8 +3,7 @@
 It converts ticks and lots to exact decimals. Rounding is left to the transactor, which knows the scale of each asset.
 """
 
-from collections.abc import Callable, Iterator, Mapping
-from functools import partial
+from collections.abc import Iterator, Mapping
 
 import msgspec
 
@@ -14,7 +13,6 @@ from ordinal.exchange.records.ledger.amounts import pack_amount
 from ordinal.exchange.records.ledger.credit import BUDGETS, decode_budget_report
 from ordinal.exchange.records.ledger.streams import trades_stream
 from ordinal.exchange.records.ledger.trades import (
-    AuctionTradeExecuted,
     InstrumentListed,
     MarketRecord,
     ParticipantListed,
@@ -29,9 +27,9 @@ from ordinal.exchange.records.record import Outputs
 from ordinal.exchange.records.trading import reference_data, trade_tape
 from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, Side
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded, decode_reference_data
-from ordinal.exchange.records.trading.trade_tape import AuctionTrade, ListingChanged, Trade, TradeAmended, decode_tape
+from ordinal.exchange.records.trading.trade_tape import ListingChanged, Trade, TradeAmended, decode_tape
 
-VERSION = 3
+VERSION = 4
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
 _INPUT_STREAMS = (trade_tape.STREAM, reference_data.STREAM, BUDGETS)
@@ -84,12 +82,12 @@ class ClearingPartitioner:
             return TradeNotCleared(position)
         if isinstance(trade, ListingChanged):  # its `refdata` record can precede trades under the old listing
             return self._list(trade)
-        schema: Callable[..., TradeExecuted]
+        schema: type[TradeExecuted]
         if isinstance(trade, Trade):
-            schema = AuctionTradeExecuted if isinstance(trade, AuctionTrade) else TradeExecuted
+            schema = TradeExecuted
             cause, number, time, lots = trade.cause, trade.number, trade.transact_time, trade.quantity
         elif type(trade) is TradeAmended:
-            schema = partial(TradeCorrected, is_auction=trade.is_auction) if trade.quantity else TradeBusted
+            schema = TradeCorrected if trade.quantity else TradeBusted
             cause, number, time = trade.trade_cause, trade.trade_number, trade.trade_time
             lots = trade.quantity or trade.old_quantity
         else:
@@ -114,6 +112,7 @@ class ClearingPartitioner:
             buyer=buyer.participant,
             seller=seller.participant,
             buyer_is_maker=buyer_is_maker,
+            is_auction=trade.is_auction,
         )
 
     def _on_reference_data(self, payload: bytes) -> MarketRecord | None:

@@ -50,7 +50,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 from ordinal.exchange.reference.drop_copy_scope import Scope
 
-VERSION = 3
+VERSION = 4
 """Increment when the output or snapshot bytes of any projection change (docs/internals/decoder-versions.md)."""
 
 _STATE = "state"
@@ -183,7 +183,7 @@ def _is_fill_of(participant: str, record: Payload) -> bool:
 
 
 def _matches_kind(name: str, record: Payload) -> bool:
-    return isinstance(record, SCHEMAS.get(Kind[name.upper()], ()))  # `new_order` includes `new_order_in_units`
+    return isinstance(record, SCHEMAS.get(Kind[name.upper()], ()))
 
 
 def _matches_scope(scope: Scope, record: Payload) -> bool:

@@ -15,7 +15,6 @@ from ordinal.exchange.records.trading import heartbeat, reference_data, trade_ta
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.reference_data import ParticipantAdded, decode_reference_data
 from ordinal.exchange.records.trading.trade_tape import (
-    AuctionTrade,
     Report,
     TapeRecord,
     Trade,
@@ -33,7 +32,7 @@ from ordinal.exchange.records.trading.user_feed import (
     user_stream,
 )
 
-VERSION = 4
+VERSION = 5
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
 _ADDED = Liquidity.ADDED
@@ -157,10 +156,9 @@ def split_amendment(amended: TradeAmended) -> tuple[FillAmended, FillAmended]:
 
 def split_trade(trade: Trade) -> tuple[Fill, Fill]:
     """Return the maker's fill and the taker's fill. Neither identifies the counterparty."""
-    is_auction = type(trade) is AuctionTrade
     return (
-        _build_fill(trade, trade.maker, trade.ordinal, _AUCTION if is_auction else _ADDED),
-        _build_fill(trade, trade.taker, trade.ordinal + 1, _AUCTION if is_auction else _REMOVED),
+        _build_fill(trade, trade.maker, trade.ordinal, _AUCTION if trade.is_auction else _ADDED),
+        _build_fill(trade, trade.taker, trade.ordinal + 1, _AUCTION if trade.is_auction else _REMOVED),
     )
 
 

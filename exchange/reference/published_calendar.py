@@ -6,7 +6,7 @@ from datetime import date, timedelta
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.trading import reference_data
-from ordinal.exchange.records.trading.reference_data import CalendarRecord, decode_reference_data
+from ordinal.exchange.records.trading.reference_data import CalendarSet, decode_reference_data
 from ordinal.exchange.reference.trading_calendar import TradingCalendar
 from ordinal.exchange.streams.api import History
 
@@ -41,6 +41,6 @@ def read_calendar(history: History) -> Calendar:
                 continue
             if not record.stream_position:
                 calendars.append((record.sequencing_time, calendar))
-            if isinstance(entry := decode_reference_data(record.payload), CalendarRecord):
+            if isinstance(entry := decode_reference_data(record.payload), CalendarSet):
                 calendar.apply(entry, record.sequencing_time)
     return Calendar(min(calendars, key=lambda each: each[0])[1] if calendars else TradingCalendar())

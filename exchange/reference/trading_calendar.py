@@ -7,7 +7,7 @@ of its last second.
 from bisect import bisect_right
 from typing import NamedTuple
 
-from ordinal.exchange.records.trading.reference_data import CalendarRecord, DayEndSet
+from ordinal.exchange.records.trading.reference_data import CalendarSet
 from ordinal.exchange.records.trading.zone_offsets import UTC, ZoneOffsets
 
 _SECOND = 1_000_000_000
@@ -50,14 +50,12 @@ class DayRule(NamedTuple):
         """Return the end of a day that is not `carried`."""
         return self.zone.to_utc(day * _DAY_S + (self.time_of_day or _DAY_S)) * _SECOND
 
-    def apply(self, record: CalendarRecord, now: int) -> "DayRule":
+    def apply(self, record: CalendarSet, now: int) -> "DayRule":
         """Return the rule that follows a record sequenced at `now`.
 
         The day in progress keeps its date, so that no date ends twice. It ends at the new time on that date or, if that
         time has passed, at the old one.
         """
-        if isinstance(record, DayEndSet):
-            return DayRule(record.time_of_day)
         rule = DayRule(record.time_of_day, record.zone)
         if record.initial:
             return rule
@@ -74,7 +72,7 @@ class TradingCalendar:
         self._changes: list[int] = []
         """The time from which each rule but the first applies."""
 
-    def apply(self, record: CalendarRecord, now: int) -> None:
+    def apply(self, record: CalendarSet, now: int) -> None:
         """Apply a record sequenced at `now`. Only a partition's initial record affects earlier times."""
         rule = self._rules[-1].apply(record, now)
         if rule.carried is None and self._rules == [DayRule()]:

@@ -9,8 +9,6 @@ from enum import IntEnum
 from itertools import compress
 from typing import Final
 
-from msgspec import UNSET
-
 from ordinal.exchange.market_data.state import InstrumentState, Level
 from ordinal.exchange.market_data.updates import InstrumentUpdate, UpdateAction
 from ordinal.exchange.records.decimal_text import decimal_text
@@ -277,7 +275,7 @@ def _format_statistic(entry_type: EntryType, instrument: InstrumentState) -> str
 def _format_indication(entry_type: EntryType, instrument: InstrumentState) -> str:
     """Format the values of an auction price or imbalance entry, or nothing if no auction would trade."""
     indication, texts = instrument.indication, UNIT_TEXTS[instrument.definition.units]
-    if indication is UNSET or indication.price is None:
+    if indication is None or indication.price is None:
         return ""
     if entry_type is EntryType.AUCTION_PRICE:
         return f"270={texts.prices[indication.price]}\x01271={texts.quantities[int(indication.volume)]}\x01"

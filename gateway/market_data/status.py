@@ -4,8 +4,6 @@ from collections.abc import Iterable
 from enum import IntEnum
 from typing import Final
 
-from msgspec import UNSET
-
 from ordinal.exchange.market_data.state import InstrumentState
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.trade_tape import TradingPhase
@@ -60,7 +58,7 @@ def render_security_status(
     elif sub_id is not None:  # FIX 4.2 has neither those tags nor the status Pre-open
         session, status = f"336={instrument.phase.name}\x01", _PRICE_INDICATION if status == _PRE_OPEN else status
     body = f"55={instrument.definition.symbol}\x01{session}325={'Y' if is_unsolicited else 'N'}\x01326={status}\x01"
-    if (indication := instrument.indication) is not UNSET and indication.price is not None:
+    if (indication := instrument.indication) is not None and indication.price is not None:
         texts = UNIT_TEXTS[instrument.definition.units]
         for tag, side in ((330, Side.BUY), (331, Side.SELL)):
             imbalance = int(indication.imbalance) if indication.imbalance_side is side else 0

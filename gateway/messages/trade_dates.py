@@ -3,7 +3,7 @@
 A calendar change never affects earlier times, so a resend has the TradeDate of the original (decision 82).
 """
 
-from ordinal.exchange.records.trading.reference_data import CalendarRecord
+from ordinal.exchange.records.trading.reference_data import CalendarSet
 from ordinal.exchange.reference.trading_calendar import DAY, TradingCalendar
 from ordinal.gateway.fix.codec.fields import timestamp_text
 
@@ -20,7 +20,7 @@ class TradeDates:
         self._start = self._end = 0
         self._text = ""
 
-    def apply(self, partition: str, created: int, record: CalendarRecord, now: int) -> None:
+    def apply(self, partition: str, created: int, record: CalendarSet, now: int) -> None:
         """Apply a record sequenced at `now`. `created` is the time of the partition's first reference data."""
         self._calendars.setdefault((created, partition), TradingCalendar()).apply(record, now)
         self._calendar = self._calendars[min(self._calendars)]

@@ -22,12 +22,10 @@ from ordinal.exchange.records.trading.order_entry import (
     MassScope,
     MassStatusRequest,
     NewOrder,
-    NewOrderInUnits,
     OrderAttributes,
     OrderType,
     PossDupRequest,
     ReplaceOrder,
-    ReplaceOrderInUnits,
     Route,
     Side,
     StatusRequest,
@@ -138,7 +136,6 @@ class _Listing:
         self.symbol = symbol.decode("latin-1")
         latest = listings.latest[self.symbol]
         tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = self.units = latest.units
-        self.has_original_units = latest.units == listings.original_units[self.symbol]
         self.is_revised = self.symbol in listings.delisted or not isinstance(latest, InstrumentAdded)
         self.ticks = UnitParser(tick_mantissa, tick_decimals, PRICE_REJECTIONS)
         self.lots = UnitParser(lot_mantissa, lot_decimals, QUANTITY_REJECTIONS)
@@ -327,11 +324,9 @@ class RequestConverter:
         attributes = OrderAttributes(
             account_text, listing.symbol, side, order_type, time_in_force, quantity, price, options
         )
-        order = NewOrder(message.sequence_index, message.msg_seq_num, route, cl_ord_id.decode("latin-1"), attributes)
-        if not listing.has_original_units:
-            order = NewOrderInUnits(
-                order.sequence_index, order.msg_seq_num, route, order.cl_ord_id, attributes, listing.units
-            )
+        order = NewOrder(
+            message.sequence_index, message.msg_seq_num, route, cl_ord_id.decode("latin-1"), attributes, listing.units
+        )
         return listing.partition, order
 
     def _validate_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
@@ -416,10 +411,8 @@ def _build_change_request(
     price = listing.ticks[fields[b"44"]] if has_price else None
     quantity = listing.lots[fields[b"38"]] if b"38" in fields else None
     options = None if is_plain else listing.option_values.add_to(instructions, fields, is_replace=True)
-    values = *shared, _get_text(fields, b"1"), side, order_type, time_in_force, quantity, price, options
-    if listing.has_original_units and partition == listing.partition:  # OrderID(37) can name another partition
-        return ReplaceOrder(*values)
-    return ReplaceOrderInUnits(*values, units=listing.units)
+    account = _get_text(fields, b"1")
+    return ReplaceOrder(*shared, account, side, order_type, time_in_force, quantity, price, listing.units, options)
 
 
 def _parse_change_fields(

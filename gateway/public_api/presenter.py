@@ -4,7 +4,6 @@ from collections.abc import Collection, Iterable, Mapping
 from itertools import groupby
 from typing import NamedTuple, cast
 
-from msgspec import UNSET
 from msgspec.structs import asdict
 
 from ordinal.exchange.market_data.state import InstrumentState, Level, MarketState
@@ -170,7 +169,7 @@ class InstrumentPresenter:
 
     def _present_indication(self) -> messages.Indication | None:
         indication = self._instrument.indication
-        if indication is UNSET or indication.price is None:
+        if indication is None or indication.price is None:
             return None
         return messages.Indication(
             price=price_text(indication.price, self._units),

@@ -7,9 +7,7 @@ from ordinal.config.time_zones import resolve_offsets
 from ordinal.config.venue import Venue
 from ordinal.exchange.records.trading.reference_data import (
     CONFIG,
-    CalendarRecord,
     CalendarSet,
-    DayEndSet,
     InstrumentAdded,
     RefdataRecord,
 )
@@ -24,7 +22,7 @@ _CHECKED_S = 10 * 365 * _DAY_S
 
 def build_calendar_record(
     venue: Venue, published: Sequence[RefdataRecord], now: int, who: str = CONFIG, why: str = ""
-) -> CalendarRecord | None:
+) -> CalendarSet | None:
     """Return the record to publish after a partition's `published` records, or None if the config is in force.
 
     A record is also due if the published offsets run out or differ from the time zone database. `now` is in seconds
@@ -34,9 +32,7 @@ def build_calendar_record(
     offsets = resolve_venue_offsets(venue, now)
     if time_of_day == venue.day_end and offsets_agree(zone, offsets, now):
         return None
-    initial = not any(isinstance(record, InstrumentAdded | CalendarRecord) for record in published)
-    if initial and offsets == UTC and venue.day_end is not None:
-        return DayEndSet(venue.day_end, who, why)
+    initial = not any(isinstance(record, InstrumentAdded | CalendarSet) for record in published)
     return CalendarSet(venue.day_end, offsets, initial, who, why)
 
 
@@ -62,10 +58,10 @@ def find_calendar_changes(venue: Venue, published: Iterable[RefdataRecord]) -> l
 
 
 def _find_in_force(published: Iterable[RefdataRecord]) -> tuple[int | None, ZoneOffsets]:
-    records = [record for record in published if isinstance(record, CalendarRecord)]
+    records = [record for record in published if isinstance(record, CalendarSet)]
     if not records:
         return None, UTC
-    return records[-1].time_of_day, records[-1].zone if isinstance(records[-1], CalendarSet) else UTC
+    return records[-1].time_of_day, records[-1].zone
 
 
 def _format_day_end(time_of_day: int | None) -> str:

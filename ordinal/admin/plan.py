@@ -29,7 +29,7 @@ from ordinal.exchange.records.trading.reference_data import (
     STALL_TIMEOUT_MS,
     TICK_INTERVAL_MS,
     AccountAdded,
-    CalendarRecord,
+    CalendarSet,
     InstrumentChanged,
     InstrumentDelisted,
     InstrumentRelisted,
@@ -176,7 +176,7 @@ class _Planner:
 
     def _plan_day_end(self, now: int) -> None:
         for partition, records in self._published.records.items():
-            is_new = not any(isinstance(record, Listing | CalendarRecord) for record in records)
+            is_new = not any(isinstance(record, Listing | CalendarSet) for record in records)
             changes = [] if is_new else find_calendar_changes(self._venue, records)
             for change in changes:
                 self._note(self._plan.market_changes, partition, Change(*change))

@@ -31,11 +31,9 @@ from ordinal.exchange.records.trading.order_entry import (
     ChangeRequest,
     InvalidOrder,
     NewOrder,
-    NewOrderInUnits,
     OrderOptions,
     PossDupRequest,
     ReplaceOrder,
-    ReplaceOrderInUnits,
     SessionRecord,
     StatusRequest,
     order_stream,
@@ -56,7 +54,7 @@ from ordinal.exchange.streams.time_search import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
 from ordinal.history.order_search import encode_needle
 from ordinal.history.sent_reports import Location, SentReport, find_sent_reports
-from ordinal.history.venue_log import VenueLayout, parse_order_id, read_listings
+from ordinal.history.venue_log import VenueLayout, parse_order_id
 
 _HEADINGS = (
     "partition",
@@ -134,7 +132,7 @@ class TraceEntry(NamedTuple):
     def describe(self, units: Units | None) -> dict[str, str]:
         """Return the main fields of the subject as printable text, with prices and quantities in `units`."""
         subject = self.subject
-        if isinstance(subject, ReplaceOrderInUnits):  # a replace of an order that a change of units had canceled
+        if isinstance(subject, ReplaceOrder):  # its units differ if a change of units had canceled the order
             units = subject.units
         fields = asdict(subject) | (asdict(subject.attributes) if isinstance(subject, NewOrder) else {})
         if isinstance(options := fields.get("options"), OrderOptions):
@@ -151,7 +149,7 @@ class TraceEntry(NamedTuple):
 def trace_order(
     venue: VenueLayout, log: History, settled: Mapping[str, End], order_id: str, progress: Progress
 ) -> tuple[list[TraceEntry], Units | None]:
-    """Return the settled records about an order, and the order's units (None if the symbol is unknown).
+    """Return the settled records about an order, and the order's units (None if the gateway could not convert it).
 
     For `settled`, see `read_settled_log`. Raises UsageError for a malformed OrderID(37), and CheckFailedError if no
     order has it.
@@ -167,10 +165,7 @@ def trace_order(
         if isinstance(order, NewOrder | InvalidOrder) and (
             traced := _Search(log, partition, record).run(ends, progress)
         ):
-            if isinstance(order, NewOrderInUnits):
-                return traced, order.units
-            symbol = order.attributes.symbol if isinstance(order, NewOrder) else order.symbol
-            return traced, read_listings(log, partition).original_units.get(symbol)
+            return traced, order.units if isinstance(order, NewOrder) else None
     raise CheckFailedError(f"{order_id}: no order has this OrderID")
 
 

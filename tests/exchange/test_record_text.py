@@ -36,7 +36,7 @@ NEW_ORDER = new_order(1, 2, "C1", None, "ALFA", Side.BUY, OrderType.LIMIT, TimeI
 ORDER = record("orders/ACME/ACME-1", encode(NEW_ORDER))
 ORDER_TEXT = (
     "sequence_index=1 msg_seq_num=2 route= cl_ord_id=C1 attributes={account=- symbol=ALFA side=BUY order_type=LIMIT "
-    "time_in_force=DAY quantity=100 price=10050 options=-}"
+    "time_in_force=DAY quantity=100 price=10050 options=-} units=1,2,1,0"
 )
 HALF = TradeHalf("ACME", "ACME-1", b"", 5, "C1", NEW_ORDER.attributes, 100, 0, 1_005_000)
 TRADE = Trade(7, 1, TIME, 1, (1, 2, 1, 0), 10_050, 100, HALF, HALF)
@@ -45,7 +45,7 @@ TRADE = Trade(7, 1, TIME, 1, (1, 2, 1, 0), 10_050, 100, HALF, HALF)
 def test_order_options_are_shown_only_if_set() -> None:
     options = OrderOptions(stop_price=10_000, expire_time=TIME, self_trade_mode=SelfTradeMode.DECREMENT)
     assert payload_text(encode(amend(NEW_ORDER, options=options))).endswith(
-        " options={stop_price=10000 expire_time=2023-11-14T22:13:20.123456Z self_trade_mode=DECREMENT}}"
+        " options={stop_price=10000 expire_time=2023-11-14T22:13:20.123456Z self_trade_mode=DECREMENT}} units=1,2,1,0"
     )
 
 
@@ -69,6 +69,7 @@ def test_json_has_times_in_integer_nanoseconds() -> None:
                 "account": None, "symbol": "ALFA", "side": 1, "order_type": 2, "time_in_force": 0, "quantity": 100,
                 "price": 10_050, "options": None,
             },
+            "units": (1, 2, 1, 0),
         },
     }  # fmt: skip
 

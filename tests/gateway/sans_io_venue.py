@@ -16,7 +16,6 @@ from ordinal.exchange.records.trading import clock, moved_orders, operator_comma
 from ordinal.exchange.records.trading.listings import Listings
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from ordinal.exchange.records.trading.reference_data import (
-    DayEndSet,
     InstrumentAdded,
     InstrumentDelisted,
     InstrumentOptions,
@@ -44,6 +43,7 @@ from ordinal.gateway.order_entry.converter import (
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
 from ordinal.gateway.sessions.delivery.recipients import recipients
 from tests.gateway.fix.wire import NINE_O_CLOCK, at, framed, frames, stamp
+from tests.records import day_end_at
 
 CENT: Units = (1, 2, 1, 0)
 PARTICIPANTS = {"CL1": "ACME", "CL2": "ACME", "CL3": "BOLT"}
@@ -86,7 +86,7 @@ class SansIoVenue:
         self._entry = RequestConverter(self._references)
         self._sessions = {name: _logged_on(name, begin_string) for name in PARTICIPANTS}
         for name, symbols in listed.items():
-            self.sequence(name, reference_data.STREAM, encode(DayEndSet(0)))
+            self.sequence(name, reference_data.STREAM, encode(day_end_at(0)))
             for participant in ("ACME", "BOLT"):
                 self.sequence(name, reference_data.STREAM, encode(ParticipantAdded(participant, "user-1")))
             for symbol, units in symbols.items():

@@ -19,6 +19,7 @@ from tests.laws.programs import (
     rulebook_program,
     user_program,
 )
+from tests.records import UNITS
 
 SEED, LENGTH = 0, 600
 RULEBOOK_SEED = 273
@@ -33,7 +34,7 @@ def generate_inputs() -> Inputs:
     for number in range(PAGE + 2):
         page.put(
             "orders/ACME/ACME-1",
-            encode(NewOrder(1, number + 1, b"", f"C{number}", OrderAttributes(None, "ALFA", 1, 2, 3, 1, 100))),
+            encode(NewOrder(1, number + 1, b"", f"C{number}", OrderAttributes(None, "ALFA", 1, 2, 3, 1, 100), UNITS)),
         )
     now = page.records[0].event_time  # a constant time compresses better
     orders = [

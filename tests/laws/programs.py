@@ -60,7 +60,6 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
     CalendarSet,
-    DayEndSet,
     InstrumentAdded,
     InstrumentChanged,
     InstrumentDelisted,
@@ -80,7 +79,9 @@ from tests.exchange.ledger.partition import TRADES, funded
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
-from tests.records import in_units
+from tests.records import UNITS, amend, day_end_at
+
+_BETA_UNITS = (5, 1, 1, 0)
 
 
 class Case(NamedTuple):
@@ -153,8 +154,8 @@ def program(seed: int, length: int) -> list[Record]:
     sequence.put("refdata", encode(ParticipantAdded("ACME", "user-1")))
     sequence.put("refdata", encode(LimitSet("remembered_orders", choice.choice((3, 10, 1000)))))
     late = [
-        DayEndSet(60_000),
-        InstrumentAdded("BETA", (5, 1, 1, 0), 1000),
+        day_end_at(60_000),
+        InstrumentAdded("BETA", _BETA_UNITS, 1000),
         ParticipantAdded("BOLT", "user-2"),
         ParticipantAdded("CRUX", "user-1"),
         ParticipantAdded("ACME", "user-9"),
@@ -225,9 +226,9 @@ def listing_program(seed: int, length: int) -> list[Record]:
                 request = _request_on(choice, position, f"N{number}", choice.choice(sequence.accepted[-12:]))
             else:
                 terms = choice.choice((1, 2)), 2, 1, choice.randrange(1, 45), choice.randrange(98, 103)
-                request = NewOrder(1, position, b"", f"N{number}", OrderAttributes(None, "ALFA", *terms))
-            if isinstance(request, NewOrder | ReplaceOrder) and units != all_units[0] and choice.random() < 0.9:
-                request = in_units(request, units)
+                request = NewOrder(1, position, b"", f"N{number}", OrderAttributes(None, "ALFA", *terms), UNITS)
+            if isinstance(request, NewOrder | ReplaceOrder) and choice.random() < 0.9:
+                request = amend(request, units=units)
             sequence.put("orders/ACME/ACME-1", encode(request))
     return sequence.records
 
@@ -243,7 +244,7 @@ def rulebook_program(seed: int, length: int) -> list[Record]:
     sequence.put("refdata", encode(ParticipantLimitsSet("BOLT", (85, 1), 12)))
     sequence.put("refdata", encode(LimitSet("remembered_orders", 10)))
     sequence.put("refdata", encode(LimitSet("remembered_trades", 6)))
-    sequence.put("refdata", encode(DayEndSet(86_000)))
+    sequence.put("refdata", encode(day_end_at(86_000)))
     phases = {0: TradingPhase.OPENING_AUCTION, 10: TradingPhase.CONTINUOUS, 42: TradingPhase.CLOSING_AUCTION}
     for number in range(length):
         position, step = len(sequence.records), number % 50
@@ -264,7 +265,7 @@ def rulebook_program(seed: int, length: int) -> list[Record]:
         else:
             attributes = _special_attributes(choice, sequence.records[-1].sequencing_time, step < 10)
             stream = choice.choice(("orders/ACME/ACME-1", "orders/BOLT/BOLT-1"))
-            sequence.put(stream, encode(NewOrder(1, position, b"", f"N{number}", attributes)))
+            sequence.put(stream, encode(NewOrder(1, position, b"", f"N{number}", attributes, UNITS)))
     return sequence.records
 
 
@@ -338,10 +339,16 @@ def _order(choice: random.Random, position: int, cl_ord_id: str) -> Payload:
 def _new_order(choice: random.Random, position: int, cl_ord_id: str) -> Payload:
     symbol = choice.choice(("ALFA", "ALFA", "ALFA", "BETA", "NONE"))
     side = choice.choice((1, 1, 1, 2, 5, 6))
+    units = _BETA_UNITS if symbol == "BETA" else UNITS
     draw = choice.random()
     if symbol == "BETA" and draw < 0.6:  # notionals above 64 bits
         return NewOrder(
-            1, position, b"", cl_ord_id, OrderAttributes(None, symbol, side, 2, 1, choice.randrange(1, 55), 2**63 - 1)
+            1,
+            position,
+            b"",
+            cl_ord_id,
+            OrderAttributes(None, symbol, side, 2, 1, choice.randrange(1, 55), 2**63 - 1),
+            units,
         )
     if draw < 0.85:
         return NewOrder(
@@ -358,11 +365,14 @@ def _new_order(choice: random.Random, position: int, cl_ord_id: str) -> Payload:
                 choice.randrange(0, 55),
                 choice.choice((None, *range(95, 106))),
             ),
+            units,
         )
     if draw < 0.95:
         quantity = choice.randrange(1, 40)
         options = OrderOptions(min_qty=quantity // 2) if quantity > 20 else None
-        return NewOrder(1, position, b"", cl_ord_id, OrderAttributes(None, symbol, side, 1, 3, quantity, None, options))
+        return NewOrder(
+            1, position, b"", cl_ord_id, OrderAttributes(None, symbol, side, 1, 3, quantity, None, options), units
+        )
     return InvalidOrder(1, position, b"", cl_ord_id, None, "?", side, RejectReason.PRICE_OFF_TICK, "Price(44) 0.001")
 
 
@@ -397,7 +407,7 @@ def _request_on(choice: random.Random, position: int, cl_ord_id: str, accepted: 
         return ReplaceOrder(
             1, position, b"", *ids, order.symbol, order.account, order.side, 2, choice.choice((None, 0, 1)),
             choice.choice((None, choice.randrange(1, 55))),
-            choice.choice((None, order.price, choice.randrange(95, 106))),
+            choice.choice((None, order.price, choice.randrange(95, 106))), accepted.units,
         )  # fmt: skip
     if draw < 0.9:
         request_id = choice.choice((None, "Q"))

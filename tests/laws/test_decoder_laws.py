@@ -42,6 +42,7 @@ from tests.laws.programs import (
     rulebook_program,
     small_pages,
 )
+from tests.records import UNITS
 
 ROOT = Path(__file__).resolve().parents[2]
 each_decoder = pytest.mark.parametrize("case", CASES, ids=[case.name for case in CASES])
@@ -60,7 +61,7 @@ def test_programs_cover_every_tape_record_kind() -> None:
     assert set(kinds) == {*range(Kind.ORDER_ACCEPTED, Kind.ORDER_RESTATED + 1), Kind.KILL_SWITCH_CHANGED}
     assert min(kinds.values()) > 10
     kinds = Counter(decode_record(record.payload).kind for record in rulebook_program(0, 600) if record.payload)
-    special = Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED, Kind.AUCTION_TRADE, Kind.TRADE_AMENDED
+    special = Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED, Kind.TRADE_AMENDED
     assert all(kinds[kind] > 3 for kind in (*special, Kind.AUCTION_INDICATED))
     for case in CASES:
         inputs = [record for seed in range(3) for record in case.inputs(seed, 600)]
@@ -221,13 +222,20 @@ def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
     valid = _record(
         position + 1,
         "orders/ACME/ACME-1",
-        encode(NewOrder(1, 2, b"", "FRESH", OrderAttributes(None, "ALFA", 1, 2, 0, 5, 96))),
+        encode(NewOrder(1, 2, b"", "FRESH", OrderAttributes(None, "ALFA", 1, 2, 0, 5, 96), UNITS)),
     )
     assert decoder.apply(*valid) == restored.apply(*valid)
 
 
 @given_hostile_records
-@example([("orders/ACME/ACME-1", encode(NewOrder(1, 2, b"", "\u0100", OrderAttributes(None, "ALFA", 1, 2, 0, 5, 96))))])
+@example(
+    [
+        (
+            "orders/ACME/ACME-1",
+            encode(NewOrder(1, 2, b"", "\u0100", OrderAttributes(None, "ALFA", 1, 2, 0, 5, 96), UNITS)),
+        )
+    ]
+)
 @settings(max_examples=300, deadline=None)
 def test_quarantined_record_is_rejected_without_changing_state(hostile: Hostile) -> None:
     """The resulting rejects must also render as FIX messages."""

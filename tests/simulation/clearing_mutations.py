@@ -49,7 +49,7 @@ def maker_fee_for_buyer(_: World) -> Iterator[Replacement]:
 
 def taker_fee_in_auction(_: World) -> Iterator[Replacement]:
     """Clear an auction trade like any other, so that the seller pays the taker's fee."""
-    yield clearing_partitioner, "AuctionTradeExecuted", TradeExecuted
+    yield clearing_partitioner, "TradeExecuted", lambda **fields: TradeExecuted(**fields | {"is_auction": False})
 
 
 def view_without_function_state(_: World) -> Iterator[Replacement]:

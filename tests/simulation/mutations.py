@@ -11,10 +11,10 @@ from ordinal.exchange.decoding.checkpoints.checkpointer import Checkpointer
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.decoding.runner import Runner
 from ordinal.exchange.market_data import feed
-from ordinal.exchange.market_data.state import PriceLadder
 from ordinal.exchange.market_data.summary import TradeSummary
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.levels import SEQUENCED
 from ordinal.exchange.streams.local import appender, client
@@ -156,7 +156,12 @@ def unsettled_market_data(_: World) -> Iterator[Replacement]:
 
 def crossing_orders_displayed(_: World) -> Iterator[Replacement]:
     """Add an incoming order to the public book before its trades."""
-    yield PriceLadder, "is_crossed_by", lambda *_: False
+    original = TapeWriter.write_accepted
+    yield (
+        TapeWriter,
+        "write_accepted",
+        lambda self, order, units, request, rests: original(self, order, units, request, True),
+    )
 
 
 def schedule_not_restored(_: World) -> Iterator[Replacement]:

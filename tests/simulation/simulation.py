@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ordinal.exchange.records.trading.trade_tape import (
-    AuctionTrade,
     InstrumentStateChanged,
     OrderExpired,
     OrderTriggered,
@@ -109,7 +108,7 @@ def simulate(seed: int, mutation: str | None = None, faults: Sequence[str] = ())
 
     `faults` names the faults to inject. The default is the mutation's exposing faults, or a random selection.
     """
-    with _deferred_gc():
+    with deferred_gc():
         return _simulate(seed, mutation, faults or EXPOSING_FAULTS.get(mutation or "", ()))
 
 
@@ -118,7 +117,7 @@ def _simulate(seed: int, mutation: str | None, kinds: Sequence[str]) -> SeedResu
     outcome = SeedResult(seed)
     bits = FlippedBits(world)
     patches = () if mutation is None else MUTATIONS[mutation](world)
-    with hosted(world, (*bits.replacements(), *patches)), _captured_log(world, outcome.log):
+    with hosted(world, (*bits.replacements(), *patches)), captured_log(world, outcome.log):
         venue = SimulatedVenue(world)
         faults = Faults(venue, bits, kinds)
         try:
@@ -184,7 +183,7 @@ def _name_market_events(evidence: Evidence) -> Iterator[str]:
         for _, record in evidence.tape(partition):
             if isinstance(record, InstrumentStateChanged):
                 phases[record.symbol] = record.phase.name
-            elif isinstance(record, AuctionTrade):
+            elif isinstance(record, Trade) and record.is_auction:
                 yield f"AuctionTrade in {phases.get(record.symbol)}"
             elif isinstance(record, Trade | OrderTriggered | OrderExpired):
                 yield type(record).__name__
@@ -209,7 +208,7 @@ def _run_until(venue: SimulatedVenue, what: str, reached: Any) -> None:
 
 
 @contextmanager
-def _captured_log(world: World, lines: list[str]) -> Iterator[None]:
+def captured_log(world: World, lines: list[str]) -> Iterator[None]:
     """Capture the product's log, at level info and above, with simulated timestamps."""
 
     def note(_: object, method: str, event: MutableMapping[str, Any]) -> None:
@@ -224,7 +223,7 @@ def _captured_log(world: World, lines: list[str]) -> Iterator[None]:
 
 
 @contextmanager
-def _deferred_gc() -> Iterator[None]:
+def deferred_gc() -> Iterator[None]:
     """Defer garbage collection, then silently collect the unfinished coroutines of killed processes."""
 
     def drop(*_: object) -> None:

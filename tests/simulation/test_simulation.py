@@ -22,7 +22,7 @@ CI_MUTATIONS = ("fencing_tokens_lost", "answer_before_commit", "maker_fee_for_bu
 LEDGER_OPERATIONS = (
     "Deposit", "Withdrawal", "Transfer", "PlaceHold", "PostHold", "ReleaseHold", "ExpireHold", "Chain", "Reversal",
     "CallFunction", "RemoveFunction", "SetAside", "TradeExecuted", "AllocateBudget", "BudgetReturned", "BudgetExceeded",
-    "AuctionTradeExecuted", "TradeBusted", "TradeCorrected",
+    "TradeBusted", "TradeCorrected",
 )  # fmt: skip
 MARKET_EVENTS = (
     "in OPENING_AUCTION", "in REOPENING_AUCTION", "in CLOSING_AUCTION", "in VOLATILITY_AUCTION", "OrderTriggered",

@@ -85,18 +85,16 @@ class BookedTrades:
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""
-        if self._limit:
-            yield Part(_PART, False, self._encode_state)
+        yield Part(_PART, False, self._encode_state)
         for window in self._windows.values():
             yield from window.parts()
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore from a snapshot. Raises ValueError if it has another format."""
-        if _PART in parts:
-            self._limit, windows, amended = _decode_state(parts[_PART])
-            self._amended = dict(amended)
-            for stream, state in windows.items():
-                self._open_window(stream).restore(state, parts)
+        self._limit, windows, amended = _decode_state(parts.get(_PART, b""))
+        self._amended = dict(amended)
+        for stream, state in windows.items():
+            self._open_window(stream).restore(state, parts)
 
     def _encode_state(self) -> bytes:
         windows = {stream: window.state() for stream, window in self._windows.items()}

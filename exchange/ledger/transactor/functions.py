@@ -19,7 +19,7 @@ from ordinal.exchange.records.ledger.functions import (
 )
 from ordinal.exchange.records.ledger.names import FEES
 from ordinal.exchange.records.ledger.statuses import AlertReason, Status
-from ordinal.exchange.records.ledger.trades import AuctionTradeExecuted, TradeCorrected, TradeExecuted
+from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Alert
 
 TRADE_FEE = "trade_fee"
@@ -72,11 +72,10 @@ def charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
     if TRADE_FEE not in builder.ledger.registry:
         return
     maker, taker = (trade.buyer, trade.seller) if trade.buyer_is_maker else (trade.seller, trade.buyer)
-    is_auction = trade.is_auction if type(trade) is TradeCorrected else type(trade) is AuctionTradeExecuted
     # Rounded up, so that splitting a trade cannot reduce the amounts on which a fee is charged.
     cash = round_up(trade.exact_cash, to_exact(1, builder.scale(trade.quote)))
     quantity = round_up(trade.exact_quantity, to_exact(1, builder.scale(trade.base)))
-    arguments = cash, quantity, _BOTH_MAKERS if is_auction else int(trade.buyer_is_maker)
+    arguments = cash, quantity, _BOTH_MAKERS if trade.is_auction else int(trade.buyer_is_maker)
     savepoint = builder.savepoint()
     try:
         _run(builder, TRADE_FEE, (maker, taker, FEES), (trade.quote, trade.base), arguments)

@@ -15,12 +15,12 @@ from ordinal.exchange.ledger.transactor.expiry import ExpiryQueue
 from ordinal.exchange.ledger.transactor.reversed_ids import ReversedIds
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.functions import FunctionChanged, RegisterFunction
-from ordinal.exchange.records.ledger.trades import AuctionTradeExecuted, TradeBusted, TradeCorrected, TradeExecuted
+from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Hold, HoldClosed, Transaction, TransactionReversed
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES
 
 _RULES_PART = "rules"
-_TRADE_SCHEMAS = frozenset((TradeExecuted, AuctionTradeExecuted, TradeBusted, TradeCorrected))
+_TRADE_SCHEMAS = frozenset((TradeExecuted, TradeBusted, TradeCorrected))
 """A lookup here is faster than `isinstance`, which every transfer would pay for."""
 
 
@@ -35,16 +35,13 @@ class Ledger:
         self.trades = BookedTrades()
         self.registry = FunctionRegistry()
         self.expiries = ExpiryQueue(self.state.holds)
-        # Snapshots store only the limits that were set, so that adding a limit does not change their bytes.
-        self._overrides: dict[str, int] = {}
 
     def set_limit(self, name: str, value: int) -> None:
         """Set a field of LedgerLimits, or the matcher's limit `remembered_trades`."""
         if name == REMEMBERED_TRADES:
             self.trades.set_limit(value)
         else:
-            self._overrides[name] = value
-            self.limits = replace(self.limits, **self._overrides)
+            self.limits = replace(self.limits, **{name: value})
 
     def apply(self, transaction: Transaction) -> None:
         """Apply the next transaction, whatever its status."""
@@ -67,7 +64,7 @@ class Ledger:
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""
         yield self.state.snapshot()
-        yield Part(_RULES_PART, False, lambda: encode((self._overrides, self.reversed)))
+        yield Part(_RULES_PART, False, lambda: encode((self.limits, self.reversed)))
         yield from self.window.snapshot()
         yield from self.trades.snapshot()
         yield from self.registry.snapshot(self.state.functions)
@@ -75,10 +72,9 @@ class Ledger:
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore a new ledger from a snapshot. Raises ValueError if it has another format."""
         self.state = restore_state(parts)
-        self._overrides, self.reversed = msgspec.msgpack.decode(
-            parts.get(_RULES_PART, b""), type=tuple[dict[str, int], ReversedIds]
+        self.limits, self.reversed = msgspec.msgpack.decode(
+            parts.get(_RULES_PART, b""), type=tuple[LedgerLimits, ReversedIds]
         )
-        self.limits = msgspec.convert(self._overrides, LedgerLimits)
         self.window.restore(parts)
         self.trades.restore(parts)
         self.registry.restore(self.state.functions, parts)

@@ -35,7 +35,7 @@ from ordinal.exchange.records.platform import epochs, venue_time
 from ordinal.exchange.records.record import Destination, Outputs
 from ordinal.exchange.records.trading import clock, reference_data
 
-VERSION = 4
+VERSION = 5
 """Increment this when output or snapshot bytes change for any input (docs/internals/decoder-versions.md)."""
 
 _Record = TypeVar("_Record")

@@ -52,12 +52,10 @@ class Instrument:
         "has_auction_orders",
         "has_stops",
         "highest_price",
-        "is_revised",
         "last_trade_price",
         "lowest_price",
         "max_order_qty",
         "min_notional",
-        "original_units",
         "phase",
         "price_band",
         "prices_start",
@@ -75,10 +73,6 @@ class Instrument:
         self.symbol = symbol
         self.base_asset, self.quote_asset = symbol, DEFAULT_QUOTE_ASSET
         self.units = units
-        self.original_units = units
-        """The units of the first listing in this partition, which apply to a request that does not name its units."""
-        self.is_revised = False
-        """Whether the instrument is delisted or has other units than the original ones. Derived, for speed."""
         self.max_order_qty = max_order_qty
         """In lots."""
         self.price_band = price_band
@@ -125,7 +119,6 @@ class Instrument:
         """Take the settings of the listing at a position. Before a change of units, empty the book and clear prices."""
         self.units, self.max_order_qty = listing.units, listing.max_order_qty
         self.base_asset, self.quote_asset = listing.base_asset, listing.quote_asset
-        self.is_revised = self.units != self.original_units
         options = listing.options
         self.min_notional = options.min_notional
         self.protection, self.reference_price = options.protection_ticks, options.reference_price
@@ -139,7 +132,6 @@ class Instrument:
     def enter_phase(self, phase: TradingPhase, end: int | None = None) -> None:
         """Change the trading phase, but no order. `end` is the time limit of an auction, in nanoseconds UTC."""
         self.phase = phase
-        self.is_revised = phase is TradingPhase.DELISTED or self.units != self.original_units
         self.auction = Auction(end) if phase.is_auction else None
         self.has_auction_orders |= phase in (TradingPhase.OPENING_AUCTION, TradingPhase.CLOSING_AUCTION)
         self.book.bids.is_changed = True  # a new auction has published no indicative price

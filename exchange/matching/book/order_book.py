@@ -37,7 +37,7 @@ class Order:
     next: Order
     level: Level
     peak: int
-    """The lots that an iceberg in the book may trade before its next refill. Other orders leave it unset."""
+    """The lots that an iceberg in the book may trade before its next refill. It has no meaning for other orders."""
 
     def __init__(
         self, participant: str, session: str, route: Route, position: int, cl_ord_id: str, attributes: OrderAttributes
@@ -66,7 +66,8 @@ class Order:
     @property
     def displayed(self) -> int:
         """The lots that an order in the book displays."""
-        return min(self.peak, self.leaves) if self.max_floor else self.leaves
+        options = self.attributes.options
+        return min(self.peak, self.leaves) if options is not None and options.max_floor else self.leaves
 
     def keeps_priority(self, new: OrderAttributes) -> bool:
         """Return whether a replace with these attributes keeps the order's place in its queue, or ends the order."""
@@ -305,6 +306,11 @@ class BookSide:
     def is_within(self, price: int, limit: int | None) -> bool:
         """Return whether an incoming order with this limit, or None for any, accepts a price of this side."""
         return limit is None or self.sign * price >= self.sign * limit
+
+    def is_marketable(self, limit: int) -> bool:
+        """Return whether an incoming order with this limit, in ticks, reaches the best price of this side."""
+        run = self._ladder.last_run
+        return run[-1] >= self.sign * limit if run else False
 
     def best(self) -> int | None:
         """Return the best price in ticks, or None if this side is empty."""

@@ -14,7 +14,7 @@ from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.reference_data import Units
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import AuctionTrade, Trade, TradeAmended, TradeHalf, pack_notional
+from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended, TradeHalf, pack_notional
 
 
 class AmendmentHandler:
@@ -55,10 +55,25 @@ class AmendmentHandler:
         maker, maker_status = self._amend_order(trade.maker, removed, notional_change)
         taker, taker_status = self._amend_order(trade.taker, removed, notional_change)
         amended = TradeAmended(
-            self._tape.cause, 0, self._tape.now, trade.cause, trade.number, trade.transact_time, latest.cause,
-            latest.ordinal, type(trade) is AuctionTrade, trade.units, latest.price, latest.quantity, price, quantity,
-            maker, taker, maker_status, taker_status,
-        )  # fmt: skip
+            cause=self._tape.cause,
+            ordinal=0,
+            transact_time=self._tape.now,
+            trade_cause=trade.cause,
+            trade_number=trade.number,
+            trade_time=trade.transact_time,
+            ref_cause=latest.cause,
+            ref_ordinal=latest.ordinal,
+            is_auction=trade.is_auction,
+            units=trade.units,
+            old_price=latest.price,
+            old_quantity=latest.quantity,
+            price=price,
+            quantity=quantity,
+            maker=maker,
+            taker=taker,
+            maker_status=maker_status,
+            taker_status=taker_status,
+        )
         self._market.trades.add_amendment(amended)
         self._tape.write_trade_amended(amended)
         cause, last_price = self._market.trades.find_last_price(trade.symbol) or (0, None)

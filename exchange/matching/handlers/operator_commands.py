@@ -47,7 +47,7 @@ class OperatorHandler:
                 instrument.enter_phase(TradingPhase.HALTED)
                 self._tape.write_phase(instrument)
         for order in list(self._market.live_orders()):
-            self._executor.cancel(order, CancelReason.DATA_LOST)
+            self._executor.cancel(order, CancelReason.DATA_LOST, ends_event=True)
 
     def _change_phase(self, command: InstrumentHalted | InstrumentResumed | PhaseSet) -> None:
         symbol = command.symbol
@@ -96,7 +96,7 @@ class OperatorHandler:
         for ids in self._market.participants.values():
             order = ids.live_positions.get(order_position)
             if order is not None:
-                self._executor.cancel(order, CancelReason.OPERATOR)
+                self._executor.cancel(order, CancelReason.OPERATOR, ends_event=True)
                 return
             if ids.find_terminal_record(order_position) is not None:
                 reason = RejectReason.ORDER_ENDED

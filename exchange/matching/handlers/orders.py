@@ -34,7 +34,7 @@ from ordinal.exchange.matching.order_terms import (
     validate_entry,
     validate_terms,
 )
-from ordinal.exchange.matching.participant_limits import check_min_notional, check_notional, check_open_orders
+from ordinal.exchange.matching.participant_limits import can_stay_open, check_min_notional, check_notional
 from ordinal.exchange.matching.quotas import ORDER_RECORDS, Work
 from ordinal.exchange.matching.rejects import Reject, build_reject
 from ordinal.exchange.matching.tape_writer import TapeWriter
@@ -56,8 +56,8 @@ from ordinal.exchange.records.trading.trade_tape import Requester, TradingPhase
 
 _ORDERS = Work.ORDERS
 _CONTINUOUS = TradingPhase.CONTINUOUS
+_DELISTED = TradingPhase.DELISTED
 _PLAIN_TIMES_IN_FORCE = frozenset({DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL})
-"""A limit order with one of these and no options skips the checks of ordinal.exchange.matching.order_terms."""
 
 
 class OrderHandler:
@@ -82,8 +82,9 @@ class OrderHandler:
             if attributes.order_type == MARKET_TO_LIMIT and instrument is not None:
                 price = instrument.sides[attributes.side][1].best()
             attributes = structs.replace(attributes, price=price)
+        is_plain = instrument is not None and _is_plain(attributes, instrument)
         reject = self._validate_request(source, request.cl_ord_id, delay, stale)
-        reject = reject or self._validate_order(source, request, attributes, instrument)
+        reject = reject or self._validate_order(source, request, attributes, instrument, is_plain)
         if reject is not None:
             self._reject_order(source, request, reject)
             return
@@ -91,15 +92,10 @@ class OrderHandler:
         order = Order(
             source.participant, source.session, request.route, self._tape.cause, request.cl_ord_id, attributes
         )
-        self._tape.write_accepted(order, instrument.units, request)
-        if (
-            attributes.options is None
-            and attributes.order_type == LIMIT
-            and attributes.time_in_force <= GOOD_TILL_CANCEL
-            and instrument.phase is _CONTINUOUS
-        ):
-            self._executor.execute_plain(instrument, order)
+        if is_plain and attributes.time_in_force <= GOOD_TILL_CANCEL:
+            self._executor.enter_plain(instrument, order, request)
         else:
+            self._tape.write_accepted(order, instrument.units, request, rests=False)
             self._executor.execute(order)
         if instrument.has_stops:
             self._executor.run_stops(instrument)
@@ -114,7 +110,7 @@ class OrderHandler:
         assert source.ids is not None and target is not None
         order = target.order
         source.ids.remember(request.cl_ord_id, order.position, None, self._market.remembered_orders)
-        self._executor.cancel(order, CancelReason.REQUESTED, _accept_change(source, request, order))
+        self._executor.cancel(order, CancelReason.REQUESTED, _accept_change(source, request, order), ends_event=True)
 
     def on_replace(self, source: OrderSource, request: ReplaceOrder, delay: int, stale: bool = False) -> None:
         """Replace an order, or reject the request."""
@@ -177,27 +173,28 @@ class OrderHandler:
         return None
 
     def _validate_order(
-        self, source: OrderSource, request: NewOrder, attributes: OrderAttributes, instrument: Instrument | None
+        self,
+        source: OrderSource,
+        request: NewOrder,
+        attributes: OrderAttributes,
+        instrument: Instrument | None,
+        is_plain: bool,
     ) -> Reject | None:
         if instrument is None:
             return Reject(RejectReason.UNKNOWN_SYMBOL)
-        is_ordinary = type(request) is NewOrder and not instrument.is_revised  # avoids a call for most orders
-        if not is_ordinary and (reason := validate_listing(request, instrument)):
+        is_listed = request.units == instrument.units and instrument.phase is not _DELISTED  # usually avoids the call
+        if not is_listed and (reason := validate_listing(request, instrument)):
             return build_reject(reason, instrument, None, None)
         account, quantity, price = attributes.account, attributes.quantity, attributes.price
         reason = validate_order_attributes(attributes.order_type, attributes.time_in_force, price, quantity, instrument)
-        is_plain = (
-            attributes.options is None
-            and attributes.order_type == LIMIT
-            and attributes.time_in_force in _PLAIN_TIMES_IN_FORCE
-            and instrument.phase is _CONTINUOUS
-        )
         if not is_plain:
             reason = reason or self._validate_terms(attributes, attributes.options)
         if reason is None and account is not None and not self._market.accounts.allows(source.participant, account):
             return Reject(RejectReason.UNKNOWN_ACCOUNT, account)
-        if reason is None:
-            reason = validate_market_state(price, instrument) if is_plain else validate_entry(attributes, instrument)
+        if reason is None and not is_plain:
+            reason = validate_entry(attributes, instrument)
+        elif reason is None and not instrument.lowest_price <= (price or 0) <= instrument.highest_price:
+            reason = validate_market_state(price, instrument)
         if reason is not None:
             return build_reject(reason, instrument, quantity, price)
         if instrument.min_notional is not None and (reject := check_min_notional(attributes, instrument)):
@@ -208,8 +205,9 @@ class OrderHandler:
                 return reject
             max_open_orders = limits.max_open_orders or max_open_orders
         assert source.ids is not None
-        if reject := check_open_orders(attributes, instrument, len(source.ids.live), max_open_orders):
-            return reject
+        open_orders = len(source.ids.live)
+        if open_orders >= max_open_orders and can_stay_open(attributes, instrument):
+            return Reject(RejectReason.TOO_MANY_OPEN_ORDERS, f"open {open_orders}, limit {max_open_orders}")
         return (
             self._credit.check(source.participant, attributes) if source.participant in self._market.budgets else None
         )
@@ -222,16 +220,10 @@ class OrderHandler:
         self, order: Order, attributes: OrderAttributes, request: ReplaceOrder, instrument: Instrument
     ) -> Reject | None:
         """Check the attributes that a replace would give a live order."""
-        is_plain = (
-            attributes.options is None
-            and attributes.order_type == LIMIT
-            and attributes.time_in_force in _PLAIN_TIMES_IN_FORCE
-            and instrument.phase is _CONTINUOUS
-        )
         named = request.options
         if named is not None and named.min_qty and attributes.order_type not in STOP_TYPES:
             return Reject(RejectReason.UNSUPPORTED_TERM)  # a minimum applies on entry, which has passed
-        if is_plain:
+        if _is_plain(attributes, instrument):
             reason = validate_market_state(attributes.price, instrument)
         elif reason := self._validate_terms(attributes, named):
             return Reject(reason)
@@ -243,10 +235,10 @@ class OrderHandler:
         if reason is not None and not order.keeps_priority(attributes):
             return build_reject(reason, instrument, request.quantity, request.price)
         # The minimum applies even to a reduction, which could otherwise leave an order of any size.
-        is_reduced = order.cum_qty < attributes.quantity < order.attributes.quantity
-        reject = check_min_notional(attributes, instrument)
-        if reject is not None and (is_reduced or not order.keeps_priority(attributes)):
-            return reject
+        if instrument.min_notional is not None and (reject := check_min_notional(attributes, instrument)):
+            is_reduced = order.cum_qty < attributes.quantity < order.attributes.quantity
+            if is_reduced or not order.keeps_priority(attributes):
+                return reject
         market, participant = self._market, order.participant
         limits = market.limits.get(participant)
         reject = None if limits is None else check_notional(limits, attributes, instrument)
@@ -274,6 +266,16 @@ class OrderHandler:
     ) -> None:
         self._market.consume_cl_ord_id(source, request.cl_ord_id, reject)
         self._tape.write_change_rejected(source, request, target, reject)
+
+
+def _is_plain(attributes: OrderAttributes, instrument: Instrument) -> bool:
+    """Return whether an order can skip the checks of ordinal.exchange.matching.order_terms. This only saves time."""
+    return (
+        attributes.options is None
+        and attributes.order_type == LIMIT
+        and attributes.time_in_force in _PLAIN_TIMES_IN_FORCE
+        and instrument.phase is _CONTINUOUS
+    )
 
 
 def _validate_target(

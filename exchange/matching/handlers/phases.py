@@ -115,6 +115,8 @@ class PhaseHandler:
             while (order := waiting.at_the_close.first()) is not None:
                 waiting.at_the_close.remove(order)
                 executor.place(instrument, order)
+                if order.price:
+                    self._tape.write_displayed(order)
         if instrument.has_stops:
             if price is not None:
                 waiting.trigger(price)

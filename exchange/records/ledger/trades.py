@@ -33,7 +33,8 @@ class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
     """The participant `buyer` bought from `seller`. Missing accounts and assets are created.
 
     `cause`, `number` and `transact_time` are those of the Trade on the tape. The exact quantity of `base` is
-    `quantity / 10**quantity_decimals`, and the exact price in `quote` is `price / 10**price_decimals`.
+    `quantity / 10**quantity_decimals`, and the exact price in `quote` is `price / 10**price_decimals`. In an auction,
+    both sides are makers, and `buyer_is_maker` is True.
     """
 
     cause: int
@@ -49,6 +50,7 @@ class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
     buyer: Text
     seller: Text
     buyer_is_maker: bool
+    is_auction: bool = False
 
     @property
     def exact_quantity(self) -> int:
@@ -61,18 +63,12 @@ class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
         return to_exact(int(self.price) * int(self.quantity), self.price_decimals + self.quantity_decimals)
 
 
-class AuctionTradeExecuted(TradeExecuted, frozen=True, tag=Kind.AUCTION_TRADE_EXECUTED.value):
-    """A trade of an auction, in which both sides are makers. `buyer_is_maker` is True."""
-
-
 class TradeBusted(TradeExecuted, frozen=True, tag=Kind.TRADE_BUSTED.value):
     """Reverses the entries and fees of the trade with this `cause` and `number`. The fields hold its last terms."""
 
 
 class TradeCorrected(TradeExecuted, frozen=True, tag=Kind.TRADE_CORRECTED.value):
     """Reverses the entries and fees of the trade with this `cause` and `number`, and books it with these terms."""
-
-    is_auction: bool = False
 
 
 class TradeNotCleared(Payload, frozen=True, tag=Kind.TRADE_NOT_CLEARED.value):
@@ -101,14 +97,7 @@ class Remainder(Payload, frozen=True, tag=Kind.REMAINDER.value):
 
 
 MarketRecord = (
-    InstrumentListed
-    | ParticipantListed
-    | TradeExecuted
-    | AuctionTradeExecuted
-    | TradeBusted
-    | TradeCorrected
-    | TradeNotCleared
-    | BudgetReport
+    InstrumentListed | ParticipantListed | TradeExecuted | TradeBusted | TradeCorrected | TradeNotCleared | BudgetReport
 )
 
 decode_market_record: Callable[[bytes], MarketRecord] = msgspec.msgpack.Decoder(MarketRecord).decode

@@ -9,7 +9,6 @@ from ordinal.exchange.records.trading.reference_data import (
     InstrumentRelisted,
     Listing,
     RefdataRecord,
-    Units,
 )
 
 
@@ -22,8 +21,6 @@ class Listings:
         self.delisted: dict[str, InstrumentDelisted] = {}
         self.latest: dict[str, Listing] = {}
         """The latest settings of each listed or delisted instrument."""
-        self.original_units: dict[str, Units] = {}
-        """The units with which each symbol was first listed in this partition."""
         for record in records:
             self.apply(record)
 
@@ -33,7 +30,6 @@ class Listings:
             case InstrumentAdded() | InstrumentRelisted() if record.symbol not in self.listed:
                 self.listed[record.symbol] = self.latest[record.symbol] = record
                 self.delisted.pop(record.symbol, None)
-                self.original_units.setdefault(record.symbol, record.units)
             case InstrumentChanged() if record.symbol in self.listed:
                 self.listed[record.symbol] = self.latest[record.symbol] = record
             case InstrumentDelisted() if record.symbol in self.listed:

@@ -1,7 +1,7 @@
 """Records of a symbol partition's `market-data` stream. They identify no participant, session, account or ClOrdID.
 
 An event is everything that one order, command or uncross changed. Readers publish the book only between events
-(decisions 57 and 92). Prices are in ticks, quantities in lots, and times in nanoseconds UTC.
+(decisions 57 and 107). Prices are in ticks, quantities in lots, and times in nanoseconds UTC.
 """
 
 from collections.abc import Callable

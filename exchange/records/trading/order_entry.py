@@ -152,15 +152,13 @@ class Request(SessionRecord, frozen=True):
 
 
 class NewOrder(Request, frozen=True, tag=Kind.NEW_ORDER.value):
-    """NewOrderSingle(D), converted with the units with which the partition first listed the instrument."""
+    """NewOrderSingle(D), converted to ticks and lots of `units`.
+
+    A gateway reads reference data with a delay, so the matcher rejects the order unless `units` are the current ones.
+    """
 
     cl_ord_id: str
     attributes: OrderAttributes
-
-
-class NewOrderInUnits(NewOrder, frozen=True, tag=Kind.NEW_ORDER_IN_UNITS.value):
-    """A NewOrder that was converted with other units. The matcher rejects it unless they are the current ones."""
-
     units: ValidUnits
 
 
@@ -183,7 +181,7 @@ class CancelOrder(ChangeRequest, frozen=True, tag=Kind.CANCEL_ORDER.value):
 
 
 class ReplaceOrder(ChangeRequest, frozen=True, tag=Kind.REPLACE_ORDER.value):
-    """OrderCancelReplaceRequest(G), converted.
+    """OrderCancelReplaceRequest(G), converted to ticks and lots of `units` like a NewOrder.
 
     `quantity` is the order's new total in lots, including fills; `price` in ticks. `account`, `time_in_force`,
     `quantity`, `price` and `options` are None if the message omits them: the order keeps its current value.
@@ -195,13 +193,8 @@ class ReplaceOrder(ChangeRequest, frozen=True, tag=Kind.REPLACE_ORDER.value):
     time_in_force: int | None
     quantity: int | None
     price: int | None
-    options: OrderOptions | None = None
-
-
-class ReplaceOrderInUnits(ReplaceOrder, frozen=True, kw_only=True, tag=Kind.REPLACE_ORDER_IN_UNITS.value):
-    """A ReplaceOrder that names the units with which it was converted; see NewOrderInUnits."""
-
     units: ValidUnits
+    options: OrderOptions | None = None
 
 
 class StatusRequest(Request, frozen=True, tag=Kind.STATUS_REQUEST.value):
@@ -307,7 +300,7 @@ class PossDupRequest(Payload, frozen=True, tag=Kind.POSS_DUP_REQUEST.value):
     sending_time: Unsigned
     stale_after: Unsigned
     poss_resend: bool
-    request: NewOrder | NewOrderInUnits | InvalidOrder | ReplaceOrder | ReplaceOrderInUnits | InvalidReplace
+    request: NewOrder | InvalidOrder | ReplaceOrder | InvalidReplace
 
 
 def order_stream(participant: str, session: str) -> str:

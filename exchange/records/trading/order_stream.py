@@ -14,10 +14,8 @@ from ordinal.exchange.records.trading.order_entry import (
     MassScope,
     MassStatusRequest,
     NewOrder,
-    NewOrderInUnits,
     PossDupRequest,
     ReplaceOrder,
-    ReplaceOrderInUnits,
     Request,
     ScopedStatusRequest,
     SessionRecord,
@@ -28,8 +26,6 @@ OrderStreamPayload = (
     NewOrder
     | CancelOrder
     | ReplaceOrder
-    | NewOrderInUnits
-    | ReplaceOrderInUnits
     | StatusRequest
     | InvalidOrder
     | InvalidCancel

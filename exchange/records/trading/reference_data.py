@@ -157,14 +157,6 @@ class LimitSet(Payload, frozen=True, tag=Kind.LIMIT_SET.value):
     why: str = ""
 
 
-class DayEndSet(Payload, frozen=True, tag=Kind.DAY_END_SET.value):
-    """Sets the initial day end of a venue whose time zone is UTC. `time_of_day` is in seconds after midnight."""
-
-    time_of_day: _TimeOfDay
-    who: str = CONFIG
-    why: str = ""
-
-
 class CalendarSet(Payload, frozen=True, tag=Kind.CALENDAR_SET.value):
     """Sets or changes the day end and the time zone (ordinal.exchange.reference.trading_calendar).
 
@@ -177,9 +169,6 @@ class CalendarSet(Payload, frozen=True, tag=Kind.CALENDAR_SET.value):
     initial: bool = False
     who: str = CONFIG
     why: str = ""
-
-
-CalendarRecord = DayEndSet | CalendarSet
 
 
 class ScheduleSet(Payload, frozen=True, tag=Kind.SCHEDULE_SET.value):
@@ -343,25 +332,26 @@ class ResetScheduleSet(Payload, frozen=True, tag=Kind.RESET_SCHEDULE_SET.value):
     why: str = ""
 
 
-ReferenceData = InstrumentAdded | ParticipantAdded | LimitSet | DayEndSet | SessionAdded | AccountAdded
-"""Records that add reference data."""
-
 ListingUpdate = InstrumentRelisted | InstrumentChanged | InstrumentDelisted
 """Records that supersede an instrument's listing; see ordinal.exchange.records.trading.listings."""
 
 _SessionUpdate = SessionConfigured | SessionRemoved | SessionDisabled | SessionEnabled
 
 RefdataRecord = (
-    ReferenceData
-    | ScheduleSet
+    InstrumentAdded
     | ListingUpdate
+    | ParticipantAdded
+    | ParticipantLimitsSet
+    | AccountAdded
+    | LimitSet
+    | CalendarSet
+    | ScheduleSet
+    | SessionAdded
     | _SessionUpdate
     | DropCopyScopeSet
-    | ParticipantLimitsSet
     | ResetScheduleSet
-    | CalendarSet
 )
-"""Any record of the stream, including those that supersede an earlier one."""
+"""Any record of the stream."""
 
 _decode: Callable[[bytes], RefdataRecord] = msgspec.msgpack.Decoder(RefdataRecord).decode
 

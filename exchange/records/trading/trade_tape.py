@@ -1,6 +1,10 @@
 """Records of the `tape` stream: the output of a symbol partition's matcher.
 
 A Report is forwarded to its participant unchanged. A Trade becomes one Fill for each side.
+
+The tape states every change of the displayed book, so that readers need not know the order types (decision 107). An
+OrderChange, a Trade or an OrderDisplayed gives what its orders display afterwards. An event is everything that one
+order, command or uncross changes: it continues while such a record lacks `ends_event`, and any other record ends it.
 """
 
 from collections.abc import Callable
@@ -23,6 +27,9 @@ Notional = int | str
 
 MessagePack integers end at 2**64 - 1, so a larger notional is stored as decimal digits (docs/decisions/0033).
 """
+
+Display = tuple[int, int]
+"""The price in ticks and the quantity in lots that an order displays in the book."""
 
 
 def pack_notional(notional: int) -> Notional:
@@ -73,6 +80,17 @@ class OrderReport(Report, frozen=True):
     notional: Notional
 
 
+class OrderChange(OrderReport, frozen=True, kw_only=True):
+    """The base of the reports that can change the book.
+
+    `display` is None if the order is not in the book after this record: it has ended, waits outside the book, or has
+    yet to trade on entry. `ends_event` is whether the book is complete, so that it can be published.
+    """
+
+    display: Display | None = None
+    ends_event: bool = False
+
+
 class Requester(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
     """Identifies the request that canceled or replaced an order. Any session of the participant may have sent it."""
 
@@ -82,7 +100,7 @@ class Requester(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_u
     cl_ord_id: str
 
 
-class OrderAccepted(OrderReport, frozen=True, tag=Kind.ORDER_ACCEPTED.value):
+class OrderAccepted(OrderChange, frozen=True, tag=Kind.ORDER_ACCEPTED.value):
     """An order was accepted. Any immediate fills, and the cancel of a remainder, follow in later records."""
 
     sequence_index: int
@@ -122,9 +140,11 @@ class TradeHalf(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_u
 
 
 class Trade(TapeRecord, frozen=True, tag=Kind.TRADE.value):
-    """Two orders crossed: `maker` rested, `taker` is the cause. `number` counts the trades of this cause from 1.
+    """Two orders traded `quantity` lots at `price` ticks. `number` counts the trades of this cause from 1.
 
-    `ordinal` is the maker's report, `ordinal + 1` the taker's. `price` in ticks is the maker's, `quantity` in lots.
+    In continuous trading, `maker` rested and set the price, and `taker` is the aggressor. An auction has no aggressor:
+    `maker` is the buy order and `taker` the sell order. `ordinal` is the maker's report, `ordinal + 1` the taker's.
+    See OrderChange for the last three fields. The display of an iceberg includes its refill.
     """
 
     number: int
@@ -133,15 +153,15 @@ class Trade(TapeRecord, frozen=True, tag=Kind.TRADE.value):
     quantity: int
     maker: TradeHalf
     taker: TradeHalf
+    is_auction: bool = False
+    maker_display: Display | None = None
+    taker_display: Display | None = None
+    ends_event: bool = False
 
     @property
     def symbol(self) -> str:
         """The instrument that traded."""
         return self.maker.attributes.symbol
-
-
-class AuctionTrade(Trade, frozen=True, tag=Kind.AUCTION_TRADE.value):
-    """A trade at the price of an auction. It has no aggressor: `maker` is the buy order and `taker` the sell order."""
 
 
 class TradeAmended(TapeRecord, frozen=True, tag=Kind.TRADE_AMENDED.value):
@@ -174,7 +194,7 @@ class TradeAmended(TapeRecord, frozen=True, tag=Kind.TRADE_AMENDED.value):
         return self.maker.attributes.symbol
 
 
-class OrderCanceled(OrderReport, frozen=True, tag=Kind.ORDER_CANCELED.value):
+class OrderCanceled(OrderChange, frozen=True, tag=Kind.ORDER_CANCELED.value):
     """An order was canceled before it was completely filled.
 
     `session` entered the order. `requester` is None for an unsolicited cancel (see `reason`). If the reason is
@@ -208,7 +228,7 @@ class ReplaceRejected(RequestRejected, frozen=True, tag=Kind.REPLACE_REJECTED.va
     """A replace was rejected."""
 
 
-class OrderReplaced(OrderReport, frozen=True, tag=Kind.ORDER_REPLACED.value):
+class OrderReplaced(OrderChange, frozen=True, tag=Kind.ORDER_REPLACED.value):
     """An order was replaced. The fields hold its new attributes and ClOrdID; any resulting trades follow.
 
     `session` entered the order. `orig_cl_ord_id` is the previous ClOrdID. The quantity is the new total, or `cum_qty`
@@ -220,7 +240,7 @@ class OrderReplaced(OrderReport, frozen=True, tag=Kind.ORDER_REPLACED.value):
     keeps_priority: bool
 
 
-class OrderExpired(OrderReport, frozen=True, tag=Kind.ORDER_EXPIRED.value):
+class OrderExpired(OrderChange, frozen=True, tag=Kind.ORDER_EXPIRED.value):
     """An order expired. The cause is the first clock tick at or after its ExpireTime or the end of its last day."""
 
 
@@ -231,18 +251,18 @@ class OrderRestated(OrderReport, frozen=True, tag=Kind.ORDER_RESTATED.value):
     """
 
 
-class OrderTriggered(OrderReport, frozen=True, tag=Kind.ORDER_TRIGGERED.value):
+class OrderTriggered(OrderChange, frozen=True, tag=Kind.ORDER_TRIGGERED.value):
     """A stop order has become a market order, or a stop-limit order a limit order. Any fills follow."""
 
 
-class OrderReduced(OrderReport, frozen=True, tag=Kind.ORDER_REDUCED.value):
+class OrderReduced(OrderChange, frozen=True, tag=Kind.ORDER_REDUCED.value):
     """Self-trade prevention has decremented an order's quantity. The order is still live, with its time priority."""
 
 
 class OrderDisplayed(TapeRecord, frozen=True, tag=Kind.ORDER_DISPLAYED.value):
-    """An order rests in the book and displays `quantity` lots. It is not a report, and takes no ordinal.
+    """An order joins the book with `quantity` lots, which ends the event. It is not a report, and takes no ordinal.
 
-    Written only where readers cannot infer this from the reports (decision 87).
+    Written only if the preceding record is not about this order, and so cannot state its display.
     """
 
     order_position: int
@@ -396,7 +416,6 @@ ReportPayload = (
 TapePayload = (
     ReportPayload
     | Trade
-    | AuctionTrade
     | TradeAmended
     | OrderDisplayed
     | AuctionIndicated

@@ -32,7 +32,7 @@ from ordinal.exchange.records.trading.zone_offsets import UTC
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.exchange.market_data.test_decoder import STREAM, Market
 from tests.exchange.matching.tape import BUY, GTC, LIMIT, SELL, UNITS, EmptyPartition
-from tests.records import in_units
+from tests.records import amend
 
 SECOND = 10**9
 DAY_NS = 86_400 * SECOND
@@ -52,8 +52,8 @@ class Venue(Market):
         """Enter a sell and a buy order, and return the last tape record."""
         for side in (SELL, BUY):
             attributes = OrderAttributes(None, symbol, side, LIMIT, GTC, quantity, price)
-            order = NewOrder(1, 1, b"", f"C{self.next_position}", attributes)
-            tape = self.put(STREAM, in_units(order, self.matcher.instruments[symbol].units))
+            order = NewOrder(1, 1, b"", f"C{self.next_position}", attributes, UNITS)
+            tape = self.put(STREAM, amend(order, units=self.matcher.instruments[symbol].units))
         return tape[-1]
 
     def amend(self, trade: Trade, price: str | None = None, quantity: str | None = None) -> Any:

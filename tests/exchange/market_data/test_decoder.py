@@ -30,7 +30,6 @@ from ordinal.exchange.records.trading.operator_commands import (
 from ordinal.exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes, OrderOptions
 from ordinal.exchange.records.trading.reference_data import (
     CalendarSet,
-    DayEndSet,
     InstrumentAdded,
     InstrumentChanged,
     InstrumentOptions,
@@ -45,7 +44,7 @@ from tests.exchange.matching.oracle import SECOND, SlowMatcher
 from tests.exchange.matching.random_programs import RandomProgram
 from tests.exchange.matching.tape import BUY, DAY, GTC, IOC, LIMIT, SELL, UNITS, EmptyPartition
 from tests.laws.programs import program
-from tests.records import in_units
+from tests.records import amend, day_end_at
 
 STREAM = "orders/ACME/ACME-1"
 
@@ -78,7 +77,7 @@ class Market(EmptyPartition):
         """Enter a limit order for ALFA and return its position."""
         options = OrderOptions(min_qty) if min_qty else None
         attributes = OrderAttributes(None, "ALFA", side, LIMIT, time_in_force, quantity, price, options)
-        self.put(STREAM, NewOrder(1, self.next_position, b"", f"C{self.next_position}", attributes))
+        self.put(STREAM, NewOrder(1, self.next_position, b"", f"C{self.next_position}", attributes, UNITS))
         return self.next_position - 1
 
     def operator_cancel(self, position: int) -> None:
@@ -96,7 +95,7 @@ def market() -> Market:
     market = Market()
     market.put("refdata", InstrumentAdded("ALFA", UNITS, MAX_INT))
     market.put("refdata", ParticipantAdded("ACME", "user-1"))
-    market.put("refdata", DayEndSet(0))
+    market.put("refdata", day_end_at(0))
     market.publish()
     return market
 
@@ -161,7 +160,7 @@ def test_orders_that_never_rest_are_not_published(market: Market) -> None:
 def test_heartbeat_between_the_trades_of_an_order_does_not_end_its_event(market: Market) -> None:
     market.order(SELL, 10, 100)
     market.order(SELL, 10, 101)
-    order = NewOrder(1, 9, b"", "B", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 20, 101))
+    order = NewOrder(1, 9, b"", "B", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 20, 101), UNITS)
     accepted, first, second = (payload for _, payload in EmptyPartition.put_bytes(market, STREAM, encode(order)))
     market.decode("tape", accepted)
     market.decode("tape", first)
@@ -310,8 +309,8 @@ def test_history_stays_exact_across_changes_of_units(market: Market) -> None:
     market.put("refdata", InstrumentChanged("ALFA", (25, 3, 10, 0), 100))
     market.put("operator", InstrumentResumed("ALFA", "", ""))
     for side in (BUY, SELL):  # 20 at 10.025
-        order = NewOrder(1, 1, b"", f"U{side}", OrderAttributes(None, "ALFA", side, LIMIT, DAY, 2, 401))
-        market.put(STREAM, in_units(order, (25, 3, 10, 0)))
+        order = NewOrder(1, 1, b"", f"U{side}", OrderAttributes(None, "ALFA", side, LIMIT, DAY, 2, 401), UNITS)
+        market.put(STREAM, amend(order, units=(25, 3, 10, 0)))
     restored = MarketDataDecoder("sym-1")
     restored.restore(decode_snapshot(encode_snapshot(market.decoder.snapshot())))
     alfa = restored.state.instruments["ALFA"].summary

@@ -36,7 +36,7 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantAdded,
 )
-from ordinal.exchange.records.trading.trade_tape import OrderReplaced, Trade, TradingPhase
+from ordinal.exchange.records.trading.trade_tape import Trade, TradingPhase
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.exchange.market_data.subscriber import book_of
 from tests.exchange.market_data.test_decoder import Market
@@ -88,7 +88,7 @@ class RandomMarket(Market):
         head = 1, self.next_position, b"", f"C{self.next_position}"
         if kind > 0.4 or not live:
             participant = choice.choice(("ACME", "BOLT"))
-            return self.put(f"orders/{participant}/{participant}-1", NewOrder(*head, self._draw_order()))
+            return self.put(f"orders/{participant}/{participant}-1", NewOrder(*head, self._draw_order(), UNITS))
         order, new = choice.choice(live), self._draw_order()
         old, stream = order.attributes, f"orders/{order.participant}/{order.session}"
         if kind < 0.22:
@@ -96,7 +96,8 @@ class RandomMarket(Market):
         terms = (choice.choice((None, None, new.time_in_force)), new.quantity, choice.choice((old.price, new.price)))
         options = choice.choice((None, new.options))
         return self.put(
-            stream, ReplaceOrder(*head, order.cl_ord_id, None, "ALFA", None, old.side, old.order_type, *terms, options)
+            stream,
+            ReplaceOrder(*head, order.cl_ord_id, None, "ALFA", None, old.side, old.order_type, *terms, UNITS, options),
         )
 
     def _draw_order(self) -> OrderAttributes:
@@ -104,8 +105,11 @@ class RandomMarket(Market):
         order_type = choice.choice((*OrderType, *[OrderType.LIMIT] * 6))
         time_in_force = choice.choice((*TimeInForce, *[TimeInForce.DAY] * 10))
         quantity, is_limit = choice.choice((*range(1, 30), 400)), order_type is OrderType.LIMIT
+        # A gateway rejects a minimum on an order that can rest.
+        is_immediate = time_in_force in (TimeInForce.IMMEDIATE_OR_CANCEL, TimeInForce.FILL_OR_KILL)
+        may_have_minimum = is_immediate or order_type in (OrderType.MARKET, OrderType.STOP)
         options = OrderOptions(
-            min_qty=choice.randint(1, quantity) if choice.random() < 0.05 else 0,
+            min_qty=choice.randint(1, quantity) if may_have_minimum and choice.random() < 0.2 else 0,
             stop_price=choice.randint(96, 104) if order_type in (OrderType.STOP, OrderType.STOP_LIMIT) else 0,
             max_floor=choice.randint(1, min(quantity, 4)) if is_limit and choice.random() < 0.3 else 0,
             post_only=is_limit and choice.random() < 0.05,
@@ -138,25 +142,21 @@ def test_feed_has_the_displayed_book_and_nothing_else(seed: int) -> None:
         kinds |= names
         for record in market.unread:
             market.state.apply(record)
-            assert market.state.is_mid_event or public.phase is not TradingPhase.CONTINUOUS or not public.is_crossed
+            is_crossed = any(bid.price >= ask.price for bid in public.bids.top(1) for ask in public.asks.top(1))
+            assert market.state.is_mid_event or public.phase is not TradingPhase.CONTINUOUS or not is_crossed
         market.unread.clear()
         assert not market.state.is_mid_event, tape
         after = book_of(market.matcher, "ALFA"), instrument.phase
         assert ((public.bids.top(), public.asks.top()), public.phase) == after, tape
-        is_public = names & {"Trade", "AuctionTrade", "TradeAmended", "AuctionIndicated", "InstrumentStateChanged"}
-        is_plain_replace = any(isinstance(it, OrderReplaced) and not _is_iceberg(it.attributes) for it in tape)
-        if before == after and not is_public and not is_plain_replace and "OrderCanceled" not in names:
+        is_public = names & {"Trade", "TradeAmended", "AuctionIndicated", "InstrumentStateChanged"}
+        if before == after and not is_public and "OrderCanceled" not in names:
             assert public.sequence == sequence, tape
     assert market.state == market.decoder.state
+    assert any(trade.is_auction for trade in market.trades)
     assert kinds >= {
         "OrderTriggered",
         "OrderReduced",
         "OrderExpired",
-        "AuctionTrade",
         "AuctionIndicated",
         "TradeAmended",
     }
-
-
-def _is_iceberg(attributes: OrderAttributes) -> bool:
-    return attributes.options is not None and attributes.options.max_floor > 0

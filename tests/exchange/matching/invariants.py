@@ -9,7 +9,6 @@ from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.order_entry import OrderType, TimeInForce
 from ordinal.exchange.records.trading.trade_tape import (
     AuctionIndicated,
-    AuctionTrade,
     CancelRejected,
     InstrumentStateChanged,
     ListingChanged,
@@ -17,6 +16,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     MassStatusReported,
     OrderAccepted,
     OrderCanceled,
+    OrderChange,
     OrderDisplayed,
     OrderExpired,
     OrderListed,
@@ -80,7 +80,8 @@ class ReportChecker:
                 case InstrumentStateChanged() | ListingChanged():
                     self.phases[record.symbol] = record.phase
                 case OrderDisplayed():
-                    self.check_display(record)
+                    assert record.symbol == self.live(record).symbol
+                    self.check_display(record, (record.price, record.quantity))
                 case OrderTriggered() | OrderReduced():
                     self.apply_restatement(record)
                 case TradeAmended():
@@ -115,6 +116,12 @@ class ReportChecker:
                     assert record is tape[-1]
                     if record.order_position is not None:
                         assert record.ord_status == self.orders[record.order_position].state
+            if isinstance(record, OrderChange):
+                self.check_display(record, record.display)
+            elif isinstance(record, Trade):
+                self.check_display(record.maker, record.maker_display)
+                self.check_display(record.taker, record.taker_display)
+        assert not tape or getattr(tape[-1], "ends_event", True), "no event outlasts its cause"
         self.check_minimums(tape)
 
     def check_minimums(self, tape: Sequence[Any]) -> None:
@@ -125,14 +132,15 @@ class ReportChecker:
                 assert order.time_in_force != TimeInForce.FILL_OR_KILL
                 assert record.cum_qty >= min(order.quantity, order.options.min_qty if order.options else 0)
 
-    def check_display(self, record: OrderDisplayed) -> None:
+    def check_display(self, record: OrderChange | OrderDisplayed | TradeHalf, display: tuple[int, int] | None) -> None:
         """Check that neither hidden quantity nor an untriggered stop is displayed."""
-        reported = self.live(record)
+        if display is None:
+            return
+        reported, (displayed_price, quantity) = self.live(record), display
         _, _, _, order_type, _, _, price, options = reported.attributes
         assert order_type not in TRIGGERED_TYPES
-        assert record.symbol == reported.symbol
-        assert record.price == price or (price is None and not self.is_continuous(record.symbol))
-        assert 0 < record.quantity <= min(reported.leaves, (options and options.max_floor) or reported.leaves)
+        assert displayed_price == price or (price is None and not self.is_continuous(reported.symbol))
+        assert 0 < quantity <= min(reported.leaves, (options and options.max_floor) or reported.leaves)
 
     def apply_restatement(self, record: OrderTriggered | OrderReduced) -> None:
         """Apply a trigger, which changes only the order type, or a decrement, which lowers only the quantity."""
@@ -173,8 +181,8 @@ class ReportChecker:
         maker, taker = trade.maker.attributes, trade.taker.attributes
         assert trade.quantity > 0
         assert (maker.side == 1) != (taker.side == 1)
-        assert self.is_continuous(trade.symbol) != isinstance(trade, AuctionTrade)
-        if isinstance(trade, AuctionTrade):
+        assert self.is_continuous(trade.symbol) != trade.is_auction
+        if trade.is_auction:
             assert maker.side == 1
         else:
             assert trade.price == maker.price

@@ -44,7 +44,6 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.reference_data import (
     AccountAdded,
     CalendarSet,
-    DayEndSet,
     InstrumentAdded,
     InstrumentChanged,
     InstrumentDelisted,
@@ -107,8 +106,10 @@ from tests.exchange.matching.oracle_books import (
     SlowOrder,
     UsedIds,
     book_of,
+    end_event,
     first_time_at,
     sign,
+    state_entry_ends,
 )
 from tests.exchange.matching.oracle_trading import has_reached
 
@@ -182,7 +183,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         self.position, self.event_time, self.now = position, event_time, now
         self.trade_number = self.stops_executed = self.refills = 0
         due = self.apply_deadlines() if stream.startswith("orders/") else []
-        tape = assign_ordinals(due + self.dispatch(stream, request))
+        tape = assign_ordinals(state_entry_ends(due + self.dispatch(stream, request)))
         self.ordinals |= {(position, record.number): record.ordinal for record in tape if isinstance(record, Trade)}
         return tape
 
@@ -261,10 +262,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if is_listed and not isinstance(record, InstrumentChanged):
             reject = self.reject_command(RejectReason.NOTHING_TO_DO, f"{symbol} is listed already")
             return [] if isinstance(record, InstrumentAdded) else [reject]
-        first_units = old.first_units if old else record.units
-        new = SlowInstrument(
-            symbol, record.units, record.max_order_qty, record.options, first_units, TradingPhase.HALTED
-        )
+        new = SlowInstrument(symbol, record.units, record.max_order_qty, record.options, TradingPhase.HALTED)
         tape = []
         if old is None and isinstance(record, InstrumentAdded):
             self.instruments[symbol] = new
@@ -314,10 +312,6 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
                 self.stall_timeout_ms = added.value
             case LimitSet(name="tick_interval_ms", value=100 | 200 | 500 | 1000):
                 self.tick_interval_ms = added.value
-            case DayEndSet():
-                self.overdue_day_end = self.day_ended_at()  # an end of day that has already passed still applies
-                self.day_end, self.days_ended_until = added.time_of_day, self.now
-                self.zone, self.carried = ZoneOffsets("UTC"), None
             case CalendarSet():
                 self.overdue_day_end = self.day_ended_at()
                 today, old_end = self.today()
@@ -356,7 +350,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         return int(f"{datetime(1970, 1, 1) + timedelta(day):%Y%m%d}")
 
     def apply_deadlines(self) -> list[Any]:
-        tape = [self.expire(order) for order in self.orders if order.leaves and self.has_expired(order.terms)]
+        tape = end_event(
+            [self.expire(order) for order in self.orders if order.leaves and self.has_expired(order.terms)]
+        )
         if self.is_day_over():
             tape += self.end_day()
         return tape + self.advance_phases()
@@ -394,7 +390,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             for order in orders
             if order.time_in_force not in (GOOD_TILL_CANCEL, GOOD_TILL_DATE) or self.has_expired(order.terms)
         ]
-        return tape + [OrderRestated(*self.report(order)) for order in orders if order.leaves]
+        return end_event(tape) + [OrderRestated(*self.report(order)) for order in orders if order.leaves]
 
     def find_kill_switch(self, participant: str, session: str) -> str | None:
         """Describe the oldest active switch that covers a session."""
@@ -549,8 +545,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             tape += self.place_order(order)
         elif order.place == Place.BOOK:
             order.peak = min(old.displayed, order.terms.max_floor)
-            if not order.is_plain:
-                tape.append(self.display(order))
+        if not loses_priority:
+            tape.append(self.end_entry(order))
         return tape + self.execute_stops(self.instruments[order.symbol])
 
     def loses_priority(self, order: SlowOrder, new: SlowOrder) -> bool:
@@ -801,7 +797,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         instrument = self.instruments[symbol]
         if instrument.delisted:
             yield RejectReason.INSTRUMENT_DELISTED
-        if getattr(request, "units", instrument.first_units) != instrument.units:
+        if request.units != instrument.units:
             yield RejectReason.UNITS_CHANGED
 
     def validate_order(self, participant: str, request: NewOrder) -> Iterator[RejectReason]:
@@ -948,7 +944,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         order = getattr(request, "attributes", request)
         units = attributes = None
         if isinstance(request, NewOrder) and order.symbol in self.instruments:
-            units, attributes = getattr(request, "units", self.instruments[order.symbol].first_units), order
+            units, attributes = request.units, order
         return OrderRejected(
             *self.head(), participant, session, request.route, request.sequence_index, request.msg_seq_num,
             request.cl_ord_id, order.account, order.symbol, order.side, attributes, units, reject_reason, detail,

@@ -7,7 +7,7 @@ from msgspec import structs
 
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import AuctionTrade, TradeAmended
+from ordinal.exchange.records.trading.trade_tape import TradeAmended
 from tests.exchange.matching.oracle_books import CANCELED, FILLED, SlowBooks, SlowOrder, SlowTrade
 
 
@@ -52,7 +52,7 @@ class SlowAmendments(SlowBooks):
         trade.price, trade.lots, trade.amended_by = price, lots, self.position
         reference = (record.cause, self.ordinals[trade.key]) if reported_by is None else (reported_by, 0)
         return TradeAmended(
-            *self.head(), *trade.key, record.transact_time, *reference, isinstance(record, AuctionTrade), record.units,
+            *self.head(), *trade.key, record.transact_time, *reference, record.is_auction, record.units,
             *old, price, lots, *(order.half() for order in trade.orders), *(order.state for order in trade.orders),
         )  # fmt: skip
 

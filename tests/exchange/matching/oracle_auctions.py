@@ -3,11 +3,13 @@
 from datetime import date, timedelta
 from typing import Any
 
+from msgspec import structs
+
 from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.operator_commands import PhaseSet
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import AuctionIndicated, AuctionTrade
+from ordinal.exchange.records.trading.trade_tape import AuctionIndicated
 from tests.exchange.matching.oracle_books import (
     AT_THE_CLOSE,
     AT_THE_OPENING,
@@ -173,16 +175,14 @@ class SlowAuctions(SlowTrading):
         while volume:
             buy, sell = (self.ranked(instrument.symbol, side)[0] for side in (BUY, SELL))
             lots = min(buy.leaves, sell.leaves)
-            tape.append(self.fill(AuctionTrade, buy, sell, price, lots))
+            trade = self.fill(buy, sell, price, lots, is_auction=True)
             for order in (buy, sell):
+                order.peak = order.terms.max_floor
                 if order.leaves == 0:
                     self.use(order.participant, order.cl_ord_id, order.position)
+            tape.append(structs.replace(trade, maker_display=buy.display, taker_display=sell.display))
             traded += buy, sell
             volume -= lots
-        for order in traded[-2:]:
-            if order.leaves and order.terms.max_floor:
-                order.peak = order.terms.max_floor
-                tape.append(self.display(order))
         if any(buy.participant != sell.participant for buy, sell in zip(traded[::2], traded[1::2], strict=True)):
             self.bars = {bar: day for bar, day in self.bars.items() if bar[0] != instrument.symbol}
             return tape

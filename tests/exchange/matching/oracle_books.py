@@ -5,6 +5,8 @@ from enum import Enum
 from typing import Any
 from unittest.mock import ANY
 
+from msgspec import structs
+
 from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions
 from ordinal.exchange.records.trading.phases import TradingPhase
@@ -14,6 +16,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     CommandRejected,
     InstrumentStateChanged,
     OrderCanceled,
+    OrderChange,
     OrderDisplayed,
     Requester,
     Trade,
@@ -57,7 +60,6 @@ class SlowInstrument:
     units: Units
     max_order_qty: int
     options: InstrumentOptions
-    first_units: Units
     phase: TradingPhase
     trades: list["SlowTrade"] = field(default_factory=list)
     band_trades: list["SlowTrade"] = field(default_factory=list)
@@ -167,10 +169,8 @@ class SlowOrder:
         return PARTLY_FILLED if self.cum_qty else NEW
 
     @property
-    def is_plain(self) -> bool:
-        """Whether market data can infer the order's place in the book from its reports."""
-        is_simple = self.order_type == LIMIT and self.time_in_force in (DAY, GOOD_TILL_CANCEL)
-        return is_simple and self.terms == OrderOptions(min_qty=self.terms.min_qty)
+    def display(self) -> tuple[int, int] | None:
+        return (self.limit, self.displayed) if self.leaves and self.place == Place.BOOK else None
 
     def accepts_price(self, price: int, limit: int | None = None) -> bool:
         """Return whether `price` is within the order's limit price or, if it has none, within `limit`."""
@@ -184,6 +184,37 @@ class SlowOrder:
 
     def half(self) -> TradeHalf:
         return TradeHalf(*self.identity(), self.cum_qty, self.leaves, self.notional)
+
+
+@dataclass
+class EntryEnd:
+    """Stands on the tape for an order that has come to rest, until `state_entry_ends` replaces it."""
+
+    head: tuple[int, int, int]
+    order: SlowOrder
+    display: tuple[int, int] | None
+
+
+def state_entry_ends(records: list[Any]) -> list[Any]:
+    """Merge each EntryEnd into the preceding record of its order and event, or else make it an OrderDisplayed."""
+    tape: list[Any] = []
+    for record in records:
+        if not isinstance(record, EntryEnd):
+            tape.append(record)
+            continue
+        last, order = tape[-1], record.order
+        if isinstance(last, Trade) and last.taker.order_position == order.position:
+            tape[-1] = structs.replace(last, taker_display=record.display, ends_event=True)
+        elif isinstance(last, OrderChange) and last.order_position == order.position:
+            tape[-1] = structs.replace(last, display=record.display, ends_event=True)
+        elif record.display is not None:
+            tape.append(OrderDisplayed(*record.head, order.position, order.symbol, order.side, *record.display))
+    return tape
+
+
+def end_event(tape: list[Any]) -> list[Any]:
+    """Mark the last record, if there is one, as the end of its event."""
+    return tape[:-1] + [structs.replace(last, ends_event=True) for last in tape[-1:]]
 
 
 @dataclass
@@ -285,22 +316,27 @@ class SlowBooks:
         self.last_priority += 1
         order.place, order.priority = place, self.last_priority
 
-    def display(self, order: SlowOrder) -> OrderDisplayed:
-        return OrderDisplayed(*self.head(), order.position, order.symbol, order.side, order.limit, order.displayed)
+    def end_entry(self, order: SlowOrder) -> "EntryEnd":
+        return EntryEnd(self.head(), order, order.display)
 
     def mark_canceled(self, order: SlowOrder, requester: Requester | None, reason: CancelReason) -> OrderCanceled:
         order.terminal_status = CANCELED
         self.use(order.participant, order.cl_ord_id, order.position)
-        return OrderCanceled(*self.report(order), requester, reason)
+        is_alone = reason in (CancelReason.REQUESTED, CancelReason.OPERATOR)
+        return OrderCanceled(
+            *self.report(order), requester, reason, ends_event=is_alone or order.place == Place.INCOMING
+        )
 
-    def fill(self, kind: type[Trade], maker: SlowOrder, taker: SlowOrder, price: int, lots: int) -> Trade:
+    def fill(self, maker: SlowOrder, taker: SlowOrder, price: int, lots: int, is_auction: bool = False) -> Trade:
         instrument = self.instruments[maker.symbol]
         for order in (maker, taker):
             order.fills.append((price, lots))
             order.last_report = order.half(), order.state
             self.all_fills.append((order, price, lots))
         self.trade_number += 1
-        record = kind(*self.head(), self.trade_number, instrument.units, price, lots, maker.half(), taker.half())
+        record = Trade(
+            *self.head(), self.trade_number, instrument.units, price, lots, maker.half(), taker.half(), is_auction
+        )
         trade = SlowTrade(record, (maker, taker), price, lots)
         for trades in (self.trades, instrument.trades, instrument.band_trades):
             trades.append(trade)

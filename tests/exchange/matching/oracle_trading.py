@@ -4,10 +4,12 @@ from collections import Counter
 from itertools import takewhile
 from typing import Any
 
+from msgspec import structs
+
 from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.order_entry import SelfTradeMode
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.trade_tape import OrderReduced, OrderTriggered, Trade
+from ordinal.exchange.records.trading.trade_tape import OrderReduced, OrderTriggered
 from tests.exchange.matching.oracle_books import (
     AT_THE_CLOSE,
     AUCTIONS,
@@ -56,10 +58,10 @@ class SlowTrading(SlowLimits):
         instrument = self.instruments[order.symbol]
         if order.order_type in (STOP, STOP_LIMIT):
             self.move(order, Place.AWAITING_TRIGGER)
-            return []
+            return [self.end_entry(order)]
         if order.time_in_force == AT_THE_CLOSE and instrument.phase != TradingPhase.CLOSING_AUCTION:
             self.move(order, Place.AWAITING_CLOSE)
-            return []
+            return [self.end_entry(order)]
         if instrument.phase != TradingPhase.CONTINUOUS:
             return self.rest(order)
         return self.execute(order)
@@ -68,12 +70,11 @@ class SlowTrading(SlowLimits):
         """Put an order at the back of its queue. `traded` is the quantity that it has just traded on entry."""
         if order.limit is None:
             self.move(order, Place.AUCTION_QUEUE)
-            return []
+            return [self.end_entry(order)]
         self.move(order, Place.BOOK)
         if peak := order.terms.max_floor:
             order.peak = peak - traded % peak
-        is_continuous = self.instruments[order.symbol].phase == TradingPhase.CONTINUOUS
-        return [] if order.is_plain and is_continuous else [self.display(order)]
+        return [self.end_entry(order)]
 
     def execute(self, order: SlowOrder) -> list[Any]:
         """Cancel the orders through the band that are in an incoming order's way, and then trade it."""
@@ -81,10 +82,7 @@ class SlowTrading(SlowLimits):
         if instrument.options.volatility_auction_s and instrument.phase == TradingPhase.CONTINUOUS:
             makers = takewhile(lambda maker: self.gives_way(maker, order), self.reachable(order, bound, None))
             canceled = [self.mark_canceled(maker, UNSOLICITED, CancelReason.THROUGH_BAND) for maker in makers]
-        tape = canceled + self.trade(order, bound)
-        if canceled and order.leaves and order.is_plain and instrument.phase == TradingPhase.CONTINUOUS:
-            tape.append(self.display(order))
-        return tape
+        return canceled + self.trade(order, bound)
 
     def gives_way(self, maker: SlowOrder, taker: SlowOrder) -> bool:
         """Return whether a resting order is canceled when `taker` reaches it."""
@@ -196,7 +194,7 @@ class SlowTrading(SlowLimits):
                 break
             lots = min(taker.leaves, maker.displayed if self.refills < MAX_REFILLS else maker.leaves)
             self.reached["refill bound"] += lots > maker.displayed
-            tape.append(self.fill(Trade, maker, taker, maker.price, lots))
+            trade = self.fill(maker, taker, maker.price, lots)
             self.trigger_stops(self.instruments[maker.symbol], maker.price)
             maker.peak -= lots
             if maker.leaves == 0:
@@ -204,7 +202,8 @@ class SlowTrading(SlowLimits):
             elif maker.terms.max_floor and maker.peak <= 0:
                 self.refills += 1
                 self.reached["refill"] += 1
-                tape += self.rest(maker)
+                self.rest(maker)
+            tape.append(structs.replace(trade, maker_display=maker.display, ends_event=not taker.leaves))
         return tape
 
     def prevent(self, taker: SlowOrder, maker: SlowOrder) -> list[Any]:
@@ -217,9 +216,7 @@ class SlowTrading(SlowLimits):
                 tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.SELF_TRADE))
                 continue
             order.quantity -= lots
-            tape.append(OrderReduced(*self.report(order)))
-            if order is maker and not order.is_plain:
-                tape.append(self.display(order))
+            tape.append(OrderReduced(*self.report(order), display=order.display))
         return tape
 
     def trigger_stops(self, instrument: SlowInstrument, price: int) -> None:
@@ -244,6 +241,7 @@ class SlowTrading(SlowLimits):
             may_interrupt = instrument.options.volatility_auction_s and instrument.phase == TradingPhase.CONTINUOUS
             self.stops_executed += 20 if (has_minimum or may_interrupt) and prevention_of(order) else 1
             order.order_type = MARKET if order.order_type == STOP else LIMIT
+            order.place = Place.INCOMING
             tape.append(OrderTriggered(*self.report(order)))
             if order.price is not None and instrument.rejects_price(order.price):
                 tape.append(self.mark_canceled(order, UNSOLICITED, CancelReason.STOP_OUTSIDE_BAND))

@@ -55,7 +55,6 @@ from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
     AccountAdded,
     CalendarSet,
-    DayEndSet,
     InstrumentAdded,
     InstrumentChanged,
     InstrumentDelisted,
@@ -82,7 +81,7 @@ from tests.exchange.matching.oracle_books import (
     SlowOrder,
 )
 from tests.exchange.matching.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SEQ_INDEX, UNITS
-from tests.records import in_units
+from tests.records import amend, day_end_at
 
 LARGEST_ORDER = 30
 SESSIONS = ("ACME-1", "ACME-2", "BOLT-1") * 8 + ("CRUX-1", "CRUX-1", "NOBODY-1")
@@ -150,7 +149,7 @@ class RandomProgram:
             ParticipantAdded("ACME", "user-1"),
             ParticipantAdded("BOLT", "user-2", options=ParticipantOptions(bool(self.steps[self.change_budget]))),
             LimitSet("remembered_orders", self.choice.choice((1, 2, 5, 30, 1000))),
-            DayEndSet(self.choice.choice((0, 54_500, 86_399))),
+            day_end_at(self.choice.choice((0, 54_500, 86_399))),
         ]
         records += [ParticipantAdded("CRUX", "user-1")] * self.choice.randrange(2)
         records += [LimitSet("remembered_trades", 20)] * self.choice.randrange(2)
@@ -193,7 +192,7 @@ class RandomProgram:
         if instrument is None:
             return request
         units = self.choice.choice(ALL_UNITS) if self.one_in(30) else instrument.units
-        return request if units == instrument.first_units else in_units(request, units)
+        return amend(request, units=units)
 
     def cl_ord_id(self, session: str) -> str:
         """Return a new ClOrdID, or occasionally a duplicate."""
@@ -230,7 +229,9 @@ class RandomProgram:
         account = self.choice.choice((None, "HOUSE"))
         terms = order_type, time_in_force, quantity, price, None if options == NO_TERMS else options
         attributes = OrderAttributes(account, symbol, side, *terms)
-        return self.request_step(session, NewOrder(SEQ_INDEX, self.position, b"", self.cl_ord_id(session), attributes))
+        return self.request_step(
+            session, NewOrder(SEQ_INDEX, self.position, b"", self.cl_ord_id(session), attributes, UNITS)
+        )
 
     def uses(self, feature: str) -> bool:
         return self.choice.randrange(10) < 10 * self.features[feature]
@@ -362,7 +363,7 @@ class RandomProgram:
             session,
             ReplaceOrder(
                 SEQ_INDEX, self.position, b"", *ids, symbol, account, side, order_type, time_in_force, total, new_price,
-                options,
+                UNITS, options,
             ),
         )  # fmt: skip
 
@@ -591,7 +592,7 @@ class RandomProgram:
             LimitSet("remembered_orders", self.choice.choice((1, 3, 50))),
             LimitSet("in_flight_orders", 1) if self.slow.ticks % 2 else LimitSet("tick_interval_ms", 200),
             LimitSet("stall_timeout_ms", self.choice.choice((999, 1000, 3000))),
-            DayEndSet(self.choice.choice((0, 54_400, 54_401, 54_402, 86_399))),
+            day_end_at(self.choice.choice((0, 54_400, 54_401, 54_402, 86_399))),
         )
         delay = 0
         if self.slow.day_end is not None and self.one_in(3):

@@ -22,6 +22,7 @@ from ordinal.exchange.records.trading.reference_data import (
     InstrumentOptions,
     LimitSet,
     ParticipantAdded,
+    Units,
 )
 from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
@@ -112,6 +113,7 @@ class SymbolPartition(EmptyPartition):
             b"",
             cl_ord_id,
             OrderAttributes(account, symbol, side, order_type, time_in_force, quantity, price),
+            self._find_units(symbol),
         )
         return self.put(order_stream(session.split("-")[0], session), request)
 
@@ -149,7 +151,7 @@ class SymbolPartition(EmptyPartition):
         """Send a ReplaceOrder from a session such as ACME-1."""
         request = ReplaceOrder(
             SEQ_INDEX, self.next_position, b"", cl_ord_id, orig_cl_ord_id, order_position, symbol, account, side,
-            order_type, time_in_force, quantity, price,
+            order_type, time_in_force, quantity, price, self._find_units(symbol),
         )  # fmt: skip
         return self.put(order_stream(session.split("-")[0], session), request)
 
@@ -183,6 +185,9 @@ class SymbolPartition(EmptyPartition):
             for side in (sides.bids, sides.asks)
         )
         return bids, asks
+
+    def _find_units(self, symbol: str) -> Units:
+        return self.matcher.instruments[symbol].units if symbol in self.matcher.instruments else UNITS
 
 
 def trades(records: Sequence[Any]) -> list[tuple[str, str, int, int]]:

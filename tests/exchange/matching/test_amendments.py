@@ -58,7 +58,7 @@ class Partition(SymbolPartition):
     def sell_stop(self, stop_price: int) -> Any:
         options = OrderOptions(stop_price=stop_price)
         attributes = OrderAttributes(None, "ALFA", SELL, OrderType.STOP, DAY, 1, None, options)
-        return self.put("orders/CRUX/CRUX-1", NewOrder(1, 1, b"", f"T{self.next_position}", attributes))[0]
+        return self.put("orders/CRUX/CRUX-1", NewOrder(1, 1, b"", f"T{self.next_position}", attributes, UNITS))[0]
 
     def amend(self, trade: Trade, price: str | None = None, quantity: str | None = None, number: int = 1) -> Any:
         self.restart()

@@ -18,7 +18,6 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
-    DayEndSet,
     InstrumentAdded,
     InstrumentChanged,
     InstrumentOptions,
@@ -46,6 +45,7 @@ from tests.exchange.matching.tape import (
     SymbolPartition,
     time_of,
 )
+from tests.records import day_end_at
 
 HOUR = 3600
 MONDAY = 1_750_032_000
@@ -79,7 +79,7 @@ class Venue(EmptyPartition):
         order_type = (2 if price else 1) + (2 if "stop_price" in terms else 0)
         options = OrderOptions(**terms) if terms else None
         fields: Sequence[Any] = None, "ALFA", side, order_type, time_in_force, quantity, price, options
-        return self.send(stream_of(name), NewOrder(1, 1, b"", name, OrderAttributes(*fields)))
+        return self.send(stream_of(name), NewOrder(1, 1, b"", name, OrderAttributes(*fields), UNITS))
 
     def cancel(self, name: str, side: int) -> list[str]:
         return self.send(stream_of(name), CancelOrder(1, 1, b"", f"{name}-", name, None, "ALFA", side))
@@ -93,6 +93,7 @@ class Venue(EmptyPartition):
             time_in_force,
             quantity,
             price,
+            UNITS,
             OrderOptions(**terms) if terms else None,
         )
         return self.send(stream_of(name), ReplaceOrder(1, 1, b"", f"{name}+", name, None, "ALFA", None, *fields))
@@ -121,7 +122,7 @@ def describe(record: Any) -> str:
     match record:
         case Trade():
             orders = f"{record.maker.cl_ord_id}/{record.taker.cl_ord_id}"
-            return f"{type(record).__name__} {orders} {record.quantity}@{record.price}"
+            return f"{'AuctionTrade' if record.is_auction else 'Trade'} {orders} {record.quantity}@{record.price}"
         case InstrumentStateChanged():
             return record.phase.name
         case OrderDisplayed():
@@ -139,7 +140,7 @@ def describe(record: Any) -> str:
 def scheduled_venue(day_end: int = 17 * HOUR) -> Venue:
     venue = Venue()
     venue.tick_at(1)
-    venue.send("refdata", DayEndSet(day_end))
+    venue.send("refdata", day_end_at(day_end))
     assert venue.send("refdata", ScheduleSet(SCHEDULE)) == ["CLOSED"]
     return venue
 
@@ -148,7 +149,7 @@ def test_scheduled_day() -> None:
     venue = scheduled_venue()
     assert venue.order("A", BUY, 1, 100) == ["MARKET_CLOSED"]
     assert venue.tick_at(9) == ["OPENING_AUCTION"]
-    assert venue.order("B", BUY, 10, 101, max_floor=2) == ["Accepted B", "displayed 2@101"]
+    assert venue.order("B", BUY, 10, 101, max_floor=2) == ["Accepted B"]
     assert venue.order("C", BUY, 2, None) == ["Accepted C"]
     venue.order("D", SELL, 7, 99, OPENING)
     venue.order("E", SELL, 1, 105, OPENING)
@@ -157,7 +158,7 @@ def test_scheduled_day() -> None:
     assert venue.tick_at(9.5) == ["indicated 7@101 BUY 5"]
     assert venue.tick_at(9.6) == []
     assert venue.tick_at(10) == [
-        "AuctionTrade C/D 2@101", "AuctionTrade B/D 5@101", "displayed 2@101", "AUCTION_REMAINDER E", "CONTINUOUS",
+        "AuctionTrade C/D 2@101", "AuctionTrade B/D 5@101", "AUCTION_REMAINDER E", "CONTINUOUS",
         "Triggered F", "Trade B/F 1@101",
     ]  # fmt: skip
     assert venue.tick_at(15) == ["CLOSING_AUCTION", "displayed 9@101", "indicated 4@101 SELL 5"]

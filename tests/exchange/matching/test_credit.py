@@ -18,7 +18,6 @@ from ordinal.exchange.records.trading.connection_state import SessionConnected, 
 from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes, OrderOptions
 from ordinal.exchange.records.trading.reference_data import (
-    DayEndSet,
     InstrumentAdded,
     InstrumentOptions,
     ParticipantAdded,
@@ -27,6 +26,7 @@ from ordinal.exchange.records.trading.reference_data import (
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.reference.trading_calendar import DAY
 from tests.exchange.matching.tape import BUY, FOK, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
+from tests.records import UNITS, day_end_at
 
 ORDERS = "orders/DUNE/DUNE-1"
 CHECKED = ParticipantOptions(credit_check=True)
@@ -113,12 +113,12 @@ def test_immediate_orders_spend_only_their_fills(time_in_force: int, min_qty: in
     market = CreditPartition()
     market.order("ACME-1", "A", SELL, 4, 1000)
     attributes = OrderAttributes(None, "ALFA", BUY, 2, time_in_force, 10, 1000, OrderOptions(min_qty))
-    assert outcomes(market.put(ORDERS, NewOrder(1, 1, b"", "B", attributes)))[-1] == "OrderCanceled"
+    assert outcomes(market.put(ORDERS, NewOrder(1, 1, b"", "B", attributes, UNITS)))[-1] == "OrderCanceled"
     assert market.budget() == (left, 0)
 
 
 def end_day(market: CreditPartition) -> None:
-    market.put("refdata", DayEndSet(0))
+    market.put("refdata", day_end_at(0))
     market.time_offset += DAY
 
 

@@ -33,14 +33,14 @@ def test_order_trades_until_the_nanosecond_before_its_expire_time(venue: Venue) 
 
 @pytest.mark.parametrize(
     ("time_in_force", "terms", "outcome"),
-    [(FOK, {}, "FILL_OR_KILL b"), (DAY, {"post_only": True}, "displayed 1@100")],
+    [(FOK, {}, ["FILL_OR_KILL b"]), (DAY, {"post_only": True}, [])],
 )
 def test_checks_of_the_book_omit_an_expired_order(
-    venue: Venue, time_in_force: int, terms: dict[str, Any], outcome: str
+    venue: Venue, time_in_force: int, terms: dict[str, Any], outcome: list[str]
 ) -> None:
     venue.order("A", SELL, 1, 100, GTD, expire_time=at(12))
     venue.set_time(12)
-    assert venue.order("b", BUY, 1, 100, time_in_force, **terms) == ["Expired A", "Accepted b", outcome]
+    assert venue.order("b", BUY, 1, 100, time_in_force, **terms) == ["Expired A", "Accepted b", *outcome]
 
 
 def test_expired_stop_is_not_triggered(venue: Venue) -> None:
@@ -76,7 +76,7 @@ def test_uncross_by_the_operator_omits_an_expired_order(venue: Venue, end: str) 
 def test_order_at_the_close_misses_the_closing_auction(venue: Venue) -> None:
     venue.order("A", SELL, 2, 100)
     venue.set_time(15)
-    assert venue.order("b", BUY, 1, 100) == ["CLOSING_AUCTION", "Accepted b", "displayed 1@100"]
+    assert venue.order("b", BUY, 1, 100) == ["CLOSING_AUCTION", "Accepted b"]
     venue.set_time(16)
     assert venue.order("c", BUY, 1, 100) == ["AuctionTrade b/A 1@100", "CLOSED", "MARKET_CLOSED"]
 

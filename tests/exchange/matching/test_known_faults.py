@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from ordinal.exchange.records.trading.order_entry import InvalidCancel, InvalidOrder, InvalidReplace
-from ordinal.exchange.records.trading.reference_data import DayEndSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.matching.tape import BUY, FOK, GTC, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
+from tests.records import day_end_at
 
 AN_HOUR = 3_600_000_000_000
 
@@ -20,7 +20,7 @@ def put(request: Any) -> Action:
 
 
 def expire(partition: SymbolPartition) -> None:
-    partition.put("refdata", DayEndSet(55_800))
+    partition.put("refdata", day_end_at(55_800))
     partition.time_offset += AN_HOUR
     assert "OrderExpired" in outcomes(partition.tick())
 

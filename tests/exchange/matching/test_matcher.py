@@ -17,7 +17,6 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reference_data import (
     AccountAdded,
-    DayEndSet,
     InstrumentAdded,
     LimitSet,
     ParticipantAdded,
@@ -61,6 +60,7 @@ from tests.exchange.matching.tape import (
     time_of,
     trades,
 )
+from tests.records import day_end_at
 
 
 def test_resting_order_produces_only_an_acceptance() -> None:
@@ -69,6 +69,7 @@ def test_resting_order_produces_only_an_acceptance() -> None:
         OrderAccepted(
             5, 0, time_of(5), "ACME", "ACME-1", b"", 5, "A1",
             OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 10, 990), UNITS, 0, 10, 0, SEQ_INDEX, 5,
+            display=(990, 10), ends_event=True,
         )
     ]  # fmt: skip
     assert partition.book() == ([("A1", 990, 10)], [])
@@ -94,7 +95,7 @@ def test_ioc_is_accepted_then_trades_at_maker_prices_then_is_canceled() -> None:
         ),
         OrderCanceled(
             7, 5, time_of(7), "CRUX", "CRUX-2", b"", 7, "C1", OrderAttributes(None, "ALFA", BUY, LIMIT, IOC, 10, 1005),
-            UNITS, 7, 0, 7006, None, CancelReason.IMMEDIATE_REMAINDER,
+            UNITS, 7, 0, 7006, None, CancelReason.IMMEDIATE_REMAINDER, ends_event=True,
         ),
     ]  # fmt: skip
     assert partition.book() == ([], [])
@@ -113,7 +114,7 @@ def test_a_market_order_has_no_price_and_never_rests() -> None:
         assert outputs[-1] == OrderCanceled(
             position, 1 + 2 * (traded > 0), time_of(position), "BOLT", "BOLT-1", b"", position, name,
             OrderAttributes(None, "ALFA", SELL, MARKET, time_in_force, 6, None), UNITS, traded, 0, traded, None,
-            CancelReason.MARKET_REMAINDER,
+            CancelReason.MARKET_REMAINDER, ends_event=True,
         )  # fmt: skip
     assert partition.book() == ([], [])
 
@@ -139,7 +140,7 @@ def test_fok_order_sweeps_at_most_1000_levels(side: int, worst: int) -> None:
         OrderCanceled(
             1006, 1, time_of(1006), "BOLT", "BOLT-1", b"", 1006, "B1",
             OrderAttributes(None, "ALFA", side, LIMIT, FOK, 1001, worst), UNITS, 0, 0, 0, None,
-            CancelReason.FILL_OR_KILL,
+            CancelReason.FILL_OR_KILL, ends_event=True,
         ),
     ]  # fmt: skip
     filled = partition.order("BOLT-1", "B2", side, 1000, worst, time_in_force=FOK)
@@ -172,7 +173,7 @@ def test_cancel_report_identifies_order_and_request() -> None:
         OrderCanceled(
             7, 0, time_of(7), "ACME", "ACME-1", b"", 5, "A1",
             OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, DAY, 10, 990), UNITS, 4, 0, 3960,
-            Requester("ACME-2", SEQ_INDEX, 7, "K1"), CancelReason.REQUESTED,
+            Requester("ACME-2", SEQ_INDEX, 7, "K1"), CancelReason.REQUESTED, ends_event=True,
         )
     ]  # fmt: skip
     assert partition.book() == ([], [])
@@ -185,7 +186,7 @@ def test_replace_report_has_new_attributes_requester_and_priority() -> None:
     assert partition.replace("ACME-2", "A2", "A1", BUY, 8, 990, time_in_force=GTC, account="HOUSE") == [
         OrderReplaced(
             7, 0, time_of(7), "ACME", "ACME-1", b"", 5, "A2", OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 8, 990),
-            UNITS, 4, 4, 3960, Requester("ACME-2", SEQ_INDEX, 7, "A2"), "A1", True,
+            UNITS, 4, 4, 3960, Requester("ACME-2", SEQ_INDEX, 7, "A2"), "A1", True, display=(990, 4), ends_event=True,
         )
     ]  # fmt: skip
     partition.order("BOLT-1", "B2", SELL, 3, 1000)
@@ -199,7 +200,7 @@ def test_replace_report_has_new_attributes_requester_and_priority() -> None:
             OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 9, 1001), UNITS, 4, 5, 3960,
             Requester("ACME-1", SEQ_INDEX, 9, "A3"), "A2", False,
         ),
-        Trade(9, 1, time_of(9), 1, UNITS, 1000, 3, b2, a3),
+        Trade(9, 1, time_of(9), 1, UNITS, 1000, 3, b2, a3, taker_display=(1001, 2), ends_event=True),
     ]  # fmt: skip
     assert partition.book() == ([("A3", 1001, 2)], [])
 
@@ -240,7 +241,7 @@ def test_status_reports_the_full_order_to_the_requester() -> None:
 def test_day_orders_expire_in_priority_order_at_the_first_tick_from_day_end() -> None:
     partition = SymbolPartition()
     until = 55_800 * 1_000_000_000 - time_of(0) % 86_400_000_000_000
-    partition.put("refdata", DayEndSet(55_800))
+    partition.put("refdata", day_end_at(55_800))
     for symbol, name, side, price, time_in_force in (
         ("BETA", "E", BUY, 990, DAY), ("ALFA", "D", SELL, 1001, DAY), ("ALFA", "C", SELL, 1000, DAY),
         ("ALFA", "B", BUY, 990, DAY), ("ALFA", "A", BUY, 991, DAY),
@@ -269,7 +270,7 @@ def test_day_orders_expire_in_priority_order_at_the_first_tick_from_day_end() ->
 
 def test_gtc_orders_are_restated_after_expiries() -> None:
     partition = SymbolPartition()
-    partition.put("refdata", DayEndSet(55_800))
+    partition.put("refdata", day_end_at(55_800))
     for symbol, name, side, price, time_in_force in (
         ("BETA", "E", BUY, 990, GTC), ("ALFA", "D", SELL, 1001, GTC), ("ALFA", "C", SELL, 1000, GTC),
         ("ALFA", "B", BUY, 990, GTC), ("ALFA", "A", BUY, 991, GTC), ("BETA", "DAY", SELL, 1000, DAY),
@@ -296,10 +297,10 @@ def test_gtc_orders_are_restated_after_expiries() -> None:
 
 def test_changing_day_end_keeps_a_pending_expiry() -> None:
     partition = SymbolPartition()
-    partition.put("refdata", DayEndSet(55_800))
+    partition.put("refdata", day_end_at(55_800))
     partition.order("ACME-1", "A1", BUY, 10, 990)
     partition.time_offset += 3_600 * 1_000_000_000
-    partition.put("refdata", DayEndSet(86_399))
+    partition.put("refdata", day_end_at(86_399))
     partition.restart()
     assert outcomes(partition.tick()) == ["OrderExpired"]
 
@@ -314,7 +315,7 @@ def test_operator_command_outcomes_are_written_to_the_tape() -> None:
     assert partition.halt() == rejected
     assert partition.cancel_on_behalf(5) == OrderCanceled(
         8, 0, time_of(8), "ACME", "ACME-1", b"", 5, "A1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990),
-        UNITS, 0, 0, 0, None, CancelReason.OPERATOR,
+        UNITS, 0, 0, 0, None, CancelReason.OPERATOR, ends_event=True,
     )  # fmt: skip
     assert partition.book() == ([], [])
     assert partition.cancel_on_behalf(5) == structs.replace(
@@ -498,7 +499,7 @@ def test_unknown_participant_is_rejected_first_and_changes_no_state() -> None:
     state = encode_snapshot(partition.matcher.snapshot())
     stream = "orders/NOBODY/N-1"
     requests = [
-        NewOrder(1, 2, b"", "N1", OrderAttributes(None, "ZZ", BUY, 9, 9, 0, None)),
+        NewOrder(1, 2, b"", "N1", OrderAttributes(None, "ZZ", BUY, 9, 9, 0, None), UNITS),
         InvalidOrder(1, 3, b"", "N1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ"),
         CancelOrder(1, 4, b"", "N1", "N1", None, "ZZ", BUY),
         InvalidCancel(1, 5, b"", "N1", "N1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ"),
@@ -508,7 +509,7 @@ def test_unknown_participant_is_rejected_first_and_changes_no_state() -> None:
     assert encode_snapshot(partition.matcher.snapshot()) == state
     partition.put("refdata", ParticipantAdded("NOBODY", "user-2"))
     assert outcomes(
-        partition.put(stream, NewOrder(1, 2, b"", "N1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 1, 5)))
+        partition.put(stream, NewOrder(1, 2, b"", "N1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 1, 5), UNITS))
     ) == ["OrderAccepted"]
 
 
@@ -624,15 +625,28 @@ def test_unsupported_snapshot_format_is_rejected() -> None:
 
 def test_snapshot_layout_is_stable() -> None:
     order = ("ACME", "ACME-1", b"57=DESK\x01", 3, "A1", (None, "ALFA", BUY, LIMIT, DAY, 10, 990, None), 6, 3960, 990)
-    instrument = {"symbol": "ALFA", "units": UNITS, "max_order_qty": 1_000, "price_band": 150, "last_price": 990}
-    connection = {"fencing_token": 1, "gateway": "gateway-1", "cancels": True, "connections": [(1, 2)]}
+    instrument = {
+        "symbol": "ALFA", "units": UNITS, "max_order_qty": 1_000, "base_asset": "ALFA", "quote_asset": "USD",
+        "min_notional": None, "price_band": 150, "protection": 5, "reference_price": 1_000, "volatility_auction_s": 60,
+        "phase": 2, "last_trade_price": 990, "prices_start": 1, "band_center": 990, "band_start": 2, "barred": {},
+        "orders": [order], "peaks": {}, "waiting": [], "auction_end": None, "indicated": None, "starter": None,
+    }  # fmt: skip
+    connection = {
+        "fencing_token": 1, "gateway": "gateway-1", "instance_id": 1, "cancels": True, "grace_ticks": 0,
+        "good_till_cancel": False, "disconnected_at": None, "connections": [(1, 2)], "evicted_token": 0,
+        "canceled_for": 0, "canceled_good_till_cancel": False, "canceled_at": 0,
+    }  # fmt: skip
     expected = {
-        "instruments": [{**instrument, "phase": 2, "orders": [order]}],
+        "instruments": [instrument],
         "participants": {"ACME": ((0, 0, ((), (), ())), (1, 0, ((), (), ())))},
         "account_owners": {"HOUSE": "ACME"},
-        "day": {"time_of_day": None, "next_end": None},
+        "day": {"time_of_day": None, "next_end": None, "zone": ("UTC", 0, ()), "carried": None},
         "connections": {
-            "gateways": {"gateway-1": {"instance_id": 1, "last_heartbeat": 0}},
+            "gateways": {"gateway-1": {"instance_id": 1, "last_heartbeat": 0, "previous_id": None}},
+            "ticks": 0,
+            "ticks_before_epoch": 0,
+            "tick_interval_ms": 100,
+            "lost_at": 0,
             "sessions": {("ACME", "ACME-1"): connection},
         },
         "remembered_orders": 100_000,
@@ -640,6 +654,12 @@ def test_snapshot_layout_is_stable() -> None:
         "trades": ((100_000, 0, 0, 0, ((), ())), (), {"ALFA": (2, 990)}),
         "max_open_orders": 10_000,
         "quotas": (5_000, {"ACME": [(400_000, 1_750_000_000_000_000_000)] * 4}),
+        "budgets": {},
+        "adopted_ids": {},
+        "kill_switches": [],
+        "limits": [],
+        "amended_orders": {},
+        "schedule": None,
     }
     matcher = Matcher("sym-1")
     matcher.restore({"state": encode(expected)})

@@ -15,7 +15,6 @@ from ordinal.exchange.records.trading.order_entry import (
     ReplaceOrder,
     StatusRequest,
 )
-from ordinal.exchange.records.trading.reference_data import DayEndSet
 from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
 from tests.exchange.matching.tape import (
     BUY,
@@ -27,6 +26,7 @@ from tests.exchange.matching.tape import (
     SEQ_INDEX,
     SymbolPartition,
 )
+from tests.records import UNITS, day_end_at
 
 DESK, FIRM, NONE = b"57=DESK\x01", b"128=FIRM\x01129=NORTH\x01", b""
 ALL = (7, None, None, False, ("sym-1",))
@@ -46,14 +46,14 @@ class RoutedPartition(SymbolPartition):
     ) -> list[tuple[Any, ...]]:
         """Enter an order at 9.90."""
         attributes = OrderAttributes(None, "ALFA", side, LIMIT, time_in_force, quantity, 990)
-        return self.send(session, NewOrder, cl_ord_id, attributes, route=route)
+        return self.send(session, NewOrder, cl_ord_id, attributes, UNITS, route=route)
 
     def replace_bid(
         self, session: str, cl_ord_id: str, orig: str, quantity: int, route: bytes
     ) -> list[tuple[Any, ...]]:
         """Replace a bid with a new quantity."""
         attributes = (cl_ord_id, orig, None, "ALFA", None, BUY, LIMIT, None, quantity, 990)
-        return self.send(session, ReplaceOrder, *attributes, route=route)
+        return self.send(session, ReplaceOrder, *attributes, UNITS, route=route)
 
 
 def _routes_of(record: Any) -> tuple[Any, ...]:
@@ -120,7 +120,7 @@ def test_mass_status_uses_the_request_route_and_mass_cancel_each_order_route() -
 
 def test_expiry_and_restatement_use_the_order_route() -> None:
     partition = RoutedPartition()
-    partition.put("refdata", DayEndSet(0))
+    partition.put("refdata", day_end_at(0))
     partition.enter("ACME-1", "A1", BUY, 10, DESK, DAY)
     partition.enter("ACME-1", "A2", BUY, 10, FIRM)
     partition.time_offset += 86_400_000_000_000
@@ -132,7 +132,7 @@ def test_expiry_and_restatement_use_the_order_route() -> None:
 
 def test_resent_and_quarantined_requests_keep_their_route() -> None:
     partition = RoutedPartition()
-    order = NewOrder(SEQ_INDEX, 5, DESK, "A1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990))
+    order = NewOrder(SEQ_INDEX, 5, DESK, "A1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990), UNITS)
     payload = encode(PossDupRequest(None, 2, 0, True, order))
     ((_, accepted),) = partition.put_bytes("orders/ACME/ACME-1", payload)
     assert _routes_of(decode_tape(accepted)) == (Kind.ORDER_ACCEPTED, DESK)
@@ -156,7 +156,7 @@ def test_route_stays_with_an_order_until_it_is_terminal() -> None:
     ]
     partition.enter("BOLT-1", "B3", SELL, 2)
     assert partition.enter("ACME-1", "F1", BUY, 1, DESK) == [(Kind.ORDER_ACCEPTED, DESK), (Kind.TRADE, NONE, DESK)]
-    partition.send("ACME-1", NewOrder, "A4", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 1, 980), route=DESK)
+    partition.send("ACME-1", NewOrder, "A4", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 1, 980), UNITS, route=DESK)
     assert partition.replace_bid("ACME-1", "R4", "A4", 1, FIRM) == [
         (Kind.ORDER_REPLACED, FIRM),
         (Kind.TRADE, NONE, FIRM),

@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 
 from ordinal.exchange.records.trading.order_entry import OrderAttributes
-from ordinal.exchange.records.trading.reference_data import DayEndSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import (
     CancelRejected,
@@ -27,6 +26,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
 )
 from tests.exchange.matching.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SymbolPartition
+from tests.records import day_end_at
 
 MATRICES = {
     "filled in two parts": """
@@ -297,7 +297,7 @@ def reports(record: Any) -> list[str]:
 @pytest.mark.parametrize("name", MATRICES)
 def test_order_follows_the_fix_state_matrix(name: str) -> None:
     partition = SymbolPartition()
-    partition.put("refdata", DayEndSet(DAY_END_S))
+    partition.put("refdata", day_end_at(DAY_END_S))
     rows = [[part.strip() for part in line.split("|")] for line in MATRICES[name].strip().splitlines()]
     actual = []
     for at, (words, _) in enumerate(rows):

@@ -15,14 +15,13 @@ from ordinal.exchange.records.trading.order_entry import (
     SelfTradeMode,
 )
 from ordinal.exchange.records.trading.reference_data import (
-    DayEndSet,
     InstrumentChanged,
     InstrumentDelisted,
     InstrumentOptions,
     ParticipantLimitsSet,
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import OrderCanceled, OrderDisplayed, OrderTriggered
+from ordinal.exchange.records.trading.trade_tape import OrderCanceled, OrderTriggered, Trade
 from ordinal.exchange.reference import trading_calendar
 from tests.exchange.matching.tape import (
     BUY,
@@ -40,6 +39,7 @@ from tests.exchange.matching.tape import (
     trades,
 )
 from tests.exchange.matching.test_credit import CreditPartition, shortfall
+from tests.records import day_end_at
 
 STOP, STOP_LIMIT, MARKET_TO_LIMIT = 3, 4, 20
 OPENING, GTD, CLOSE = 2, 6, 7
@@ -54,7 +54,7 @@ def send(
     """Send an order for ALFA. The first letter of its name selects the participant."""
     terms = OrderOptions(**options) if options else None
     attributes = OrderAttributes(None, "ALFA", side, order_type, time_in_force, quantity, price, terms)
-    return market.put(stream_of(name), NewOrder(1, 1, b"", name, attributes))
+    return market.put(stream_of(name), NewOrder(1, 1, b"", name, attributes, UNITS))
 
 
 def amend(
@@ -64,7 +64,7 @@ def amend(
     """Replace the order whose name lacks the last character of `name`."""
     terms = OrderOptions(**options) if options else None
     request = ReplaceOrder(
-        1, 1, b"", name, name[:-1], None, "ALFA", None, side, order_type, time_in_force, quantity, None, terms
+        1, 1, b"", name, name[:-1], None, "ALFA", None, side, order_type, time_in_force, quantity, None, UNITS, terms
     )
     return market.put(stream_of(name), request)
 
@@ -84,7 +84,9 @@ def trade_at(market: SymbolPartition, price: int) -> list[Any]:
 
 
 def displayed(records: list[Any]) -> list[int]:
-    return [record.quantity for record in records if isinstance(record, OrderDisplayed)]
+    """Return the quantities that the records display for their order or, in a trade, for the maker."""
+    displays = (record.maker_display if isinstance(record, Trade) else record.display for record in records)
+    return [display[1] for display in displays if display is not None]
 
 
 @pytest.mark.parametrize(
@@ -230,7 +232,7 @@ def test_fok_with_self_trade_prevention_checks_at_most_10000_orders() -> None:
 
 def test_gtd_orders_expire_by_their_latest_expiry() -> None:
     market = SymbolPartition()
-    market.put("refdata", DayEndSet(17 * 3_600))
+    market.put("refdata", day_end_at(17 * 3_600))
     soon = market.now + 10**9
     send(market, "A", BUY, 1, 90, LIMIT, GTD, expire_time=soon)
     send(market, "B", BUY, 1, 91, LIMIT, GTD, expire_time=soon)
@@ -309,7 +311,7 @@ def test_a_decrement_frees_credit() -> None:
     market = CreditPartition()
     send(market, "D1", BUY, 10, 100, max_floor=8)
     records = send(market, "D2", SELL, 4, 100, self_trade_mode=SelfTradeMode.DECREMENT)
-    assert outcomes(records) == ["OrderAccepted", "OrderReduced", "OrderDisplayed", "OrderCanceled"]
+    assert outcomes(records) == ["OrderAccepted", "OrderReduced", "OrderCanceled"]
     assert (displayed(records), market.budget(), market.budget("ALFA")) == ([6], (10_000, 600), (10, 0))
 
 
@@ -375,7 +377,7 @@ def test_replace_of_a_triggered_stop_may_repeat_its_stop_price() -> None:
     send(market, "A", BUY, 30, 90, STOP_LIMIT, stop_price=100)
     assert "OrderTriggered" in outcomes(trade_at(market, 100))
     assert reject_of(amend(market, "Aa", BUY, 20, stop_price=101)[0])[0] is RejectReason.INVALID_STOP_PRICE
-    assert outcomes(amend(market, "Ab", BUY, 20, stop_price=100)) == ["OrderReplaced", "OrderDisplayed"]
+    assert outcomes(amend(market, "Ab", BUY, 20, stop_price=100)) == ["OrderReplaced"]
 
 
 def test_replace_may_repeat_a_quantity_above_a_lowered_largest_order() -> None:

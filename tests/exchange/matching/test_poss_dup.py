@@ -19,6 +19,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
 from ordinal.exchange.records.trading.trade_tape import OrderRejected, OrderStatus
 from tests.exchange.matching.tape import BUY, DAY, LIMIT, SELL, SEQ_INDEX, SymbolPartition, outcomes
+from tests.records import UNITS
 
 SECOND = 1_000_000_000
 
@@ -46,12 +47,17 @@ class ResendPartition(SymbolPartition):
 
     def make_order(self, cl_ord_id: str, price: int = 980) -> Any:
         return NewOrder(
-            SEQ_INDEX, self.next_position, b"", cl_ord_id, OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, price)
+            SEQ_INDEX,
+            self.next_position,
+            b"",
+            cl_ord_id,
+            OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, price),
+            UNITS,
         )
 
     def make_replace(self, cl_ord_id: str) -> Any:
         return ReplaceOrder(
-            SEQ_INDEX, self.next_position, b"", cl_ord_id, "A1", None, "ALFA", None, BUY, LIMIT, None, 10, 985
+            SEQ_INDEX, self.next_position, b"", cl_ord_id, "A1", None, "ALFA", None, BUY, LIMIT, None, 10, 985, UNITS
         )
 
 

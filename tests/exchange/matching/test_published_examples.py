@@ -21,9 +21,9 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, ParticipantAdded
 from ordinal.exchange.records.trading.trade_tape import (
     AuctionIndicated,
-    AuctionTrade,
     OrderAccepted,
     OrderCanceled,
+    OrderChange,
     OrderDisplayed,
     OrderReduced,
     Trade,
@@ -69,7 +69,7 @@ class ExampleMarket(EmptyPartition):
         )  # fmt: skip
         owner = extras.get("owner", f"FIRM{name}")
         self.put("refdata", ParticipantAdded(owner, "user-1"))
-        tape = self.put(order_stream(owner, f"{owner}-1"), NewOrder(SEQ_INDEX, 1, b"", name, attributes))
+        tape = self.put(order_stream(owner, f"{owner}-1"), NewOrder(SEQ_INDEX, 1, b"", name, attributes, UNITS))
         assert isinstance(tape[0], OrderAccepted), tape
         self.restart()
         return tape
@@ -78,12 +78,14 @@ class ExampleMarket(EmptyPartition):
         """Enter orders, and describe their trades and the quantities that they lose without a trade."""
         events = []
         for record in [record for text in orders.split("; ") for record in self.enter(text)]:
+            if isinstance(record, OrderChange):
+                self.show(record.order_position, record.display)
             match record:
                 case Trade(maker=maker, taker=taker):
                     events.append(f"{taker.cl_ord_id}/{maker.cl_ord_id} {record.quantity}@{record.price}")
                     self.leaves |= {half.cl_ord_id: half.leaves_qty for half in (maker, taker)}
-                    if maker.order_position in self.displayed:
-                        self.displayed[maker.order_position] -= record.quantity
+                    self.show(maker.order_position, record.maker_display)
+                    self.show(taker.order_position, record.taker_display)
                 case OrderAccepted():
                     self.leaves[record.cl_ord_id] = record.leaves_qty
                 case OrderDisplayed():
@@ -95,13 +97,16 @@ class ExampleMarket(EmptyPartition):
                     events.append(f"{record.cl_ord_id} {record.reason.name} {self.leaves[record.cl_ord_id]}")
         return ", ".join(events)
 
+    def show(self, position: int, display: tuple[int, int] | None) -> None:
+        self.displayed[position] = 0 if display is None else display[1]
+
     def describe_book(self) -> str:
         """Describe the resting orders in priority order, with the displayed quantities that the tape gives."""
         book, sides = self.matcher.instruments["ALFA"].book, []
         for name, side in (("bids", book.bids), ("asks", book.asks)):
             orders = []
             for order in side.orders():
-                displayed = self.displayed.get(order.position, order.leaves)
+                displayed = self.displayed[order.position]
                 hidden = f"(+{order.leaves - displayed})" if displayed != order.leaves else ""
                 orders.append(f"{order.cl_ord_id} {displayed}{hidden}@{order.price}")
             sides += [f"{name} {', '.join(orders)}"] * bool(orders)
@@ -176,7 +181,7 @@ def test_auction_has_the_published_result(name: str) -> None:
     ]
     assert indicated == [(price, volume, surplus)] or (price is None and indicated == [])
     tape = market.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))
-    trades = [record for record in tape if isinstance(record, AuctionTrade)]
+    trades = [record for record in tape if isinstance(record, Trade) and record.is_auction]
     assert {trade.price for trade in trades} == {price} - {None}
     assert sum(trade.quantity for trade in trades) == volume
     for side, expected in (("buy", buys_get), ("sell", sells_get)):

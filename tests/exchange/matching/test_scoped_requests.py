@@ -16,6 +16,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import StatusUnknown, decode_tape
 from tests.exchange.matching.tape import BUY, SELL, SEQ_INDEX, SymbolPartition, outcomes
+from tests.records import UNITS
 
 TARGETS = ("sym-1", "sym-2")
 UNKNOWN_ORDER = RejectReason.UNKNOWN_ORDER
@@ -57,7 +58,7 @@ def test_out_of_scope_orders_are_hidden() -> None:
     [
         ScopedStatusRequest(("HOUSE",), (), MassCancel(1, 2, b"", "M1", 7, None, None, True, TARGETS)),
         ScopedStatusRequest(
-            ("HOUSE",), (), NewOrder(1, 2, b"", "A9", OrderAttributes("HOUSE", "ALFA", 1, 2, 0, 10, 990))
+            ("HOUSE",), (), NewOrder(1, 2, b"", "A9", OrderAttributes("HOUSE", "ALFA", 1, 2, 0, 10, 990), UNITS)
         ),
         ScopedStatusRequest(("HOUSE", 7), (), StatusRequest(1, 2, b"", "Q", "A1", None, "ALFA", 1)),
         ScopedStatusRequest((), (), StatusRequest(-1, 2, b"", "Q", "A1", None, "ALFA", 1)),

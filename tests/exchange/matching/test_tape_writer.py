@@ -18,7 +18,7 @@ def test_maker_that_fills_twice_around_a_cancel() -> None:
     fills = [*asks.match(7, 3), *asks.match(7, 7)]
     outputs = tape.begin(40, 1)
     tape.write_trade(fills[0], taker, UNITS)
-    tape.write_canceled(make_order("C", 7, 1), CancelReason.OPERATOR)
+    tape.write_canceled(make_order("C", 7, 1), CancelReason.OPERATOR, None, ends_event=False)
     tape.write_trade(fills[1], taker, UNITS)
     first, canceled, second = (decode_tape(payload) for _, payload in outputs)
     assert (first.ordinal, canceled.ordinal, second.ordinal) == (0, 2, 3)

@@ -16,7 +16,6 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.phases import Schedule
 from ordinal.exchange.records.trading.reference_data import (
-    DayEndSet,
     LimitSet,
     ParticipantAdded,
     ParticipantOptions,
@@ -25,6 +24,7 @@ from ordinal.exchange.records.trading.reference_data import (
 from ordinal.exchange.records.trading.zone_offsets import UTC
 from tests.exchange.matching.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, SELL
 from tests.exchange.matching.test_auctions import HOUR, Venue, at, stream_of
+from tests.records import UNITS, day_end_at
 
 STARTED = "VOLATILITY_AUCTION"
 GTD = TimeInForce.GOOD_TILL_DATE
@@ -56,7 +56,7 @@ def test_one_auction_fills_all_triggered_stops(price: int | None, options: dict[
     venue.order("B", BUY, 500, 90)
     for name in "cdefg":
         venue.order(name, SELL, 20, price, stop_price=98)
-    tape = [each for each in venue.order("h", SELL, 1, 97) if each != "displayed 20@90"]
+    tape = venue.order("h", SELL, 1, 97)
     assert tape == ["Accepted h", "Trade A/h 1@97", "Triggered c", STARTED, *(f"Triggered {name}" for name in "defg")]
     assert venue.tick_at(2.1) == [*(f"AuctionTrade B/{name} 20@90" for name in "cdefg"), "CONTINUOUS"]
 
@@ -91,7 +91,7 @@ def test_credit_checked_stop_joins_with_the_bound_that_it_reserved() -> None:
     venue.send("refdata", ParticipantAdded("CRUX", "user-1", options=ParticipantOptions(credit_check=True)))
     venue.send("credit", GrantBudget("CRUX", "USD", 224, 2))
     attributes = OrderAttributes(None, "ALFA", BUY, OrderType.STOP, DAY, 2, None, OrderOptions(stop_price=102))
-    venue.send("orders/CRUX/CRUX-1", NewOrder(1, 1, b"", "S", attributes))
+    venue.send("orders/CRUX/CRUX-1", NewOrder(1, 1, b"", "S", attributes, UNITS))
     for name, price in (("A", 102), ("B", 112), ("C", 113)):
         venue.order(name, SELL, 1, price)
     assert venue.order("d", BUY, 1, 102)[2:] == ["Triggered S", STARTED, "displayed 2@112"]
@@ -121,7 +121,7 @@ def test_market_to_limit_iceberg_and_replaced_orders_join() -> None:
     for venue in venues:
         venue.order("A", SELL, 3, 110)
     attributes = OrderAttributes(None, "ALFA", BUY, OrderType.MARKET_TO_LIMIT, DAY, 3, None)
-    assert first.send(stream_of("b+"), NewOrder(1, 1, b"", "b+", attributes))[1:] == [STARTED, "displayed 3@110"]
+    assert first.send(stream_of("b+"), NewOrder(1, 1, b"", "b+", attributes, UNITS))[1:] == [STARTED, "displayed 3@110"]
     assert second.order("b+", BUY, 3, 110, max_floor=1)[1:] == [STARTED, "displayed 1@110"]
     third.order("b", BUY, 3, 100)
     assert third.replace("b", BUY, LIMIT, DAY, 3, 110)[1:] == [STARTED, "displayed 3@110"]
@@ -176,7 +176,7 @@ def test_post_only_order_is_checked_against_the_bids_behind_one_above_the_band()
     venue.order("A", BUY, 1, 106)
     venue.order("B", BUY, 1, 105)
     assert venue.order("c", SELL, 1, 105, post_only=True) == ["POST_ONLY_WOULD_TRADE"]
-    assert venue.order("d", SELL, 1, 107, post_only=True) == ["Accepted d", "displayed 1@107"]
+    assert venue.order("d", SELL, 1, 107, post_only=True) == ["Accepted d"]
     assert venue.order("e", SELL, 1, 106, post_only=True) == ["Accepted e", "THROUGH_BAND A", "displayed 1@106"]
 
 
@@ -259,7 +259,7 @@ def test_order_that_the_day_end_would_expire_starts_no_auction(
 ) -> None:
     venue = banded_venue()
     if day_end is not None:
-        venue.send("refdata", DayEndSet(day_end * HOUR))
+        venue.send("refdata", day_end_at(day_end * HOUR))
     venue.order("A", SELL, 1, 110, GTC)
     venue.set_time(hours)
     assert venue.order("b", BUY, 1, 110, time_in_force, **terms)[1] == (STARTED if starts else "AUCTION_NOT_STARTED b")
@@ -269,7 +269,7 @@ def test_day_order_starts_an_auction_that_the_schedule_ends_before_the_day_end()
     venue = banded_venue()
     venue.set_time(14)
     venue.send("refdata", ScheduleSet(Schedule(9 * HOUR, 10 * HOUR, 15 * HOUR, 15 * HOUR + 60, UTC)))
-    venue.send("refdata", DayEndSet(15 * HOUR + 120))
+    venue.send("refdata", day_end_at(15 * HOUR + 120))
     venue.order("A", SELL, 1, 110)
     venue.set_time(14.9)
     assert STARTED in venue.order("b", BUY, 1, 110)

@@ -12,11 +12,11 @@ from ordinal.exchange.records.trading.order_stream import decode_order_stream, i
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 
 ATTRIBUTES = ("HOUSE", "ALFA", 1, 2, 0, 10, 990, None)
-ORDER = (10, 1, 2, b"", "A1", ATTRIBUTES)
+ORDER = (10, 1, 2, b"", "A1", ATTRIBUTES, (1, 2, 1, 0))
 CANCEL = (11, 1, 2, b"", "C1", "A1", 5, "ALFA", 1)
 BAD_ORDER = (12, 1, 2, b"", "A1", "HOUSE", "ALFA", 1, 3, "why", b"")
 BAD_CANCEL = (13, 1, 2, b"", "C1", "A1", 5, "ALFA", 1, 3, "why")
-REPLACE = (14, 1, 2, b"", "G1", "A1", 5, "ALFA", "HOUSE", 1, 2, 0, 10, 990, {})
+REPLACE = (14, 1, 2, b"", "G1", "A1", 5, "ALFA", "HOUSE", 1, 2, 0, 10, 990, (1, 2, 1, 0), {})
 BAD_REPLACE = (15, 1, 2, b"", "G1", "A1", 5, "ALFA", 1, 3, "why")
 STATUS = (16, 1, 2, b"", "Q1", "A1", 5, "ALFA", 1)
 each_request = pytest.mark.parametrize(
@@ -26,7 +26,7 @@ each_request = pytest.mark.parametrize(
         (CANCEL, {6}),
         (BAD_ORDER, {5}),
         (BAD_CANCEL, {6}),
-        (REPLACE, {6, 8, 11, 12, 13, 14}),
+        (REPLACE, {6, 8, 11, 12, 13, 15}),
         (BAD_REPLACE, {6}),
         (STATUS, {4, 6}),
     ],

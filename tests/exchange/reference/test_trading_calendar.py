@@ -83,7 +83,7 @@ def test_first_day_end_of_a_running_venue_keeps_earlier_dates() -> None:
 @given(st.lists(st.tuples(st.integers(1, 30), st.integers(0, 23), st.integers(-12, 14)), min_size=1, max_size=6))
 @settings(max_examples=50, deadline=None)
 def test_orders_expire_exactly_when_the_date_advances(changes: list[tuple[int, int, int]]) -> None:
-    calendar, day, now = TradingCalendar(), TradingDay(None, None), at("2024-06-03")
+    calendar, day, now = TradingCalendar(), TradingDay(), at("2024-06-03")
     times, dates, expiries = [now], [calendar.find_day(now)], []
     for hours, day_end, offset in changes:
         change = CalendarSet(day_end * 3600, ZoneOffsets("Zone", offset * 3600))
@@ -113,7 +113,7 @@ def test_date_numbers_follow_the_gregorian_calendar() -> None:
 
 
 def test_change_in_a_false_future_applies_from_the_time_that_was_set_back() -> None:
-    calendar, day = TradingCalendar(), TradingDay(None, None)
+    calendar, day = TradingCalendar(), TradingDay()
     for record, now in (
         (CalendarSet(22 * 3600, ZoneOffsets("UTC", 0), True), 0),
         (CalendarSet(17 * 3600, ZoneOffsets("UTC", 0), False), 5 * DAY),

@@ -9,7 +9,7 @@ import uvloop
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, CancelOnBehalf, InstrumentHalted, PhaseSet
-from ordinal.exchange.records.trading.reference_data import DayEndSet, LimitSet, SessionOptions
+from ordinal.exchange.records.trading.reference_data import LimitSet, SessionOptions
 from ordinal.exchange.records.trading.trade_tape import TradingPhase
 from ordinal.gateway.fix.dictionary.version import Version
 from ordinal.gateway.messages.dictionary.dialect import Dialect
@@ -18,6 +18,7 @@ from tests.exchange.matching.random_programs import A_DAY
 from tests.gateway.fix_client import FixClient, utc_now, values
 from tests.gateway.in_process_venue import Venue, venue
 from tests.gateway.market_data.test_sessions import NEVER_STALE_MS
+from tests.records import day_end_at
 
 Frame = list[tuple[int, str]]
 """The fields of a message, from BeginString(8) to CheckSum(10)."""
@@ -55,7 +56,7 @@ class Tour:
     async def run(self) -> dict[str, list[Frame]]:
         """Return the messages that each session received. Each ends with a resend of all that can be resent."""
         await self._running.set_scopes()
-        await self._command(DayEndSet(0), LimitSet("remembered_trades", 10), stream="refdata")
+        await self._command(day_end_at(0), LimitSet("remembered_trades", 10), stream="refdata")
         self.trader = await self._log_on("ACME-1", orders_at_logon=True)
         self.copy, self.feed = await self._log_on("ACME-DC", feed_heartbeat_s=1), await self._log_on("ACME-MD")
         await self._subscribe()

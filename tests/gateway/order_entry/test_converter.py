@@ -26,7 +26,7 @@ from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject, order_position
-from tests.records import in_units, new_order
+from tests.records import UNITS, new_order
 
 Units = tuple[int, int, int, int]
 
@@ -38,8 +38,9 @@ class Reference:
         self.listings = Listings(InstrumentAdded(symbol, units, 1_000) for symbol, units in instruments.items())
 
 
+ALL_UNITS = {"ALFA": UNITS, "BETA": (5, 2, 1, 1), "GAMA": (1, 0, 10, 0)}
 ENTRY = RequestConverter(
-    {"sym-1": Reference(ALFA=(1, 2, 1, 0), BETA=(5, 2, 1, 1)), "sym-2": Reference(GAMA=(1, 0, 10, 0))}
+    {"sym-1": Reference(ALFA=UNITS, BETA=ALL_UNITS["BETA"]), "sym-2": Reference(GAMA=ALL_UNITS["GAMA"])}
 )
 ORDER = {"11": "A1", "55": "ALFA", "54": "1", "60": "20260105-09:00:00", "38": "10", "40": "2", "44": "9.90"}
 CANCEL = {"11": "C1", "41": "A1", "55": "ALFA", "54": "2", "60": "20260105-09:00:00"}
@@ -83,7 +84,7 @@ def without(tag: str) -> dict[str, str]:
 def test_an_order_goes_to_its_symbols_partition_in_ticks_and_lots(
     changes: dict[str, str], partition: str, record: tuple[Any, ...]
 ) -> None:
-    assert convert("D", ORDER | changes) == (partition, new_order(7, 5, *record))
+    assert convert("D", ORDER | changes) == (partition, new_order(7, 5, *record, units=ALL_UNITS[record[2]]))
 
 
 @pytest.mark.parametrize(
@@ -183,12 +184,12 @@ def test_cancel_of_an_unknown_symbol_is_routed_by_order_id_or_to_the_home_partit
 def test_replace_is_routed_like_a_cancel_and_leaves_omitted_fields_unset(
     changes: dict[str, str], partition: str, record: tuple[Any, ...]
 ) -> None:
-    assert convert("G", REPLACE | changes) == (partition, ReplaceOrder(7, 5, b"", *record))
+    assert convert("G", REPLACE | changes) == (partition, ReplaceOrder(7, 5, b"", *record, ALL_UNITS[record[3]]))
 
 
 def test_replace_names_its_units_if_its_order_id_is_from_another_partition() -> None:
-    replace = ReplaceOrder(7, 5, b"", "C1", "A1", 41, "ALFA", None, 1, 2, None, 10, 990)
-    assert convert("G", REPLACE | {"37": "sym-2-41"}) == ("sym-2", in_units(replace, (1, 2, 1, 0)))
+    replace = ReplaceOrder(7, 5, b"", "C1", "A1", 41, "ALFA", None, 1, 2, None, 10, 990, UNITS)
+    assert convert("G", REPLACE | {"37": "sym-2-41"}) == ("sym-2", replace)
 
 
 @pytest.mark.parametrize(
@@ -306,7 +307,7 @@ def convert_slow_path(msg_type: str, fields: dict[str, str]) -> tuple[str, Order
          InvalidOrder(7, 5, b"", "A1", None, "ALFA", 1, RejectReason.PRICE_OFF_TICK, "9.901; tick size 0.01",
                       b"38=10\x0144=9.901\x01")),
         ("G", AGAIN | {"97": "Y"}, "sym-1", (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, False),
-         ReplaceOrder(7, 5, b"", "C1", "A1", None, "ALFA", None, 1, 2, None, 10, 990)),
+         ReplaceOrder(7, 5, b"", "C1", "A1", None, "ALFA", None, 1, 2, None, 10, 990, UNITS)),
     ],
 )  # fmt: skip
 def test_resent_request_is_routed_normally_and_carries_its_sending_times(

@@ -6,9 +6,10 @@ from msgspec import structs
 
 from ordinal.admin.day_end import build_calendar_record
 from ordinal.config.loader import load_venue
-from ordinal.exchange.records.trading.reference_data import CalendarSet, DayEndSet, InstrumentAdded
+from ordinal.exchange.records.trading.reference_data import CalendarSet, InstrumentAdded
 from ordinal.exchange.records.trading.zone_offsets import UTC, ZoneOffsets
 from tests.ordinal.venues import DEMO
+from tests.records import day_end_at
 
 NOW = 1_704_067_200
 """2024-01-01, in seconds UTC."""
@@ -19,14 +20,14 @@ IN_NEW_YORK = replace(IN_UTC, day_end=17 * 3600, time_zone="America/New_York")
 
 
 def test_utc_venue_needs_no_offsets() -> None:
-    assert build_calendar_record(IN_UTC, [], NOW) == DayEndSet(0)
-    assert build_calendar_record(IN_UTC, [DayEndSet(0), ALFA], NOW + 50 * YEAR) is None
+    assert build_calendar_record(IN_UTC, [], NOW) == day_end_at(0)
+    assert build_calendar_record(IN_UTC, [day_end_at(0), ALFA], NOW + 50 * YEAR) is None
     assert build_calendar_record(replace(IN_UTC, day_end=None), [ALFA], NOW) is None
 
 
 def test_day_end_can_be_added_and_removed() -> None:
     assert build_calendar_record(IN_UTC, [ALFA], NOW, "jo", "why") == CalendarSet(0, UTC, False, "jo", "why")
-    assert build_calendar_record(replace(IN_UTC, day_end=None), [DayEndSet(0), ALFA], NOW) == CalendarSet(None, UTC)
+    assert build_calendar_record(replace(IN_UTC, day_end=None), [day_end_at(0), ALFA], NOW) == CalendarSet(None, UTC)
 
 
 def test_offsets_are_renewed_if_the_database_differs_or_they_run_out() -> None:

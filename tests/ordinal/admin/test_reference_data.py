@@ -21,7 +21,6 @@ from ordinal.exchange.records.trading.reference_data import (
     CONFIG,
     AccountAdded,
     CalendarSet,
-    DayEndSet,
     DropCopyScopeSet,
     InstrumentAdded,
     InstrumentChanged,
@@ -33,7 +32,6 @@ from ordinal.exchange.records.trading.reference_data import (
     ParticipantLimitsSet,
     ParticipantOptions,
     RefdataRecord,
-    ReferenceData,
     ResetScheduleSet,
     SessionAdded,
     SessionConfigured,
@@ -42,11 +40,12 @@ from ordinal.exchange.records.trading.reference_data import (
     decode_reference_data,
 )
 from tests.ordinal.venues import CONFIGS, demo_venue, write_demo
+from tests.records import day_end_at
 
 HASHES = demo_venue().password_hashes
-SYM_1: list[ReferenceData] = [
+SYM_1: list[RefdataRecord] = [
     LimitSet("remembered_orders", 100_000),
-    DayEndSet(0),
+    day_end_at(0),
     InstrumentAdded("ALFA", (1, 2, 1, 0), 1_000_000),
     InstrumentAdded("BETA", (1, 2, 1, 0), 1_000_000),
     ParticipantAdded("ACME", "user-1"),

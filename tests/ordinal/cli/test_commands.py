@@ -242,7 +242,7 @@ def test_tail_shows_the_requested_records(venue: RunningVenue) -> None:
     kinds = [json.loads(line)["kind"] for line in refdata]
     assert kinds == [
         "limit_set",
-        "day_end_set",
+        "calendar_set",
         *["instrument_added"] * 2,
         *["participant_added"] * 3,
         *["drop_copy_scope_set"] * 2,

@@ -25,7 +25,7 @@ from ordinal.history.venue_log import observer_config, read_log
 from tests.ordinal.derived_log import REFDATA
 from tests.ordinal.venues import demo_venue
 from tests.ordinal.written_log import write_log
-from tests.records import new_order
+from tests.records import UNITS, new_order
 
 ORDERS = "orders/ACME/ACME-1"
 
@@ -124,7 +124,7 @@ async def test_table_shows_bids_and_asks_side_by_side(tmp_path: Path) -> None:
 async def test_hidden_quantity_and_stops_are_shown_apart_from_the_book(tmp_path: Path) -> None:
     iceberg = OrderAttributes(None, "ALFA", Side.BUY, OrderType.LIMIT, 0, 100, 1040, OrderOptions(max_floor=10))
     stop = OrderAttributes(None, "ALFA", Side.BUY, OrderType.STOP, 0, 5, None, OrderOptions(stop_price=1100))
-    orders = [encode(NewOrder(1, at, b"", f"C{at}", each)) for at, each in enumerate((iceberg, stop), 1)]
+    orders = [encode(NewOrder(1, at, b"", f"C{at}", each, UNITS)) for at, each in enumerate((iceberg, stop), 1)]
     phase = encode(PhaseSet("ALFA", TradingPhase.CLOSING_AUCTION, 0, "ops", "test"))
     await write_log(tmp_path, [*REFDATA, ("sym-1", ORDERS, None, orders), ("sym-1", "operator", None, [phase])])
     assert [" ".join(line.split()) for line in render(view(tmp_path))] == [

@@ -33,7 +33,7 @@ from tests.ordinal.derived_log import write_derived_log
 from tests.ordinal.running_demo import ordinal
 from tests.ordinal.venues import DEMO, demo_venue
 from tests.ordinal.written_log import Writes, write_log
-from tests.records import new_order
+from tests.records import UNITS, new_order
 
 ACME, BOLT = "orders/ACME/ACME-1", "orders/BOLT/BOLT-1"
 BUY, SELL = Side.BUY, Side.SELL
@@ -48,7 +48,20 @@ def order(seq_num: int, cl_ord_id: str, side: Side, quantity: int, symbol: str =
 def replace(seq_num: int, cl_ord_id: str, orig_cl_ord_id: str, quantity: int) -> bytes:
     return encode(
         ReplaceOrder(
-            1, seq_num, b"", cl_ord_id, orig_cl_ord_id, None, "ALFA", None, SELL, OrderType.LIMIT, None, quantity, 1050
+            1,
+            seq_num,
+            b"",
+            cl_ord_id,
+            orig_cl_ord_id,
+            None,
+            "ALFA",
+            None,
+            SELL,
+            OrderType.LIMIT,
+            None,
+            quantity,
+            1050,
+            UNITS,
         )
     )
 

@@ -13,7 +13,7 @@ from ordinal.exchange.records.ledger import operations as op
 from ordinal.exchange.records.ledger.functions import CallFunction, RegisterFunction, RemoveFunction
 from ordinal.exchange.records.ledger.trades import ParticipantListed
 from ordinal.exchange.records.ledger.transactions import ExpireHold
-from ordinal.exchange.records.trading.trade_tape import AuctionTrade, Trade, TradeAmended
+from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.exchange.matching.oracle_books import BUY
 from tests.simulation.hosting import QUOTE
 from tests.simulation.world import SECOND
@@ -136,7 +136,7 @@ class SlowLedger:
     def _book(self, record: Any, partition: str, now: int) -> None:
         match record:
             case Trade():
-                self._book_trade(record, partition, isinstance(record, AuctionTrade))
+                self._book_trade(record, partition, record.is_auction)
                 self._trades[partition, record.cause, record.number] = self._moves
             case TradeAmended():
                 self._amend_trade(record, partition)

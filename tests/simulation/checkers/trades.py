@@ -10,7 +10,7 @@ from decimal import Decimal
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.records.trading.order_entry import Side, TimeInForce
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.trade_tape import AuctionTrade, InstrumentStateChanged, Trade, TradeAmended
+from ordinal.exchange.records.trading.trade_tape import InstrumentStateChanged, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.fix_client import ReportBody
 
@@ -43,7 +43,7 @@ def _check_tape(evidence: Evidence, partition: str) -> tuple[_Standing, dict[str
         elif isinstance(record, Trade):
             standing[record.cause, record.number] = record
             is_continuous = phases.get(record.symbol, TradingPhase.CONTINUOUS) is TradingPhase.CONTINUOUS
-            assert is_continuous != isinstance(record, AuctionTrade), f"in phase {phases.get(record.symbol)}: {record}"
+            assert is_continuous != record.is_auction, f"in phase {phases.get(record.symbol)}: {record}"
             if not is_continuous:
                 assert uncross_prices.setdefault(record.symbol, record.price) == record.price, f"two prices: {record}"
             _check_orders(record)
@@ -65,7 +65,7 @@ def _check_orders(trade: Trade) -> None:
         if order.options is not None and order.options.expire_time:
             assert trade.transact_time < order.options.expire_time, f"after ExpireTime: {trade}"
         if order.time_in_force in (TimeInForce.AT_THE_OPENING, TimeInForce.AT_THE_CLOSE):
-            assert isinstance(trade, AuctionTrade), f"an auction order traded continuously: {trade}"
+            assert trade.is_auction, f"an auction order traded continuously: {trade}"
 
 
 def _check_feed(evidence: Evidence, partition: str, standing: _Standing, phases: dict[str, TradingPhase]) -> None:

@@ -121,7 +121,9 @@ class CreditVenue:
 
     def order(self, participant: str, symbol: str, side: int, lots: int, price: int | None, lifetime: int = 0) -> None:
         attributes = OrderAttributes(None, symbol, side, 1 if price is None else 2, lifetime, lots, price)
-        self.orders.append((participant, self.request(participant, symbol, NewOrder, attributes)))
+        self.orders.append(
+            (participant, self.request(participant, symbol, NewOrder, attributes, INSTRUMENTS[symbol][1]))
+        )
 
     def cancel_all(self, participant: str, symbol: str) -> None:
         self.request(participant, symbol, MassCancel, 1, symbol, None, True, (INSTRUMENTS[symbol][0],))
@@ -166,7 +168,8 @@ def put_random_input(venue: CreditVenue, choice: random.Random) -> None:
     elif draw < 0.62 and venue.orders:
         owner, order = choice.choice(venue.orders[-6:])
         symbol, side = order.attributes.symbol, order.attributes.side
-        schema, *fields = (CancelOrder, side) if draw < 0.54 else (ReplaceOrder, None, side, 2, None, lots, price)
+        replacement = ReplaceOrder, None, side, 2, None, lots, price, order.units
+        schema, *fields = (CancelOrder, side) if draw < 0.54 else replacement
         venue.request(owner, symbol, schema, order.cl_ord_id, None, symbol, *fields)
     elif draw < 0.65:
         venue.cancel_all(account, symbol)

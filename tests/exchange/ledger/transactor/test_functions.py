@@ -3,7 +3,7 @@
 from hashlib import sha256
 
 import pytest
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.records.codec import encode
@@ -16,7 +16,6 @@ from ordinal.exchange.records.ledger.functions import (
 )
 from ordinal.exchange.records.ledger.operations import Chain, DefineAsset, Deposit, OpenAccount, PlaceHold, Transfer
 from ordinal.exchange.records.ledger.statuses import AlertReason, Status
-from ordinal.exchange.records.ledger.trades import AuctionTradeExecuted
 from ordinal.exchange.records.ledger.transactions import MAX_TRANSACTION_BYTES, Transaction
 from tests.exchange.ledger.functions.modules import OK, build_module, call, load_example
 from tests.exchange.ledger.partition import TRADE, TRADES, ClearingPartition, funded
@@ -199,7 +198,7 @@ def test_tiered_fee_falls_with_volume() -> None:
 
 def test_both_sides_of_an_auction_trade_pay_the_maker_fee() -> None:
     partition = with_function(load_example("tiered_fee"), "trade_fee", 10**9)
-    trade = AuctionTradeExecuted(*astuple(replace(TRADE, price=10_000, quantity=10)))
+    trade = replace(TRADE, price=10_000, quantity=10, is_auction=True)
     (transaction,) = partition.put(TRADES, trade)
     assert amounts(transaction)[4:] == [("ACME", -100), ("BOLT", -100), ("@fees", 200)]
 

@@ -13,7 +13,7 @@ from ordinal.exchange.hosting.process_config import TokenEntry
 from ordinal.exchange.records.ledger.credit import AllocateBudget, BudgetOpened
 from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, Transfer, Withdrawal
 from ordinal.exchange.records.ledger.statuses import Status
-from ordinal.exchange.records.ledger.trades import AuctionTradeExecuted, TradeBusted, TradeCorrected, TradeExecuted
+from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
 from ordinal.gateway.ledger_api.presenter import Presenter
 from tests.exchange.ledger.partition import TRADE, TRADES, ClearingPartition, funded
 from tests.exchange.ledger.transactor.test_busts import amend
@@ -100,7 +100,7 @@ TERMS = st.fixed_dictionaries(
     }
 )
 FILLS = st.tuples(
-    st.sampled_from((TradeExecuted, AuctionTradeExecuted)),
+    st.booleans(),
     st.sampled_from(PARTITIONS),  # an instrument can move at any time
     st.fixed_dictionaries({"symbol": st.sampled_from("XY"), "buyer": PARTICIPANTS, "seller": PARTICIPANTS}),
     TERMS,
@@ -134,9 +134,9 @@ class Market:
                 if total > held:
                     self.partition.put("risk", AllocateBudget(account, asset, total - held, "sym-1"))
 
-    def fill(self, schema: type[TradeExecuted], partition: str, parties: Any, terms: Any, count: int) -> None:
+    def fill(self, is_auction: bool, partition: str, parties: Any, terms: Any, count: int) -> None:
         for _ in range(count):
-            trade = schema(*astuple(replace(TRADE, cause=len(self.partition.records), **parties, **terms)))
+            trade = replace(TRADE, cause=len(self.partition.records), is_auction=is_auction, **parties, **terms)
             self.standing.append((f"trades/{partition}", trade))
             alerts = self._book(f"trades/{partition}", trade, (trade, 1))
             assert not [alert for alert in alerts if alert.account not in ("ACME", "BOLT", "CRUX")]
@@ -186,10 +186,10 @@ def test_prepayment_cannot_be_both_refunded_and_spent(partitions: tuple[str, str
     buy, sell = {"buyer": "DUNE", "seller": "ACME"}, {"buyer": "ACME", "seller": "DUNE"}
     for _ in range(5):
         for partition in partitions:
-            market.fill(TradeExecuted, partition, buy, terms | {"quantity": 1}, 1)
-        market.fill(TradeExecuted, "sym-1", sell, terms | {"quantity": 2}, 1)
+            market.fill(False, partition, buy, terms | {"quantity": 1}, 1)
+        market.fill(False, "sym-1", sell, terms | {"quantity": 2}, 1)
         for partition in partitions:
-            market.fill(TradeExecuted, partition, buy, terms | {"quantity": 9}, 1)
+            market.fill(False, partition, buy, terms | {"quantity": 9}, 1)
     assert market.gains["DUNE", "ALFA", "USD"] == 0
 
 
@@ -197,7 +197,7 @@ def test_sale_does_not_debit_a_checked_seller_that_is_ahead() -> None:
     market = Market()
     for buyer, seller, price in (("DUNE", "ACME", 1), ("ACME", "DUNE", 2), ("DUNE", "ACME", 9), ("ACME", "DUNE", 1)):
         terms = {"price": price, "price_decimals": 3, "quantity": 1}
-        market.fill(TradeExecuted, "sym-1", {"buyer": buyer, "seller": seller}, terms, 1)
+        market.fill(False, "sym-1", {"buyer": buyer, "seller": seller}, terms, 1)
     assert market.gains["DUNE", "ALFA", "USD"] == Fraction(7, 10)
 
 

@@ -9,7 +9,6 @@ import pytest
 from ordinal.exchange.records.codec import MAX_INT, MAX_PAYLOAD_BYTES, encode
 from ordinal.exchange.records.trading.reference_data import (
     AccountAdded,
-    DayEndSet,
     DropCopyScopeSet,
     InstrumentAdded,
     InstrumentOptions,
@@ -22,6 +21,7 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionRemoved,
     decode_reference_data,
 )
+from tests.records import day_end_at
 
 WELL_FORMED = [
     InstrumentAdded("ALFA", (5, 2, 1, 0), 1_000_000),
@@ -29,7 +29,6 @@ WELL_FORMED = [
     ParticipantAdded("ACME", "user-1"),
     LimitSet("remembered_orders", 1),
     InstrumentAdded("BETA", (5, 2, 1, 0), 1_000_000, "jane", "listing", options=InstrumentOptions(1000)),
-    DayEndSet(86_399, "jane", "summer"),
     SessionAdded("ACME-3", "ACME", "order_entry", "$argon2id$...", "jane", "ticket 7"),
     SessionAdded(
         "ACME-DC", "ACME", "drop_copy", "$argon2id$...", "jane", "",
@@ -48,6 +47,10 @@ def test_well_formed_record_round_trips(record: Any) -> None:
     decoded = decode_reference_data(encode(record))
     assert decoded == record
     assert type(decoded) is type(record)
+
+
+def test_calendar_round_trips() -> None:
+    assert decode_reference_data(encode(day_end_at(86_399))) == day_end_at(86_399)
 
 
 def test_only_options_that_are_set_are_stored() -> None:
@@ -99,7 +102,7 @@ def test_wrong_field_type_is_ignored(record: Any) -> None:
         ParticipantAdded("AC/ME", "user-1"),
         InstrumentAdded("ALFA", (1, 2, 1, 0), 1, options=InstrumentOptions(0)),
         InstrumentAdded("ALFA", (1, 2, 1, 0), 1, options=InstrumentOptions(MAX_INT + 1)),
-        DayEndSet(86_400),
+        day_end_at(86_400),
         SessionAdded("AC/ME-3", "ACME", "order_entry", "hash", "", ""),
         SessionAdded("ACME-3", "AC/ME", "order_entry", "hash", "", ""),
         SessionAdded("ACME-3", "ACME", "order_entry", "", "", ""),

@@ -2,11 +2,11 @@
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
-from ordinal.exchange.records.trading.reference_data import DayEndSet
 from tests.exchange.matching.random_programs import A_DAY
 from tests.gateway.drop_copy.test_sessions import original, report
 from tests.gateway.fix_client import values
 from tests.gateway.in_process_venue import on_uvloop, venue
+from tests.records import day_end_at
 
 TERMS = "55=ALFA|54=1|40=2|59=1|38=10|44=9.90|"
 
@@ -15,7 +15,7 @@ TERMS = "55=ALFA|54=1|40=2|59=1|38=10|44=9.90|"
 async def test_restatements_reach_disconnected_sessions_and_drop_copies() -> None:
     async with venue() as running:
         await running.set_scopes()
-        await running.command("sym-1", "refdata", [encode(DayEndSet(0))])
+        await running.command("sym-1", "refdata", [encode(day_end_at(0))])
         client, other = await running.logged_on(), await running.logged_on("ACME-2")
         accepted = []
         for member, cl_ord_id in ((client, "A1"), (other, "A2")):

@@ -13,14 +13,14 @@ from ordinal.cli.app import run_command
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce, order_stream
-from ordinal.exchange.records.trading.reference_data import DayEndSet, InstrumentAdded, ParticipantAdded
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import Publication, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from tests.exchange.streams.local.harness import client, sequencer
 from tests.ordinal.venues import DEMO
-from tests.records import new_order
+from tests.records import day_end_at, new_order
 
 INSTRUMENTS = {
     "sym-1": InstrumentAdded("ALFA", (1, 2, 1, 0), 1_000_000),
@@ -63,7 +63,7 @@ class Market:
             participants = ParticipantAdded("ACME", "user-1"), ParticipantAdded("BOLT", "user-2")
             for name in partitions:
                 if not it.appenders[name].end:
-                    await self.send(name, "refdata", DayEndSet(22 * 3600), INSTRUMENTS[name], *participants)
+                    await self.send(name, "refdata", day_end_at(22 * 3600), INSTRUMENTS[name], *participants)
             yield
 
     async def publish(self, partition: str, stream: str, payloads: list[bytes]) -> None:
@@ -111,7 +111,11 @@ class Market:
         side, quantity, symbol, price = terms.split()
         self._count += 1
         attributes = account, symbol, Side[side], OrderType.LIMIT, time_in_force, int(quantity), int(price)
-        await self.request(session, symbol, new_order(0, self._count, cl_ord_id, *attributes))
+        await self.request(
+            session,
+            symbol,
+            new_order(0, self._count, cl_ord_id, *attributes, units=INSTRUMENTS[_PARTITIONS[symbol]].units),
+        )
 
     async def run(self, command: str, *options: str) -> tuple[int, str, str]:
         """Run a command, to which the venue appears stopped. Return the exit code, stdout and stderr."""

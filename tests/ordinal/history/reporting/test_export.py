@@ -20,7 +20,6 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.reference_data import DayEndSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.reference.published_calendar import Calendar
 from ordinal.exchange.reference.trading_calendar import TradingCalendar
@@ -31,6 +30,7 @@ from ordinal.exchange.streams.retention import Retention
 from ordinal.history.reporting import export
 from ordinal.history.reporting.merged_tape import MergedTape, parse_cut
 from tests.ordinal.history.reporting.market import Market
+from tests.records import UNITS, day_end_at
 
 GTC = TimeInForce.GOOD_TILL_CANCEL
 TEN = "2030-01-01T10:00:00.000000000Z"
@@ -76,7 +76,9 @@ async def test_every_order_event_has_a_row(market: Market) -> None:
     async with market.running():
         await market.order("ACME-1", "A1", "BUY 10 ALFA 990", account="DESK")
         await market.order("BOLT-1", "B1", "SELL_SHORT 4 ALFA 980")
-        replace = ReplaceOrder(0, 9, b"", "A2", "A1", None, "ALFA", None, Side.BUY, OrderType.LIMIT, None, 8, 991)
+        replace = ReplaceOrder(
+            0, 9, b"", "A2", "A1", None, "ALFA", None, Side.BUY, OrderType.LIMIT, None, 8, 991, UNITS
+        )
         await market.request("ACME-2", "ALFA", replace, CancelOrder(0, 10, b"", "A3", "A2", None, "ALFA", Side.BUY))
         await market.request("ACME-1", "ALFA", CancelOrder(0, 11, b"", "A4", "A0", None, "ALFA", Side.BUY))
         await market.request(
@@ -133,7 +135,7 @@ async def test_parquet_without_pyarrow_names_the_extra(market: Market, monkeypat
 )
 def test_a_day_is_named_by_its_last_second(day_end_s: int, time_s: int, day: int) -> None:
     days = TradingCalendar()
-    days.apply(DayEndSet(day_end_s), 0)
+    days.apply(day_end_at(day_end_s), 0)
     calendar = Calendar(days)
     assert calendar.find_day(time_s * 10**9) == date(1970, 1, day)
     assert calendar.find_day(calendar.find_span(date(1970, 1, day))[1] - 1) == date(1970, 1, day)

@@ -3,6 +3,7 @@
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf
 from ordinal.exchange.records.trading.order_entry import CancelOrder, OrderType, ReplaceOrder, Side, TimeInForce
 from tests.ordinal.history.reporting.market import Market
+from tests.records import UNITS
 
 
 async def test_ratios_count_events_as_rts_9_does(market: Market) -> None:
@@ -12,7 +13,9 @@ async def test_ratios_count_events_as_rts_9_does(market: Market) -> None:
         await market.order("ACME-1", "A1", "BUY 100 ALFA 990")  # 1, 100
         await market.order("BOLT-1", "B1", "SELL 10 ALFA 990")
         await market.order("BOLT-1", "B2", "SELL 20 ALFA 990")  # ACME's second fill is the same transaction
-        replace = ReplaceOrder(0, 9, b"", "A2", "A1", None, "ALFA", None, Side.BUY, OrderType.LIMIT, None, 50, 991)
+        replace = ReplaceOrder(
+            0, 9, b"", "A2", "A1", None, "ALFA", None, Side.BUY, OrderType.LIMIT, None, 50, 991, UNITS
+        )
         await market.request("ACME-1", "ALFA", replace)  # 2, 70 + 20
         await market.request("ACME-1", "ALFA", CancelOrder(0, 10, b"", "A3", "A2", None, "ALFA", Side.BUY))  # 1, 20
         await market.order("ACME-1", "A4", "BUY 5 ALFA 990", TimeInForce.IMMEDIATE_OR_CANCEL)  # 2, 5 + 5
