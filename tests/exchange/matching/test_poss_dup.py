@@ -169,7 +169,7 @@ def test_unadmitted_resend_returns_status_if_known_and_consumes_no_cl_ord_id(rej
         {"request": ({},)},
         {"request": ("D",)},
         {"request": (11, 1, 2, b"", "C1", "A1", None, "ALFA", BUY)},
-        {"request": (10, 1, 2, b"", "A9", (None, "ALFA", BUY, LIMIT, DAY, 10))},
+        {"request": (10, 1, 2, b"", "A9", (None, "ALFA", BUY, LIMIT, DAY, 10), UNITS)},
     ],
 )
 def test_malformed_poss_dup_request_is_rejected(changes: dict[str, Any]) -> None:

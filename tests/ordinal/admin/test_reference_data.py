@@ -292,7 +292,8 @@ def test_reload_changes_the_day_end_in_every_partition(tmp_path: Path) -> None:
     plan = plan_reload(venue, published())
     assert [*map(str, plan.market_changes)] == ['venue.day_end: "00:00" -> "17:00"']
     changed = published(*plan.records["sym-1"], sym_2=plan.records["sym-2"])
-    assert [(record.time_of_day, record.who) for record in changed.find(CalendarSet)] == [(61_200, "ana")] * 2
+    calendars = [record for record in changed.find(CalendarSet) if not record.initial]
+    assert [(record.time_of_day, record.who) for record in calendars] == [(61_200, "ana")] * 2
     assert plan_reload(venue, changed).records == NOTHING
 
 
