@@ -19,7 +19,7 @@ from tests.simulation.simulation import captured_log, deferred_gc
 from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, World
 
-MAX_CALLS_PER_ORDER = 358
+MAX_CALLS_PER_ORDER = 355
 """About 3 % above the count, because any change of scheduling moves it a little. Lower it when the count falls."""
 
 ROUNDS = 100
