@@ -7,15 +7,18 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from msgspec import structs
+
 from ordinal.exchange.decoding.checkpoints.checkpointer import Checkpointer
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.decoding.runner import Runner
 from ordinal.exchange.market_data import feed
+from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.market_data.summary import TradeSummary
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.records.trading.trade_tape import TapePayload, Trade
 from ordinal.exchange.streams.levels import SEQUENCED
 from ordinal.exchange.streams.local import appender, client
 from ordinal.exchange.streams.local.sequencer import Sequencer
@@ -155,13 +158,15 @@ def unsettled_market_data(_: World) -> Iterator[Replacement]:
 
 
 def crossing_orders_displayed(_: World) -> Iterator[Replacement]:
-    """Add an incoming order to the public book before its trades."""
-    original = TapeWriter.write_accepted
-    yield (
-        TapeWriter,
-        "write_accepted",
-        lambda self, order, units, request, rests: original(self, order, units, request, True),
-    )
+    """Add the quantity that an incoming order has traded to the public book."""
+    original = MarketDataDecoder._on_tape
+
+    def on_tape(self: MarketDataDecoder, record: TapePayload) -> None:
+        if isinstance(record, Trade):
+            record = structs.replace(record, taker_display=(record.price, record.quantity))
+        original(self, record)
+
+    yield MarketDataDecoder, "_on_tape", on_tape
 
 
 def schedule_not_restored(_: World) -> Iterator[Replacement]:
