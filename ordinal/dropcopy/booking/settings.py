@@ -48,7 +48,7 @@ _Terms = tuple[Decimal, Decimal]
 class BookingSettings:
     """The part of a config that determines the books.
 
-    Whoever books must call `find_conflict` and then `store` in the same transaction.
+    A caller that books must call `find_conflict` and then `store` in the same transaction.
     """
 
     def __init__(self, config: DropCopyConfig) -> None:

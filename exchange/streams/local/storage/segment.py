@@ -162,6 +162,8 @@ def read_blocks(
             buffer, start = file.read(in_file + offset, wanted), 0
             if not buffer:
                 return
+            if len(buffer) < HEADER_SIZE:
+                file.read(in_file + offset + len(buffer), 1)  # raises if retention has removed the rest
             size = parse_header(buffer).size
             if len(buffer) < size:
                 buffer = file.read(in_file + offset, max(_CHUNK, size))

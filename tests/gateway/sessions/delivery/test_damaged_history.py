@@ -12,7 +12,7 @@ from ordinal.exchange.streams.local.storage.archive import write_archive
 from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
 from ordinal.exchange.streams.local.storage.disk import DISK
 from ordinal.exchange.streams.local.storage.scrubber import Scrubber
-from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, SegmentBytes
+from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, SegmentBytes, read_blocks
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.gateway.fix_client import FixClient, values
 from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
@@ -158,3 +158,16 @@ async def test_history_removed_by_retention_is_not_damage(monkeypatch: pytest.Mo
         found = list(verify_segment(DISK, segment, segment.base, following.base))
         assert [each for each in found if isinstance(each, Damage)] == []
         assert {(SEGMENT_HEADER_SIZE + offset) // 1_024 for offset, _, _ in found} == {0, 4, 5}
+
+
+@on_uvloop
+async def test_header_that_ends_in_removed_history_is_not_damage(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with sealed_reports() as (running, _):
+        segment, following = running.sequencer.log.reader.segments[:2]
+        offset = list(read_blocks(DISK, segment, segment.base))[10][0]
+        within_header = SEGMENT_HEADER_SIZE + offset - segment.base + 1
+        monkeypatch.setattr("ordinal.exchange.streams.local.storage.archive.CHUNK_BYTES", within_header)
+        write_archive(DISK, SegmentBytes(DISK, segment.path), segment.archive_path, [(0, 1)])
+        segment.path.unlink()
+        found = list(verify_segment(DISK, segment, segment.base, following.base))
+        assert ([each for each in found if isinstance(each, Damage)], len(found)) == ([], 10)
