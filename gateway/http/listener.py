@@ -42,7 +42,7 @@ def bind_unix(path: Path) -> socket.socket:
     listening = socket.socket(socket.AF_UNIX)
     with unix_address(path) as address:
         listening.bind(address)
-    path.chmod(0o600)  # before listen(), so that nobody else can connect in between
+    path.chmod(0o600)  # before listen(), so that no other user can connect in between
     listening.listen(_BACKLOG)
     return listening
 

@@ -173,7 +173,7 @@ class OwnedSession:
         return self.journal.state.sequence_index, self.journal.state.settled_inbound_seq_num
 
     def announce_resets(self, resets: Resets) -> None:
-        """Journal that the member is about to be told of `resets`, so that any next owner applies them."""
+        """Journal `resets` before the member is notified of them, so that any next owner applies them."""
         self.store.writer.stage([self.journal.announce_resets(resets)])
 
     def send_notice(self, message: Message, mark_sent: Callable[[], None], now: Instant) -> None:
