@@ -9,15 +9,15 @@ from typing import Any
 import uvloop
 from rich.table import Table
 
-from bench.load_client import LoadClient
 from bench.measured_run import percentiles_us, run_window
-from bench.network_config import VenueLayout
-from bench.order_program import BUY, DAY, IMMEDIATE_OR_CANCEL, MIDDLE_TICKS, SELL, SYMBOLS, OrderProgram
 from bench.process_usage import resident_bytes
 from bench.reader_process import reader_process
 from bench.sessions import LIVE_SESSIONS, live_run, p99_pair
 from bench.tables import table
-from bench.venue_process import VenueProcess, generated_venue
+from tests.kit.load.client import LoadClient
+from tests.kit.load.layout import VenueLayout
+from tests.kit.load.order_program import BUY, DAY, IMMEDIATE_OR_CANCEL, MIDDLE_TICKS, SELL, SYMBOLS, OrderProgram
+from tests.kit.venue_process import VenueProcess, generated_venue
 
 BACKLOG_REPORTS, FILLS_PER_RUN = 1_000_000, 25_000
 """The backlog must outlast at least one run of the live sessions."""

@@ -12,12 +12,12 @@ import uvloop
 from rich.table import Table
 
 from bench import checkpoint_hold
-from bench.load_client import LoadClient
 from bench.measured_run import MeasuredRun, run_window
-from bench.order_program import seeded_program
 from bench.tables import table
-from bench.venue_config import COMP_IDS, WARM_UP_ORDERS, WINDOW, config_with
-from bench.venue_process import VenueProcess, running_venue
+from tests.kit.load.client import LoadClient
+from tests.kit.load.config import COMP_IDS, WARM_UP_ORDERS, WINDOW, config_with
+from tests.kit.load.order_program import seeded_program
+from tests.kit.venue_process import VenueProcess, running_venue
 
 ROUNDS, ROUND_ORDERS = 4, 87_500
 """The total ends just after a cut, so the checkpoints written are in proportion to the orders entered."""

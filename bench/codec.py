@@ -9,7 +9,6 @@ from fixcore.message.message import Message as FixcoreMessage
 from rich.table import Table
 
 from bench import report_encoders
-from bench.fix_text import VENUE, frame, new_order_body
 from bench.tables import table
 from bench.timing import microseconds_per_call
 from ordinal.gateway.fix.codec.fields import FieldViolation
@@ -17,6 +16,7 @@ from ordinal.gateway.fix.codec.framing import Framing
 from ordinal.gateway.fix.codec.layouts import Layout, Layouts
 from ordinal.gateway.fix.codec.parser import split_fields
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from tests.kit.load.fix_text import VENUE, frame, new_order_body
 
 ORDER_BYTES = 171
 MESSAGE_BYTES_LIMIT = 4096

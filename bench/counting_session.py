@@ -4,7 +4,7 @@ import asyncio
 import socket
 from typing import TypeVar
 
-from bench.load_client import LoadSession
+from tests.kit.load.client import LoadSession
 
 _Session = TypeVar("_Session", bound=LoadSession)
 

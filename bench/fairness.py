@@ -18,13 +18,13 @@ import uvloop
 from rich.table import Table
 
 from bench import offender
-from bench.load_client import LoadClient
 from bench.measured_run import delays, run_rate
-from bench.network_config import VenueLayout
-from bench.order_program import seeded_program
 from bench.tables import table
-from bench.venue_config import ORDER_ENTRY_OFFSET, read_clearing_section
-from bench.venue_process import VenueError, running_venue
+from tests.kit.load.client import LoadClient
+from tests.kit.load.config import ORDER_ENTRY_OFFSET, read_clearing_section
+from tests.kit.load.layout import VenueLayout
+from tests.kit.load.order_program import seeded_program
+from tests.kit.venue_process import VenueError, running_venue
 
 RATE, SECONDS = 200, 20
 _LAYOUT = VenueLayout(

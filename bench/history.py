@@ -10,13 +10,13 @@ from typing import Any
 import uvloop
 from rich.table import Table
 
-from bench.load_client import LoadClient
-from bench.order_program import seeded_program
 from bench.recovery import kill_under_load, restart_seconds
 from bench.tables import table
-from bench.venue_config import COMP_IDS, WINDOW
-from bench.venue_process import VenueProcess, running_venue
 from ordinal.exchange.decoding.limits import CheckpointLimits
+from tests.kit.load.client import LoadClient
+from tests.kit.load.config import COMP_IDS, WINDOW
+from tests.kit.load.order_program import seeded_program
+from tests.kit.venue_process import VenueProcess, running_venue
 
 HISTORY_SIZES = (200_000, 2_000_000)
 BATCH_ORDERS, LAST_ORDERS = 100_000, 5_000

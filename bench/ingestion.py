@@ -20,13 +20,10 @@ from typing import Any, NamedTuple
 from rich.table import Table
 from sqlalchemy import func, select
 
-from bench.fix_text import VENUE, frame, utc_timestamp
 from bench.ingestion_queries import measure_queries
 from bench.latency.options import Options
 from bench.latency.targets import check_out
-from bench.postgres import PostgresServer
 from bench.tables import table
-from bench.venue_process import ordinal_command
 from ordinal.dropcopy.config.loader import load_config
 from ordinal.dropcopy.consumers.loop import PAGE_ROWS
 from ordinal.dropcopy.database.bulk import insert_rows
@@ -34,6 +31,9 @@ from ordinal.dropcopy.database.log import LogRow
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, fill_journal, net_positions
 from ordinal.dropcopy.database.store import Database
 from ordinal.gateway.fix.codec.fields import timestamp_text
+from tests.kit.load.fix_text import VENUE, frame, utc_timestamp
+from tests.kit.postgres import PostgresServer
+from tests.kit.venue_process import ordinal_command
 
 MESSAGES = 570_000
 HISTORY_ROWS = (10_000, 5_000_000)

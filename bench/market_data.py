@@ -20,17 +20,17 @@ import msgspec
 import uvloop
 from rich.table import Table
 
-from bench.load_client import LoadClient
 from bench.measured_run import MeasuredRun, delays, percentiles_us, run_rate, run_window
-from bench.network_config import VenueLayout
-from bench.order_program import SYMBOLS, seeded_program
 from bench.subscribers import DEPTH, Books, RoundReport
 from bench.tables import as_range, spread, table
-from bench.venue_config import WARM_UP_ORDERS, WINDOW
-from bench.venue_process import VenueError, VenueProcess, running_venue
 from ordinal.config.loader import load_venue
 from ordinal.exchange.hosting.history import open_local_history
 from ordinal.history.book import view_book
+from tests.kit.load.client import LoadClient
+from tests.kit.load.config import WARM_UP_ORDERS, WINDOW
+from tests.kit.load.layout import VenueLayout
+from tests.kit.load.order_program import SYMBOLS, seeded_program
+from tests.kit.venue_process import VenueError, VenueProcess, running_venue
 
 RATE = 2_000
 SUBSCRIBERS = 200

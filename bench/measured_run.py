@@ -8,10 +8,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from bench.load_client import LoadClient
-from bench.order_program import OrderProgram
 from bench.process_usage import cpu_of, resident_mib
-from bench.report_check import RunReports, check_run, percentile
+from tests.kit.load.client import LoadClient
+from tests.kit.load.order_program import OrderProgram
+from tests.kit.load.report_check import RunReports, check_run, percentile
 
 GRACE_S, SLOWEST_ORDERS_PER_SECOND = 60.0, 500.0
 """A run that is slower than this has failed."""

@@ -6,13 +6,13 @@ from typing import Any
 import uvloop
 from rich.table import Table
 
-from bench.load_client import LoadClient
 from bench.measured_run import MeasuredRun, run_window
-from bench.order_program import OrderProgram, seeded_program
 from bench.process_usage import resident_mib
 from bench.tables import table
-from bench.venue_config import COMP_IDS, WINDOW
-from bench.venue_process import VenueProcess, running_venue
+from tests.kit.load.client import LoadClient
+from tests.kit.load.config import COMP_IDS, WINDOW
+from tests.kit.load.order_program import OrderProgram, seeded_program
+from tests.kit.venue_process import VenueProcess, running_venue
 
 FIRST_ORDERS, LAST_ORDERS = 500_000, 2_000_000
 BATCH_ORDERS = 100_000

@@ -18,10 +18,10 @@ from rich.table import Table
 from bench.latency.options import BASELINE, Options
 from bench.latency.rounds import SATURATED_IN_FLIGHT, SATURATED_ORDERS
 from bench.latency.targets import DEADLINE_S, ROOT, Target, check_out, start_target
-from bench.order_program import seeded_program
 from bench.tables import as_range, spread, table
-from bench.venue_config import WARM_UP_ORDERS
-from bench.venue_process import VenueError
+from tests.kit.load.config import WARM_UP_ORDERS
+from tests.kit.load.order_program import seeded_program
+from tests.kit.venue_process import VenueError
 
 ON, OFF = "on", "off"
 SESSIONS = 8

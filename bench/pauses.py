@@ -9,16 +9,16 @@ from pathlib import Path
 import uvloop
 from rich.table import Table
 
-from bench.fix_text import PASSWORD, frame, new_order_body, utc_timestamp
-from bench.order_program import BUY, DAY, IMMEDIATE_OR_CANCEL
 from bench.tables import table
-from bench.venue_config import CONFIG
-from bench.venue_process import VenueProcess, running_venue
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.config.loader import load_venue
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading import reference_data
 from ordinal.exchange.records.trading.zone_offsets import UTC
+from tests.kit.load.config import CONFIG
+from tests.kit.load.fix_text import PASSWORD, frame, new_order_body, utc_timestamp
+from tests.kit.load.order_program import BUY, DAY, IMMEDIATE_OR_CANCEL
+from tests.kit.venue_process import VenueProcess, running_venue
 
 RESTING = 100_000
 PRICES = 1_000

@@ -13,14 +13,14 @@ from typing import Any
 import uvloop
 from rich.table import Table
 
-from bench.load_client import LoadClient
 from bench.measured_run import run_rate, run_window
-from bench.order_program import seeded_program
-from bench.report_check import RunReports
 from bench.tables import table
-from bench.venue_config import COMP_IDS, WINDOW
-from bench.venue_process import VenueError, VenueProcess, running_venue
 from ordinal.exchange.hosting.process_config import CLOCK
+from tests.kit.load.client import LoadClient
+from tests.kit.load.config import COMP_IDS, WINDOW
+from tests.kit.load.order_program import seeded_program
+from tests.kit.load.report_check import RunReports
+from tests.kit.venue_process import VenueError, VenueProcess, running_venue
 
 RATE = 2_000.0
 SPACING_S = 3.0

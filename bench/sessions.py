@@ -8,12 +8,12 @@ import uvloop
 from rich.table import Table
 
 from bench.counting_session import connect
-from bench.load_client import LoadClient, LoadSession
 from bench.measured_run import MeasuredRun, delays, run_rate
-from bench.network_config import VenueLayout
-from bench.order_program import seeded_program
 from bench.tables import table
-from bench.venue_process import VenueProcess, generated_venue
+from tests.kit.load.client import LoadClient, LoadSession
+from tests.kit.load.layout import VenueLayout
+from tests.kit.load.order_program import seeded_program
+from tests.kit.venue_process import VenueProcess, generated_venue
 
 MAX_ATTEMPTS = 20
 STORM = VenueLayout(gateways=1, participants=125, hash_memory=19 * 1024)

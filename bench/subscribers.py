@@ -12,8 +12,8 @@ import msgspec
 import uvloop
 
 from bench.counting_session import connect
-from bench.load_client import TEST_REQUEST_ID, LoadError, LoadSession
-from bench.order_program import SYMBOLS
+from tests.kit.load.client import TEST_REQUEST_ID, LoadError, LoadSession
+from tests.kit.load.order_program import SYMBOLS
 
 DEPTH = 10
 BID, OFFER, TRADE = b"0", b"1", b"2"

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from ordinal.exchange.telemetry.log import structlog
-from tests.gateway.fix_client import close_all
+from tests.kit.fix_client import close_all
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -17,10 +17,10 @@ from bench.cluster.process import ClusterLayout, ClusterProcess, running_cluster
 from bench.latency.options import CLIENT, LOG, LONE, SATURATED
 from bench.latency.rounds import SATURATED_IN_FLIGHT, Point
 from bench.latency.targets import ROOT, Target, log_on, read_limits, start_target
-from bench.order_program import alternating_program, seeded_program
 from bench.process_usage import cpu_of, read_steal_ticks, resident_mib
 from bench.tables import table
-from bench.venue_config import WARM_UP_ORDERS
+from tests.kit.load.config import WARM_UP_ORDERS
+from tests.kit.load.order_program import alternating_program, seeded_program
 
 LOCAL, CLUSTER, SERVERS = "local", "cluster", "nats"
 SESSIONS, RATE, IDLE_S = 8, 500, 5.0

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 from bench.cluster.process import GATEWAY_OFFSETS, ClusterLayout, ClusterProcess, running_cluster
-from bench.load_client import LoadClient, LoadError
-from bench.order_program import BUY, DAY, MIDDLE_TICKS, SYMBOLS, OrderProgram
 from ordinal.exchange.matching.limits import MatcherLimits
+from tests.kit.load.client import LoadClient, LoadError
+from tests.kit.load.order_program import BUY, DAY, MIDDLE_TICKS, SYMBOLS, OrderProgram
 
 SERVER, NODE = "leader", "node"
 KILLS = (SERVER, NODE, SERVER, SERVER, NODE, SERVER)

@@ -5,11 +5,11 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from bench.loopback_ports import HOST, free_port_base
-from bench.network_config import PORT_BASE, VenueLayout
-from bench.venue_process import OPEN_DEADLINE_S, POLL_S, VenueError, VenueProcess, ordinal_command, start_supervisor
 from ordinal.exchange.telemetry.status import ReplicationStatus
 from ordinal.exchange.telemetry.status_socket import fetch_status
+from tests.kit.load.layout import PORT_BASE, VenueLayout
+from tests.kit.ports import HOST, free_port_base
+from tests.kit.venue_process import OPEN_DEADLINE_S, POLL_S, VenueError, VenueProcess, ordinal_command, start_supervisor
 
 NODES = ("n1", "n2", "n3")
 GATEWAY_OFFSETS = {"n1": 1, "n2": 11}

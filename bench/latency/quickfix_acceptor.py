@@ -11,7 +11,7 @@ from pathlib import Path
 import quickfix as fix
 import quickfix44 as fix44
 
-from bench.fix_text import VENUE
+from tests.kit.load.fix_text import VENUE
 
 
 class Acknowledger(fix.Application):

@@ -17,10 +17,10 @@ from bench.latency.options import BASELINE, CURRENT, DEMO, LOG, LONE, SATURATED,
 from bench.latency.report import tables, write_files
 from bench.latency.targets import ROOT, Target, Usage, check_out, start_target
 from bench.measured_run import percentiles_us
-from bench.order_program import OrderProgram, alternating_program, seeded_program
 from bench.process_usage import read_steal_ticks, resident_mib
-from bench.report_check import RunReports, percentile
-from bench.venue_config import WARM_UP_ORDERS
+from tests.kit.load.config import WARM_UP_ORDERS
+from tests.kit.load.order_program import OrderProgram, alternating_program, seeded_program
+from tests.kit.load.report_check import RunReports, percentile
 
 __all__ = ["measure", "tables"]
 

@@ -17,15 +17,15 @@ from pathlib import Path
 from bench.counting_session import CountingSession, connect, count_reports
 from bench.latency.log_cursor import LogCursor
 from bench.latency.options import CLIENT, DEMO, LOG, QUICKFIX
-from bench.load_client import LoadClient, LoadError
-from bench.loopback_ports import HOST, free_port_base
 from bench.measured_run import paused_collector
-from bench.network_config import VenueLayout
-from bench.order_program import OrderProgram
 from bench.process_usage import cpu_of, read_counters
-from bench.report_check import ReportError, RunReports, check_run
-from bench.venue_config import read_clearing_section
-from bench.venue_process import VenueError, VenueProcess, ordinal_command, venue_on
+from tests.kit.load.client import LoadClient, LoadError
+from tests.kit.load.config import read_clearing_section
+from tests.kit.load.layout import VenueLayout
+from tests.kit.load.order_program import OrderProgram
+from tests.kit.load.report_check import ReportError, RunReports, check_run
+from tests.kit.ports import HOST, free_port_base
+from tests.kit.venue_process import VenueError, VenueProcess, ordinal_command, venue_on
 
 ROOT = Path(__file__).parents[2]
 DEADLINE_S = 120.0

@@ -15,13 +15,9 @@ from typing import Any
 import uvloop
 from rich.table import Table
 
-from bench.load_client import LoadClient
 from bench.measured_run import MeasuredRun, delays, run_rate, run_window
-from bench.order_program import seeded_program
 from bench.process_usage import cpu_of
 from bench.tables import as_range, spread, table
-from bench.venue_config import COMP_IDS, CONFIG, WARM_UP_ORDERS, WINDOW, extend_config, read_clearing_section
-from bench.venue_process import VenueError, VenueProcess, running_venue
 from ordinal.exchange.hosting.history import open_local_history
 from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.exchange.records.ledger.streams import TRANSACTIONS
@@ -29,6 +25,10 @@ from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.ledger.transactions import decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import StreamPosition
+from tests.kit.load.client import LoadClient
+from tests.kit.load.config import COMP_IDS, CONFIG, WARM_UP_ORDERS, WINDOW, extend_config, read_clearing_section
+from tests.kit.load.order_program import seeded_program
+from tests.kit.venue_process import VenueError, VenueProcess, running_venue
 
 RATE = 1_000
 ROUNDS, ROUND_ORDERS = 50, 1_000

@@ -21,9 +21,9 @@ from bench.ledger.workload import ACCOUNTS, BATCH, Workload
 from bench.process_usage import resident_mib
 from bench.recovery import restart_seconds
 from bench.tables import table
-from bench.venue_process import VenueError
 from ordinal.exchange.decoding.limits import CheckpointLimits
 from ordinal.gateway.ledger_api.operations import OpenAccount
+from tests.kit.venue_process import VenueError
 
 HISTORY_SIZES = (500_000, 5_000_000)
 SETTINGS = "[limits]\ndeduplication_window = 100000\n"

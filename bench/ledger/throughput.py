@@ -22,11 +22,11 @@ from bench.ledger.databases import POSTGRES_SETTINGS, PostgresLedger, SqliteLedg
 from bench.ledger.venue import LedgerVenue, build_call, build_transfer, funded_ledger
 from bench.ledger.workload import ACCOUNTS, BATCH, Payment, Workload
 from bench.measured_run import paused_collector, percentiles_us
-from bench.postgres import PostgresServer
 from bench.process_usage import cpu_of, resident_mib
 from bench.tables import table
-from bench.venue_process import VenueError
 from ordinal.gateway.ledger_api.operations import Wait
+from tests.kit.postgres import PostgresServer
+from tests.kit.venue_process import VenueError
 
 ROUNDS, ROUND_PAYMENTS = 20, 25_000
 LATENCY_SAMPLES = 1_000

@@ -8,8 +8,6 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from bench.ledger.workload import ASSET, BATCH, OPENING_CENTS, Payment
-from bench.venue_config import SHIPPED_CONFIGS, extend_config
-from bench.venue_process import VenueProcess, running_venue
 from ordinal.client.ledger import LedgerClient, connect
 from ordinal.exchange.hosting.history import open_local_history
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
@@ -24,6 +22,8 @@ from ordinal.gateway.ledger_api.operations import (
     Submission,
     Transfer,
 )
+from tests.kit.load.config import SHIPPED_CONFIGS, extend_config
+from tests.kit.venue_process import VenueProcess, running_venue
 
 REPLICAS = ("clearing-a", "clearing-b")
 DEADLINE_S, POLL_S = 60.0, 0.005

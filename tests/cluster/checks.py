@@ -10,8 +10,8 @@ from ordinal.exchange.records.trading import trade_tape
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
 from tests.cluster.members import FailoverClient
-from tests.cluster.nodes import wait_for
-from tests.processes.members import ReportBody
+from tests.kit.cluster import wait_for
+from tests.kit.members import ReportBody
 
 _RESEND_TAGS = (b"9", b"10", b"43", b"52", b"122")
 """The fields in which a resent message differs from the original."""

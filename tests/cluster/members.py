@@ -6,9 +6,9 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.cluster.nodes import wait_for
-from tests.processes.members import REPORTS, ReportBody, body_of
-from tests.processes.stock_quickfix import StockClient
+from tests.kit.cluster import wait_for
+from tests.kit.members import REPORTS, ReportBody, body_of
+from tests.kit.stock_quickfix import StockClient
 
 SYMBOLS = ("ALFA", "GAMA")
 """One instrument of each symbol partition."""

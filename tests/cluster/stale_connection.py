@@ -3,8 +3,8 @@
 import asyncio
 from contextlib import suppress
 
-from tests.cluster.nodes import DEADLINE_S, Node
-from tests.gateway.fix_client import FixClient, numbers, utc_now, values
+from tests.kit.cluster import DEADLINE_S, Node
+from tests.kit.fix_client import FixClient, numbers, utc_now, values
 
 SESSION = "CRUX-2"
 STALE_ORDER = "STALE"

@@ -19,9 +19,9 @@ from ordinal.exchange.hosting.history import open_history
 from ordinal.exchange.records.record import Record
 from tests.cluster import checks
 from tests.cluster.members import FailoverClient, OrderFlow
-from tests.cluster.network import find_missing_feature
-from tests.cluster.nodes import Cluster, Node, running_cluster, wait_for
 from tests.cluster.stale_connection import SESSION, STALE_ORDER, StaleConnection
+from tests.kit.cluster import Cluster, Node, running_cluster, wait_for
+from tests.kit.hosts import find_missing_feature
 from tests.processes.audits import assert_audit_passes
 from tests.processes.logged_reports import expected_drop_copies, expected_reports, render_reports
 

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.fix_client import FixClient, values
-from tests.ordinal.members import logged_on, logged_on_again
-from tests.ordinal.running_demo import RunningVenue, ordinal, running_demo, wait_until_healthy
-from tests.ordinal.venues import write_cluster
+from tests.kit.configs import write_cluster
+from tests.kit.fix_client import FixClient, values
+from tests.kit.logons import logged_on, logged_on_again
+from tests.kit.running_demo import RunningVenue, ordinal, running_demo, wait_until_healthy
 
 SETTINGS = '[durability]\nhistory = "remove"\n[limits]\nhistory_s = 1\ncheckpoint_s = 1\n'
 

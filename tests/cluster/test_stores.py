@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.fix_client import values
-from tests.nats_cluster import flip_bit
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import RunningVenue, http, ordinal, running_demo, wait_for, wait_until_healthy
-from tests.ordinal.venues import write_cluster
+from tests.kit.configs import write_cluster
+from tests.kit.fix_client import values
+from tests.kit.logons import logged_on
+from tests.kit.nats_cluster import flip_bit
+from tests.kit.running_demo import RunningVenue, http, ordinal, running_demo, wait_for, wait_until_healthy
 
 NODES = ("n1", "n2", "n3")
 MIB = 1024 * 1024

@@ -23,7 +23,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import OrderRejected, OrderStatus, Trade, TradeHalf
 from ordinal.history.trace import TraceEntry
-from tests.records import amend, new_order
+from tests.kit.records import amend, new_order
 
 TIME = Nanoseconds(1_700_000_000_123_456_789)
 

@@ -8,8 +8,8 @@ from structlog.testing import capture_logs
 from ordinal.gateway.fix.dictionary.version import Version
 from tests.fuzzing.frames import Member
 from tests.fuzzing.trial import run_trial, shrink
-from tests.gateway.fix_client import numbers, utc_now, values
-from tests.gateway.in_process_venue import on_uvloop, venue
+from tests.kit.fix_client import numbers, utc_now, values
+from tests.kit.in_process_venue import on_uvloop, venue
 
 
 def test_every_fuzzed_frame_has_a_defined_result() -> None:

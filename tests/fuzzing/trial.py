@@ -50,9 +50,9 @@ from ordinal.gateway.order_entry.converter import (
 )
 from ordinal.gateway.order_entry.throttle import Throttle
 from tests.fuzzing.frames import Member
-from tests.gateway.fix.wire import FIX44, ORDER, Venue, at, code_of, from_client, from_venue, stamp, text
 from tests.gateway.order_entry.test_converter import Reference
-from tests.records import new_order
+from tests.kit.records import new_order
+from tests.kit.wire import FIX44, ORDER, Venue, at, code_of, from_client, from_venue, stamp, text
 
 FRAMES: Final = 200
 """Frames per trial."""

@@ -21,7 +21,7 @@ from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.initiator import Initiator
 from tests.gateway.fix.test_counterparty_dictionaries import SPECS
-from tests.gateway.fix.wire import ORDER, framed, frames, soh, text
+from tests.kit.wire import ORDER, framed, frames, soh, text
 from tests.tidy.sources import ROOT
 
 RECORDER = SessionSettings(b"CL1", b"XCHG", DataDictionary(b"FIX.4.4"), report_messages=True)

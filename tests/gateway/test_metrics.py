@@ -2,7 +2,7 @@
 
 from ordinal.exchange.telemetry.histogram import BOUNDS_NS, Histogram
 from ordinal.gateway.sessions.order_latency import LatencyTracker
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 
 def test_a_bucket_includes_its_upper_bound() -> None:

@@ -16,8 +16,8 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionOptions,
     SessionRemoved,
 )
-from tests.gateway.fix_client import values
-from tests.gateway.in_process_venue import CENTS, PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
+from tests.kit.fix_client import values
+from tests.kit.in_process_venue import CENTS, PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
 
 RESET = "35=5|49=ORDINAL|56=ACME-1|34={}|52=T|58=SESSION_RESET: log on again with MsgSeqNum(34)=1|"
 REMOVED = "35=5|49=ORDINAL|56=DUNE-1|34={}|52=T|58=SESSION_REMOVED: the operator revoked the session or its password|"

@@ -14,9 +14,9 @@ from ordinal.gateway.fix.limits import Limits
 from ordinal.gateway.fix.reject_reasons import NO_REPLY, SessionRejectReason
 from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
 from ordinal.gateway.messages.order_rejects import CODES, REJECT_MAPPINGS
-from tests.gateway.fix.wire import ORDER, Venue, at, code_of, framed, from_client, from_venue, soh, text
 from tests.gateway.order_entry.test_order_types import ORDER_TYPE_REJECTS
-from tests.gateway.sans_io_venue import SansIoVenue
+from tests.kit.sans_io_venue import SansIoVenue
+from tests.kit.wire import ORDER, Venue, at, code_of, framed, from_client, from_venue, soh, text
 
 TIME = "60=20260105-09:00:00|"
 AT = "60=20260105-09:00:00.000000|"

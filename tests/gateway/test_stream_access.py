@@ -4,8 +4,8 @@ from collections.abc import Iterable
 
 from ordinal.config.process_plan import access_table
 from ordinal.exchange.streams.access import Access
-from tests.gateway.in_process_venue import access, on_uvloop, venue
-from tests.ordinal.venues import demo_venue
+from tests.kit.configs import demo_venue
+from tests.kit.in_process_venue import access, on_uvloop, venue
 
 
 @on_uvloop

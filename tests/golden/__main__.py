@@ -8,6 +8,7 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, load_inputs, path_of, replay, save
+from tests.kit.records import UNITS
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
@@ -19,7 +20,6 @@ from tests.laws.programs import (
     rulebook_program,
     user_program,
 )
-from tests.records import UNITS
 
 SEED, LENGTH = 0, 600
 RULEBOOK_SEED = 273

@@ -21,7 +21,7 @@ from ordinal.exchange.records.ledger.operations import (
 )
 from ordinal.exchange.records.ledger.trades import InstrumentListed, ParticipantListed, TradeNotCleared
 from ordinal.exchange.records.record import Record
-from tests.exchange.ledger.partition import OPERATIONS, TRADE, TRADES, funded
+from tests.kit.clearing_partition import OPERATIONS, TRADE, TRADES, funded
 
 ACCOUNTS = ("ACME", "BOLT") * 4 + ("CRUX", "@fees", "@external")
 

@@ -6,7 +6,7 @@ from ordinal.exchange.records.ledger.functions import CallFunction, RegisterFunc
 from ordinal.exchange.records.ledger.operations import Chain
 from ordinal.exchange.records.record import Record
 from tests.exchange.ledger.functions.modules import build_module, call, load_example
-from tests.exchange.ledger.partition import funded
+from tests.kit.clearing_partition import funded
 
 # Loops for its first argument, stores a wide value under its second and returns its third. It would also return a
 # non-zero status if its global survived a call. 16,667 iterations are the most that the fuel allows.

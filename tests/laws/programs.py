@@ -75,11 +75,11 @@ from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import OrderAccepted, Trade, decode_tape
 from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
 from ordinal.exchange.reference.drop_copy_scope import Scope
-from tests.exchange.ledger.partition import TRADES, funded
+from tests.kit.clearing_partition import TRADES, funded
+from tests.kit.records import UNITS, amend, day_end_at
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
-from tests.records import UNITS, amend, day_end_at
 
 _BETA_UNITS = (5, 1, 1, 0)
 

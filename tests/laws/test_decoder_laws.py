@@ -29,7 +29,8 @@ from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
 from ordinal.gateway.sessions.delivery.recipients import recipients
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
-from tests.exchange.ledger.partition import funded
+from tests.kit.clearing_partition import funded
+from tests.kit.records import UNITS
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.programs import (
@@ -42,7 +43,6 @@ from tests.laws.programs import (
     rulebook_program,
     small_pages,
 )
-from tests.records import UNITS
 
 ROOT = Path(__file__).resolve().parents[2]
 each_decoder = pytest.mark.parametrize("case", CASES, ids=[case.name for case in CASES])

@@ -8,8 +8,8 @@ from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
 from ordinal.exchange.streams.local.storage.log_reader import open_log
-from tests.exchange.decoding.rederive import rederive
-from tests.ordinal.written_log import Writes, write_log
+from tests.kit.decoders import rederive
+from tests.kit.logs import Writes, write_log
 
 _CENTS = (1, 2, 1, 0)
 REFDATA: Writes = [

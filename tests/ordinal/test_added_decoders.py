@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.ordinal import relay_decoder
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import (
+from tests.kit.configs import write_demo
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import (
     DEADLINE_S,
     RunningVenue,
     checkout,
@@ -20,7 +20,7 @@ from tests.ordinal.running_demo import (
     running_demo,
     wait_until_healthy,
 )
-from tests.ordinal.venues import write_demo
+from tests.ordinal import relay_decoder
 
 SPECS = """
 from ordinal.exchange.matching.relay_decoder import Relay

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.fix_client import values
+from tests.kit.configs import DISTANT_DAY_END, write_demo
+from tests.kit.fix_client import values
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import running_demo
 from tests.ordinal.admin.test_admin import admin
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import running_demo
 from tests.ordinal.test_clearing_venue import read_totals, run_tool, wait_for
-from tests.ordinal.venues import DISTANT_DAY_END, write_demo
 
 
 @pytest.mark.long

@@ -20,9 +20,9 @@ from ordinal.exchange.streams.retention import REMOVE
 from ordinal.gateway.ledger_api.operations import CallFunction, Chain, RegisterFunction
 from tests.exchange.ledger.functions.modules import OK, build_module, call
 from tests.exchange.streams.local.storage import test_retention
-from tests.ordinal.admin.test_admin import admin
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import (
+from tests.kit.configs import CLEARING_DEMO, LEDGER, demo_venue, write_demo
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import (
     DEADLINE_S,
     RunningVenue,
     checkout,
@@ -31,8 +31,8 @@ from tests.ordinal.running_demo import (
     running_demo,
     wait_until_healthy,
 )
+from tests.ordinal.admin.test_admin import admin
 from tests.ordinal.supervisor.test_reload import trade
-from tests.ordinal.venues import CLEARING_DEMO, LEDGER, demo_venue, write_demo
 
 SECOND_SEQUENCER = """
 [process.sequencer-2]

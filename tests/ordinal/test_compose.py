@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from bench.loopback_ports import free_port_base
-from bench.venue_config import PORT_OFFSETS
 from ordinal.cli import health_command
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR
-from tests.ordinal.running_demo import DEADLINE_S, ORDINAL, ordinal, wait_until_healthy
-from tests.ordinal.venues import CLEARING_DEMO, CLUSTER
+from tests.kit.configs import CLEARING_DEMO, CLUSTER
+from tests.kit.load.config import PORT_OFFSETS
+from tests.kit.ports import free_port_base
+from tests.kit.running_demo import DEADLINE_S, ORDINAL, ordinal, wait_until_healthy
 
 COMPOSE = Path(__file__).parents[2] / "docker-compose.yml"
 CLUSTER_COMPOSE = COMPOSE.with_name("docker-compose.cluster.yml")

@@ -8,8 +8,8 @@ import pytest
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.errors import ConfigError
-from tests.ordinal.running_demo import RunningVenue, ordinal, running_demo
-from tests.ordinal.venues import CONFIGS, DEMO
+from tests.kit.configs import CONFIGS, DEMO
+from tests.kit.running_demo import RunningVenue, ordinal, running_demo
 from tests.scenarios.test_scenarios import SCENARIOS
 
 CERTIFICATION = CONFIGS / "certification.toml"

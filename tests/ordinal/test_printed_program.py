@@ -6,9 +6,9 @@ import sys
 from pathlib import Path
 
 from ordinal.gateway.fix.dictionary.version import Version
-from tests.ordinal.running_demo import DEADLINE_S, ordinal, running_demo
-from tests.ordinal.venues import CONFIGS
-from tests.processes.stock_quickfix import StockClient
+from tests.kit.configs import CONFIGS
+from tests.kit.running_demo import DEADLINE_S, ordinal, running_demo
+from tests.kit.stock_quickfix import StockClient
 
 ROOT = CONFIGS.parent
 

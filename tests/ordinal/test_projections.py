@@ -8,13 +8,13 @@ from collections import Counter, defaultdict
 from pathlib import Path
 
 from ordinal.gateway.sessions.credentials import hashed_password
-from tests.gateway.fix_client import FixClient, numbers, values
+from tests.kit.configs import write_demo
+from tests.kit.fix_client import FixClient, numbers, values
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import ordinal, running_demo, wait_until_healthy
 from tests.ordinal.admin.test_admin import admin
 from tests.ordinal.config.test_config import config_errors
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import ordinal, running_demo, wait_until_healthy
 from tests.ordinal.supervisor.test_reload import trade
-from tests.ordinal.venues import write_demo
 from tests.processes.test_drop_copies import until_open
 
 PROJECTIONS = """

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from ordinal.gateway.sessions.credentials import hashed_password
-from tests.gateway.fix_client import FixClient, framed, utc_now
-from tests.ordinal.running_demo import RunningVenue, http, ordinal, running_demo
-from tests.ordinal.venues import write_demo
+from tests.kit.configs import write_demo
+from tests.kit.fix_client import FixClient, framed, utc_now
+from tests.kit.running_demo import RunningVenue, http, ordinal, running_demo
 
 MARK = "S3CRET"
 """The prefix of every secret in these tests."""

@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from bench.loopback_ports import free_port_base
-from bench.venue_config import PORT_OFFSETS
 from ordinal.config.loader import load_venue
+from tests.kit.configs import write_demo
+from tests.kit.load.config import PORT_OFFSETS
+from tests.kit.logons import logged_on
+from tests.kit.ports import free_port_base
+from tests.kit.running_demo import ordinal, running_demo, wait_until_healthy
 from tests.ordinal.admin.test_admin import admin, summarize_reports
 from tests.ordinal.config.test_config import config_errors
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import ordinal, running_demo, wait_until_healthy
 from tests.ordinal.supervisor.test_reload import trade
-from tests.ordinal.venues import write_demo
 
 SEQUENCER_2 = """
 [process.sequencer-2]

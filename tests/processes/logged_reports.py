@@ -11,7 +11,7 @@ from ordinal.exchange.streams.local.storage.log_reader import open_log
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
 from ordinal.gateway.sessions.delivery.recipients import ControlReport, recipients
-from tests.processes.members import HEADER, ReportBody
+from tests.kit.members import HEADER, ReportBody
 
 MASS_SUMMARIES = "mass answers"
 """Pseudo stream name for mass request summaries, which combine several user streams."""

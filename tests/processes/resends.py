@@ -4,10 +4,10 @@ import re
 from collections import Counter
 from pathlib import Path
 
-from bench.load_client import LoadClient, LoadSession
-from bench.order_program import OrderProgram
 from ordinal.exchange.records.trading.trade_tape import STREAM, OrderAccepted, decode_tape
 from ordinal.exchange.streams.local.storage.log_reader import open_log
+from tests.kit.load.client import LoadClient, LoadSession
+from tests.kit.load.order_program import OrderProgram
 
 CL_ORD_ID = re.compile(r"(?:^|\x01)11=([^\x01]+)\x01")
 ANSWERED = re.compile(rb"\x0111=([^\x01]+)\x01")

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.load_client import LoadClient, LoadError
-from bench.order_program import OrderProgram, seeded_program
-from bench.venue_config import COMP_IDS, config_with
-from bench.venue_process import VenueProcess, venue_on
+from tests.kit.load.client import LoadClient, LoadError
+from tests.kit.load.config import COMP_IDS, config_with
+from tests.kit.load.order_program import OrderProgram, seeded_program
+from tests.kit.venue_process import VenueProcess, venue_on
 from tests.processes.audits import assert_audit_passes
 from tests.processes.resends import accepted_ids, order_ids, unanswered_requests
 from tests.soak import soak_after

@@ -23,11 +23,11 @@ from ordinal.exchange.telemetry.status_socket import read_status
 from ordinal.gateway.ledger_api import operations as op
 from ordinal.gateway.ledger_api.responses import Outcome
 from tests.exchange.ledger.functions.modules import load_example
+from tests.kit.configs import write_demo
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import DEADLINE_S, RunningVenue, running_demo
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import DEADLINE_S, RunningVenue, running_demo
-from tests.ordinal.venues import write_demo
 from tests.processes.audits import assert_audit_passes
 
 VICTIMS = (("clearing-a",), ("clearing-b",), ("clearing-a", "clearing-b"), ("ledger",), ("sequencer",))

@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from bench.fix_text import PASSWORD
-from bench.load_client import LoadClient
-from bench.order_program import seeded_program
-from bench.venue_config import COMP_IDS, CONFIG
-from bench.venue_process import VenueError, VenueProcess, venue_on
 from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.record import Record
 from ordinal.exchange.streams.local.storage.log_reader import open_log
-from tests.gateway.fix_client import FixClient, values
+from tests.kit.fix_client import FixClient, values
+from tests.kit.load.client import LoadClient
+from tests.kit.load.config import COMP_IDS, CONFIG
+from tests.kit.load.fix_text import PASSWORD
+from tests.kit.load.order_program import seeded_program
+from tests.kit.venue_process import VenueError, VenueProcess, venue_on
 from tests.processes.audits import assert_audit_passes
 from tests.processes.test_kills import DEADLINE_S, RATE, load_with_kills
 

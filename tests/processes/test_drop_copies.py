@@ -6,10 +6,10 @@ import signal
 from contextlib import suppress
 from pathlib import Path
 
-from bench.venue_process import VenueProcess, running_venue, venue_on
-from tests.gateway.fix_client import FixClient, numbers, values
-from tests.ordinal.venues import NO_FEED_HEARTBEATS, write_demo
-from tests.processes.stock_quickfix import StockClient
+from tests.kit.configs import NO_FEED_HEARTBEATS, write_demo
+from tests.kit.fix_client import FixClient, numbers, values
+from tests.kit.stock_quickfix import StockClient
+from tests.kit.venue_process import VenueProcess, running_venue, venue_on
 
 ORDERS = 2_000
 

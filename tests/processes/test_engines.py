@@ -15,15 +15,15 @@ from pathlib import Path
 
 import pytest
 
-from bench.fix_text import PASSWORD
-from bench.network_config import VenueLayout
-from bench.venue_process import VenueProcess, venue_on
 from ordinal.gateway.fix.dictionary.version import Version
-from tests.ordinal.running_demo import ordinal
+from tests.kit.engines import AsyncFix, Engine, FixCore, QuickFix, Report
+from tests.kit.load.fix_text import PASSWORD
+from tests.kit.load.layout import VenueLayout
+from tests.kit.members import ReportBody
+from tests.kit.running_demo import ordinal
+from tests.kit.venue_process import VenueProcess, venue_on
 from tests.processes.cut_line import Proxy
-from tests.processes.engines import AsyncFix, Engine, FixCore, QuickFix, Report
 from tests.processes.logged_reports import expected_reports, reports_in
-from tests.processes.members import ReportBody
 
 DEADLINE_S = 60
 CUTS = 20

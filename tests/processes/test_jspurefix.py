@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from tests.ordinal.running_demo import DEADLINE_S, ROOT, ordinal, running_demo
-from tests.ordinal.venues import write_demo
+from tests.kit.configs import write_demo
+from tests.kit.running_demo import DEADLINE_S, ROOT, ordinal, running_demo
 
 Json = dict[str, Any]
 INSTALLED = ROOT / "build" / "jspurefix"

@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from bench.load_client import LoadClient, LoadSession
-from bench.order_program import OrderProgram, seeded_program
-from bench.report_check import check_run
-from bench.venue_config import COMP_IDS, config_with
-from bench.venue_process import VenueProcess, running_venue
+from tests.kit.load.client import LoadClient, LoadSession
+from tests.kit.load.config import COMP_IDS, config_with
+from tests.kit.load.order_program import OrderProgram, seeded_program
+from tests.kit.load.report_check import check_run
+from tests.kit.venue_process import VenueProcess, running_venue
 from tests.processes.audits import assert_audit_passes
 from tests.soak import soak_after
 

@@ -15,13 +15,13 @@ import pytest
 import quickfix
 
 from ordinal.gateway.fix.dictionary.version import Version
-from tests.gateway.fix_client import FixClient
 from tests.gateway.market_data.books import BID, OFFER, RebuiltBook, parse_refresh
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import DEADLINE_S, RunningVenue, checkout, http, ordinal, running_demo
-from tests.ordinal.venues import write_demo
-from tests.processes.members import Trader
-from tests.processes.stock_quickfix import StockClient
+from tests.kit.configs import write_demo
+from tests.kit.fix_client import FixClient
+from tests.kit.logons import logged_on
+from tests.kit.members import Trader
+from tests.kit.running_demo import DEADLINE_S, RunningVenue, checkout, http, ordinal, running_demo
+from tests.kit.stock_quickfix import StockClient
 from tests.processes.test_clearing_kills import is_ready
 
 pytestmark = pytest.mark.long

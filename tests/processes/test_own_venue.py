@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.loopback_ports import free_port_base
-from bench.venue_config import PORT_OFFSETS
+from tests.kit.load.config import PORT_OFFSETS
+from tests.kit.ports import free_port_base
 from tests.processes.wheel import build_wheel
 from tests.tidy.sources import ROOT
 

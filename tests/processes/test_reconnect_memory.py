@@ -18,9 +18,9 @@ import pytest
 import trustme
 
 from ordinal.exchange.streams.tls import client_context
-from tests.gateway.fix_client import framed, utc_now
-from tests.ordinal.running_demo import DEADLINE_S, RunningVenue, running_demo
-from tests.ordinal.venues import write_demo
+from tests.kit.configs import write_demo
+from tests.kit.fix_client import framed, utc_now
+from tests.kit.running_demo import DEADLINE_S, RunningVenue, running_demo
 
 ROUNDS = 30
 MAX_GROWTH, MAX_SAMPLES = 10 * ROUNDS, 20

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from ordinal.exchange.matching.cl_ord_ids import PAGE
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import RunningVenue, ordinal, running_demo, wait_for
-from tests.ordinal.venues import write_demo
+from tests.kit.configs import write_demo
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import RunningVenue, ordinal, running_demo, wait_for
 
 SETTINGS = """
 [partition.user-3]

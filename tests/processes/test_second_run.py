@@ -4,9 +4,9 @@ import os
 import signal
 from pathlib import Path
 
-from bench.venue_process import venue_on
+from tests.kit.stock_quickfix import StockClient
+from tests.kit.venue_process import venue_on
 from tests.processes.audits import assert_audit_passes
-from tests.processes.stock_quickfix import StockClient
 
 DEMO = Path(__file__).parents[2] / "config" / "demo.toml"
 RESTING = {11: "rest", 55: "GAMA", 54: "1", 38: "7", 40: "2", 44: "9.99", 59: "1"}

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.fix_client import FixClient, utc_now, values
-from tests.ordinal.running_demo import RunningVenue, running_demo, wait_until_healthy
+from tests.kit.fix_client import FixClient, utc_now, values
+from tests.kit.running_demo import RunningVenue, running_demo, wait_until_healthy
 
 pytestmark = pytest.mark.long
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.venue_process import VenueProcess, running_venue
-from tests.ordinal.running_demo import ordinal
-from tests.ordinal.venues import NO_FEED_HEARTBEATS, write_demo
-from tests.processes.stock_quickfix import StockClient
+from tests.kit.configs import NO_FEED_HEARTBEATS, write_demo
+from tests.kit.running_demo import ordinal
+from tests.kit.stock_quickfix import StockClient
+from tests.kit.venue_process import VenueProcess, running_venue
 
 SESSIONS = ("ACME-1", "ACME-DC")
 RESET_LOGONS = [("received", 1, True), ("sent", 1, True)]

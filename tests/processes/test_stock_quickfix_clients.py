@@ -3,9 +3,9 @@
 import re
 from pathlib import Path
 
-from bench.venue_process import running_venue
-from tests.ordinal.venues import DEMO
-from tests.processes.stock_quickfix import StockClient
+from tests.kit.configs import DEMO
+from tests.kit.stock_quickfix import StockClient
+from tests.kit.venue_process import running_venue
 
 BUY, SELL, LIMIT, DAY, GTC = "1", "2", "2", "0", "1"
 

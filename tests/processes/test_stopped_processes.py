@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.load_client import LoadClient
-from bench.order_program import seeded_program
-from bench.venue_config import COMP_IDS, config_with
-from bench.venue_process import VenueProcess, running_venue
+from tests.kit.load.client import LoadClient
+from tests.kit.load.config import COMP_IDS, config_with
+from tests.kit.load.order_program import seeded_program
+from tests.kit.venue_process import VenueProcess, running_venue
 from tests.processes.audits import assert_audit_passes
 from tests.processes.test_kills import DEADLINE_S, check_reports
 

@@ -6,9 +6,9 @@ import signal
 from pathlib import Path
 
 from ordinal.exchange.operating_system import open_pidfd
-from tests.gateway.fix_client import FixClient, framed, numbers, values
-from tests.ordinal.running_demo import DEADLINE_S, RunningVenue, running_demo
-from tests.ordinal.venues import write_demo
+from tests.kit.configs import write_demo
+from tests.kit.fix_client import FixClient, framed, numbers, values
+from tests.kit.running_demo import DEADLINE_S, RunningVenue, running_demo
 
 SECOND_GATEWAY = """
 [process.gateway-2]

@@ -12,12 +12,12 @@ from typing import Any
 
 import pytest
 
+from tests.kit.configs import DISTANT_DAY_END, write_demo
+from tests.kit.running_demo import DEADLINE_S, RunningVenue, http, ordinal, running_demo, wait_until_healthy
+from tests.kit.stock_quickfix import StockClient
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
-from tests.ordinal.running_demo import DEADLINE_S, RunningVenue, http, ordinal, running_demo, wait_until_healthy
 from tests.ordinal.test_clearing_venue import run_tool
-from tests.ordinal.venues import DISTANT_DAY_END, write_demo
-from tests.processes.stock_quickfix import StockClient
 
 pytestmark = pytest.mark.long
 

@@ -2,11 +2,11 @@
 
 from pathlib import Path
 
-from bench.load_client import LoadClient
-from bench.order_program import seeded_program
-from bench.report_check import check_run
-from bench.venue_config import COMP_IDS, CONFIG
-from bench.venue_process import running_venue
+from tests.kit.load.client import LoadClient
+from tests.kit.load.config import COMP_IDS, CONFIG
+from tests.kit.load.order_program import seeded_program
+from tests.kit.load.report_check import check_run
+from tests.kit.venue_process import running_venue
 from tests.processes.audits import assert_audit_passes
 
 DEADLINE_S = 60

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from bench.network_config import VenueLayout
-from bench.venue_process import VenueProcess, venue_on
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import timestamp_text
-from tests.processes.members import Member
+from tests.kit.load.layout import VenueLayout
+from tests.kit.members import Member
+from tests.kit.venue_process import VenueProcess, venue_on
 from tests.processes.test_kills import DEADLINE_S
 
 UNREAD = 1_000

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway import fix_client
-from tests.gateway.fix_client import FixClient, values
-from tests.ordinal.running_demo import RunningVenue, http, ordinal, running_demo, wait_for, wait_until_healthy
+from tests.kit import fix_client
+from tests.kit.fix_client import FixClient, values
+from tests.kit.running_demo import RunningVenue, http, ordinal, running_demo, wait_for, wait_until_healthy
 
 LIBRARY = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 pytestmark = [pytest.mark.long, pytest.mark.skipif(LIBRARY is None, reason="needs the Debian package libfaketime")]

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from ordinal.fix_tools.certify import Certification, play_all
-from tests.gateway.in_process_venue import on_uvloop, venue
+from tests.kit.in_process_venue import on_uvloop, venue
 
 SCENARIOS = Path(__file__).parent
 NAMES = {"SENDER": "ACME-1", "TARGET": "ORDINAL", "PASSWORD": "demo", "VERSION": "FIX.4.4"}

@@ -18,7 +18,7 @@ from ordinal.gateway.fix.limits import Limits
 from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, ResendRequested
 from ordinal.gateway.fix.session.memory_store import MemoryStore
 from ordinal.gateway.fix.session.session import Session
-from tests.gateway.fix.wire import member_settings
+from tests.kit.wire import member_settings
 from tests.simulation.hosting import PASSWORD
 from tests.simulation.world import SimulatedProcess
 

@@ -45,7 +45,7 @@ from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.gateway.ledger_api import run_ledger
 from tests.exchange.matching import oracle
-from tests.ordinal.venues import demo_venue
+from tests.kit.configs import demo_venue
 from tests.simulation.machines import Machine
 from tests.simulation.network import Listener
 from tests.simulation.world import MILLISECOND, SECOND, Loop, SimulatedProcess, World

@@ -22,7 +22,7 @@ from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.sequencer_peer import Peer
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from tests.exchange.decoding.echo import Echo
-from tests.exchange.streams.local.harness import until
+from tests.kit.local_streams import until
 
 PARTITIONS = ("sym-1", "user-1", "command", "state")
 ACCESS = [Access(process, partition, ("*",), ("*",)) for process in ("operator", "decoder") for partition in PARTITIONS]

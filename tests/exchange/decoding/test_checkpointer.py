@@ -12,8 +12,8 @@ from ordinal.exchange.streams.local.storage.log_table import INDEX_GRAIN
 from ordinal.exchange.streams.local.storage.retention import free_point
 from tests.exchange.decoding.echo import Echo, LaterEcho
 from tests.exchange.decoding.echo_venue import ACCESS, CHECKPOINT_STREAM, EchoVenue, echo_replica, echo_venue
-from tests.exchange.streams.local.harness import until
 from tests.exchange.streams.local.test_lagging_readers import HeldDisk
+from tests.kit.local_streams import until
 
 
 async def run_replica(venue: EchoVenue, count: int, checkpoints: int) -> None:

@@ -11,8 +11,8 @@ from ordinal.exchange.records.positions import End, Nanoseconds, Position, Strea
 from ordinal.exchange.records.record import Record
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import echo_replica, echo_venue
-from tests.exchange.decoding.rederive import rederive
-from tests.exchange.streams.local.harness import until
+from tests.kit.decoders import rederive
+from tests.kit.local_streams import until
 
 RECORDS = [
     Record(Position(index), "in", StreamPosition(index), Nanoseconds(1), Nanoseconds(2), payload)

@@ -7,7 +7,7 @@ from ordinal.exchange.records.positions import End, Nanoseconds, Position, Strea
 from ordinal.exchange.records.record import Record
 from ordinal.exchange.streams.api import ReadRun
 from tests.exchange.decoding.echo import Echo
-from tests.exchange.decoding.rederive import Derived, rederive
+from tests.kit.decoders import Derived, rederive
 
 
 def run(position: int, first: int, *payloads: bytes) -> ReadRun:

@@ -17,7 +17,7 @@ from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.telemetry.status_socket import read_status
 from ordinal.history.audit.run_auditor import Auditor
 from ordinal.supervisor.node import write_process_config
-from tests.ordinal.venues import demo_venue, write_demo
+from tests.kit.configs import demo_venue, write_demo
 
 
 async def running_sequencer(data: Path, stop: Stop) -> tuple[ProcessConfig, "asyncio.Future[int]"]:

@@ -7,8 +7,8 @@ import pytest
 from ordinal.exchange.decoding.spec import ReadLevel
 from ordinal.exchange.hosting.decoders import DECODERS, decoder_specs
 from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
-from tests.exchange.decoding.rederive import rederive
 from tests.golden import recordings
+from tests.kit.decoders import rederive
 from tests.laws.programs import CASES, DESK, Case
 
 SPECS = decoder_specs({"desk": DESK, "alfa": ProjectionEntry("sym-1", "user-1", "instrument", "ALFA")})

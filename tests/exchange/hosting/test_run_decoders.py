@@ -16,7 +16,7 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.exchange.streams.api import ReadRun
 from ordinal.exchange.telemetry.status_socket import read_progress_mark
-from tests.ordinal.venues import demo_venue
+from tests.kit.configs import demo_venue
 
 
 @pytest.mark.parametrize("kind", ["matcher", "marketdata"])

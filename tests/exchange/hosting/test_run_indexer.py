@@ -25,7 +25,7 @@ from ordinal.exchange.telemetry.status import IndexerStatus, LinkStatus, Replica
 from ordinal.exchange.telemetry.status_socket import fetch_status
 from ordinal.supervisor.node import write_process_config
 from tests.exchange.streams.jetstream.logs import LogWriter
-from tests.nats_cluster import ADMIN, NatsCluster
+from tests.kit.nats_cluster import ADMIN, NatsCluster
 
 PARTITIONS = ("command", "sym-1")
 

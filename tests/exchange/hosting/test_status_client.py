@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from bench.loopback_ports import free_port_base, is_free
 from ordinal.admin.activation import ReplicaPair, _replica_start_times
 from ordinal.admin.quarantine import QuarantineTarget, _check_replicas_paused
 from ordinal.client import ApiError, Deposit, LedgerClient, Outcome, Withdrawal
@@ -31,7 +30,8 @@ from ordinal.polling.status_poller import StatusPoller
 from ordinal.supervisor.nats_server import find_server, write_server_config
 from ordinal.supervisor.node import check_node_stopped
 from tests.exchange.ledger.service.harness import funded_venue
-from tests.ordinal.venues import CONFIGS
+from tests.kit.configs import CONFIGS
+from tests.kit.ports import free_port_base, is_free
 
 
 @pytest.fixture(scope="module")

@@ -31,8 +31,8 @@ from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended, Tra
 from ordinal.exchange.records.trading.zone_offsets import UTC
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.exchange.market_data.test_decoder import STREAM, Market
-from tests.exchange.matching.tape import BUY, GTC, LIMIT, SELL, UNITS, EmptyPartition
-from tests.records import amend
+from tests.kit.records import amend
+from tests.kit.symbol_partition import BUY, GTC, LIMIT, SELL, UNITS, EmptyPartition
 
 SECOND = 10**9
 DAY_NS = 86_400 * SECOND

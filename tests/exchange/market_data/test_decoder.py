@@ -42,9 +42,9 @@ from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snaps
 from tests.exchange.market_data.subscriber import SubscriberBook, book_of
 from tests.exchange.matching.oracle import SECOND, SlowMatcher
 from tests.exchange.matching.random_programs import RandomProgram
-from tests.exchange.matching.tape import BUY, DAY, GTC, IOC, LIMIT, SELL, UNITS, EmptyPartition
+from tests.kit.records import amend, day_end_at
+from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, SELL, UNITS, EmptyPartition
 from tests.laws.programs import program
-from tests.records import amend, day_end_at
 
 STREAM = "orders/ACME/ACME-1"
 

@@ -40,7 +40,7 @@ from ordinal.exchange.records.trading.trade_tape import Trade, TradingPhase
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.exchange.market_data.subscriber import book_of
 from tests.exchange.market_data.test_decoder import Market
-from tests.exchange.matching.tape import UNITS
+from tests.kit.symbol_partition import UNITS
 
 SECOND = 10**9
 

@@ -21,7 +21,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
     TradingPhase,
 )
-from tests.exchange.matching.tape import BUY, DAY, IOC, MARKET, SELL, UNITS, SymbolPartition
+from tests.kit.symbol_partition import BUY, DAY, IOC, MARKET, SELL, UNITS, SymbolPartition
 
 
 class Partition(SymbolPartition):

@@ -35,7 +35,8 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
 )
 from ordinal.exchange.records.trading.zone_offsets import UTC
-from tests.exchange.matching.tape import (
+from tests.kit.records import day_end_at
+from tests.kit.symbol_partition import (
     BUY,
     DAY,
     GTC,
@@ -45,7 +46,6 @@ from tests.exchange.matching.tape import (
     SymbolPartition,
     time_of,
 )
-from tests.records import day_end_at
 
 HOUR = 3600
 MONDAY = 1_750_032_000

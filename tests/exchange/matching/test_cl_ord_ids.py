@@ -8,7 +8,7 @@ from ordinal.exchange.matching.book.order_book import Order
 from ordinal.exchange.matching.cl_ord_ids import PAGE, ClOrdIds, Generation, GenerationSnapshot, Page
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.order_entry import NO_ORDER
-from tests.exchange.matching.tape import make_order
+from tests.kit.symbol_partition import make_order
 
 
 def terminal_record(position: int) -> bytes:

@@ -19,7 +19,7 @@ from ordinal.exchange.records.trading.connection_state import (
 from ordinal.exchange.records.trading.order_entry import OrderAttributes
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, InputRejected, OrderCanceled
-from tests.exchange.matching.tape import BUY, DAY, GTC, LIMIT, SEQ_INDEX, UNITS, SymbolPartition, time_of
+from tests.kit.symbol_partition import BUY, DAY, GTC, LIMIT, SEQ_INDEX, UNITS, SymbolPartition, time_of
 
 GRACE = 3
 

@@ -25,8 +25,8 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.reference.trading_calendar import DAY
-from tests.exchange.matching.tape import BUY, FOK, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
-from tests.records import UNITS, day_end_at
+from tests.kit.records import UNITS, day_end_at
+from tests.kit.symbol_partition import BUY, FOK, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
 
 ORDERS = "orders/DUNE/DUNE-1"
 CHECKED = ParticipantOptions(credit_check=True)

@@ -7,8 +7,8 @@ import pytest
 
 from ordinal.exchange.records.trading.order_entry import InvalidCancel, InvalidOrder, InvalidReplace
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from tests.exchange.matching.tape import BUY, FOK, GTC, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
-from tests.records import day_end_at
+from tests.kit.records import day_end_at
+from tests.kit.symbol_partition import BUY, FOK, GTC, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
 
 AN_HOUR = 3_600_000_000_000
 

@@ -2,7 +2,7 @@
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.reference_data import LimitSet
-from tests.exchange.matching.tape import BUY, SELL, SymbolPartition, outcomes
+from tests.kit.symbol_partition import BUY, SELL, SymbolPartition, outcomes
 
 
 def test_each_tick_is_acknowledged() -> None:

@@ -19,7 +19,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderRejected,
     Requester,
 )
-from tests.exchange.matching.tape import (
+from tests.kit.symbol_partition import (
     BUY,
     DAY,
     GTC,

@@ -43,7 +43,8 @@ from ordinal.exchange.records.trading.trade_tape import (
     decode_tape,
 )
 from tests.exchange.decoding.snapshot_bytes import encode_snapshot
-from tests.exchange.matching.tape import (
+from tests.kit.records import day_end_at
+from tests.kit.symbol_partition import (
     BUY,
     DAY,
     FOK,
@@ -60,7 +61,6 @@ from tests.exchange.matching.tape import (
     time_of,
     trades,
 )
-from tests.records import day_end_at
 
 
 def test_resting_order_produces_only_an_acceptance() -> None:

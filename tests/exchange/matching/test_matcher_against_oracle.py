@@ -23,7 +23,7 @@ from tests.exchange.matching.invariants import ReportChecker, check_book
 from tests.exchange.matching.oracle import SlowMatcher
 from tests.exchange.matching.oracle_books import SECOND
 from tests.exchange.matching.random_programs import RandomProgram, Step
-from tests.exchange.matching.tape import BUY, SELL, EmptyPartition
+from tests.kit.symbol_partition import BUY, SELL, EmptyPartition
 from tests.laws.programs import small_pages
 
 STEPS = int(os.environ.get("ORACLE_STEPS", "8000"))

@@ -16,7 +16,8 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
 )
 from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
-from tests.exchange.matching.tape import (
+from tests.kit.records import UNITS, day_end_at
+from tests.kit.symbol_partition import (
     BUY,
     DAY,
     GTC,
@@ -26,7 +27,6 @@ from tests.exchange.matching.tape import (
     SEQ_INDEX,
     SymbolPartition,
 )
-from tests.records import UNITS, day_end_at
 
 DESK, FIRM, NONE = b"57=DESK\x01", b"128=FIRM\x01129=NORTH\x01", b""
 ALL = (7, None, None, False, ("sym-1",))

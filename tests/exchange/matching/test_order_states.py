@@ -25,8 +25,8 @@ from ordinal.exchange.records.trading.trade_tape import (
     StatusUnknown,
     Trade,
 )
-from tests.exchange.matching.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SymbolPartition
-from tests.records import day_end_at
+from tests.kit.records import day_end_at
+from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SymbolPartition
 
 MATRICES = {
     "filled in two parts": """

@@ -23,7 +23,9 @@ from ordinal.exchange.records.trading.reference_data import (
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import OrderCanceled, OrderTriggered, Trade
 from ordinal.exchange.reference import trading_calendar
-from tests.exchange.matching.tape import (
+from tests.exchange.matching.test_credit import CreditPartition, shortfall
+from tests.kit.records import day_end_at
+from tests.kit.symbol_partition import (
     BUY,
     DAY,
     FOK,
@@ -38,8 +40,6 @@ from tests.exchange.matching.tape import (
     reject_of,
     trades,
 )
-from tests.exchange.matching.test_credit import CreditPartition, shortfall
-from tests.records import day_end_at
 
 STOP, STOP_LIMIT, MARKET_TO_LIMIT = 3, 4, 20
 OPENING, GTD, CLOSE = 2, 6, 7

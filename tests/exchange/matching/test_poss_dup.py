@@ -18,8 +18,8 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
 from ordinal.exchange.records.trading.trade_tape import OrderRejected, OrderStatus
-from tests.exchange.matching.tape import BUY, DAY, LIMIT, SELL, SEQ_INDEX, SymbolPartition, outcomes
-from tests.records import UNITS
+from tests.kit.records import UNITS
+from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL, SEQ_INDEX, SymbolPartition, outcomes
 
 SECOND = 1_000_000_000
 

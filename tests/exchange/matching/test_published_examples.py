@@ -29,7 +29,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
     TradingPhase,
 )
-from tests.exchange.matching.tape import BUY, DAY, SELL, SEQ_INDEX, UNITS, EmptyPartition
+from tests.kit.symbol_partition import BUY, DAY, SELL, SEQ_INDEX, UNITS, EmptyPartition
 
 MODES = {
     "newest": SelfTradeMode.CANCEL_NEWEST,

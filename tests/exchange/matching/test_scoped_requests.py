@@ -15,8 +15,8 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import StatusUnknown, decode_tape
-from tests.exchange.matching.tape import BUY, SELL, SEQ_INDEX, SymbolPartition, outcomes
-from tests.records import UNITS
+from tests.kit.records import UNITS
+from tests.kit.symbol_partition import BUY, SELL, SEQ_INDEX, SymbolPartition, outcomes
 
 TARGETS = ("sym-1", "sym-2")
 UNKNOWN_ORDER = RejectReason.UNKNOWN_ORDER

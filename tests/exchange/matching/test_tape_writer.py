@@ -7,7 +7,7 @@ from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.matching.trade_history import TradeHistory
 from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.trade_tape import decode_tape
-from tests.exchange.matching.tape import UNITS, make_order
+from tests.kit.symbol_partition import UNITS, make_order
 
 
 def test_maker_that_fills_twice_around_a_cancel() -> None:

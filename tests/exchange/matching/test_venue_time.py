@@ -2,8 +2,8 @@
 
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.trading.order_entry import TimeInForce
-from tests.exchange.matching.tape import BUY, DAY, LIMIT, SELL
 from tests.exchange.matching.test_auctions import HOUR, Venue, at, scheduled_venue
+from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
 
 
 def accept_clock(venue: Venue, hours: float) -> list[str]:

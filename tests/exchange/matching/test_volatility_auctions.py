@@ -22,9 +22,9 @@ from ordinal.exchange.records.trading.reference_data import (
     ScheduleSet,
 )
 from ordinal.exchange.records.trading.zone_offsets import UTC
-from tests.exchange.matching.tape import BUY, DAY, FOK, GTC, IOC, LIMIT, SELL
 from tests.exchange.matching.test_auctions import HOUR, Venue, at, stream_of
-from tests.records import UNITS, day_end_at
+from tests.kit.records import UNITS, day_end_at
+from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, IOC, LIMIT, SELL
 
 STARTED = "VOLATILITY_AUCTION"
 GTD = TimeInForce.GOOD_TILL_DATE

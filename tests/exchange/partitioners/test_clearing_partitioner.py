@@ -16,7 +16,7 @@ from ordinal.exchange.records.ledger.trades import (
 from ordinal.exchange.records.record import Outputs
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, ParticipantAdded
-from tests.exchange.matching.tape import BUY, SELL, SymbolPartition, time_of
+from tests.kit.symbol_partition import BUY, SELL, SymbolPartition, time_of
 
 PAIR = InstrumentAdded("BTC/EUR", (5, 2, 25, 4), 10**18, options=InstrumentOptions(base="BTC", quote="EUR"))
 

@@ -16,8 +16,8 @@ from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.order_entry import CancelOrder, OrderAttributes, PossDupRequest, Side
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeHalf, decode_tape
 from ordinal.exchange.records.trading.user_feed import Fill
+from tests.kit.records import new_order
 from tests.laws.programs import apply_all, program
-from tests.records import new_order
 
 UNITS = (1, 2, 1, 0)
 

@@ -34,9 +34,9 @@ from tests.gateway.drop_copy.test_encoder import (
     validate_extended,
 )
 from tests.gateway.drop_copy.test_trade_replay import STREAMS
-from tests.gateway.fix.wire import FIX44, soh, text
 from tests.gateway.messages.test_execution_report import CANCEL_REJECTED, FILL, REJECTED, TIME
-from tests.records import amend
+from tests.kit.records import amend
+from tests.kit.wire import FIX44, soh, text
 
 THROTTLED = amend(REJECTED, reject_reason=RejectReason.THROTTLED)
 """Rejected at admission, so it never became an order."""

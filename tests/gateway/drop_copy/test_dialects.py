@@ -6,8 +6,8 @@ from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.gateway.clock import instant
 from ordinal.gateway.sessions.journal_reader import read_runs_from
 from tests.gateway.drop_copy.test_sessions import HEADER, as_resent, trade
-from tests.gateway.fix_client import FixClient, numbers, utc_now, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.fix_client import FixClient, numbers, utc_now, values
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 EXTENDED = SessionOptions(dialect="extended")
 STRICT = SessionOptions()

@@ -37,7 +37,6 @@ from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
 from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES
 from ordinal.gateway.sessions.delivery.recipients import ControlReport, recipients
-from tests.gateway.fix.wire import text
 from tests.gateway.messages.test_execution_report import (
     ACCEPTED,
     BY_ANOTHER,
@@ -55,8 +54,9 @@ from tests.gateway.messages.test_execution_report import (
     STATUS_UNKNOWN,
     TIME,
 )
+from tests.kit.records import amend
+from tests.kit.wire import text
 from tests.laws.programs import program
-from tests.records import amend
 
 WHOLE = Scope(frozenset({"ACME"}))
 ACCOUNT = Scope(frozenset(), accounts=frozenset({("acc", "ACME")}))

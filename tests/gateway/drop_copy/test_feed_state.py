@@ -18,8 +18,8 @@ from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.messages.news import RunningTotals
 from ordinal.gateway.sessions.delivery.recipients import RejectReport, ReportBatch
+from tests.kit.records import amend
 from tests.laws.programs import user_program
-from tests.records import amend
 
 SINCE = 400
 """The stream position at which the second scope takes effect."""

@@ -24,14 +24,14 @@ from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.sessions.delivery.recipients import ReportBatch
 from tests.gateway.drop_copy.test_application_replay import run_replay
 from tests.gateway.drop_copy.test_sessions import as_resent, original, totals, trade
-from tests.gateway.fix.wire import text
-from tests.gateway.fix_client import numbers, utc_now, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 from tests.gateway.sessions.delivery.test_resend_from_streams import (
     remove,
     report_only_segments,
     reports_in_closed_segments,
 )
+from tests.kit.fix_client import numbers, utc_now, values
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.wire import text
 from tests.laws.programs import user_program
 
 SCOPES = [

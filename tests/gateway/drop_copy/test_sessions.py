@@ -20,15 +20,15 @@ from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.transport.fix_connection import PauseReason
-from tests.exchange.matching.tape import BUY
 from tests.exchange.matching.test_mass_requests import MassRequestPartition
-from tests.gateway.fix_client import FixClient, numbers, utc_now, values
-from tests.gateway.in_process_venue import PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
 from tests.gateway.sessions.delivery.test_resend_from_streams import (
     remove,
     report_only_segments,
     reports_in_closed_segments,
 )
+from tests.kit.fix_client import FixClient, numbers, utc_now, values
+from tests.kit.in_process_venue import PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
+from tests.kit.symbol_partition import BUY
 
 HEADER = re.compile(r"^35=([^|]+)\|49=ORDINAL\|56=[^|]+\|34=\d+\|52=T\|")
 HOP = re.compile(r"115=([^|]+)\|627=1\|628=([^|]+)\|630=(\d+)\|")

@@ -26,10 +26,10 @@ from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.messages.trade_capture import TradeRejectReason
 from ordinal.gateway.messages.venue_session import create_session
 from tests.gateway.drop_copy.test_encoder import ACCOUNT, SESSION_2, WHOLE, validate_stock
-from tests.gateway.fix.wire import FIX44, soh, text
 from tests.gateway.messages.dictionary.test_translation import check, translate
 from tests.gateway.messages.test_execution_report import ACCEPTED, FILL, LAST_FILL, TIME
-from tests.records import amend
+from tests.kit.records import amend
+from tests.kit.wire import FIX44, soh, text
 
 SECOND = 1_000_000_000
 OTHER_SIDE = amend(

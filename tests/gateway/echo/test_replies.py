@@ -3,7 +3,7 @@
 from ordinal.gateway.echo.replies import REMEMBERED_ORDERS, SeenOrders, echo_reply
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.codec.parser import split_fields
-from tests.gateway.fix.wire import FIX44
+from tests.kit.wire import FIX44
 
 HEADER = "49=US|56=THEM|34=2|52=20260105-09:00:00|"
 

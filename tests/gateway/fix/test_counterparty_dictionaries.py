@@ -15,7 +15,7 @@ from ordinal.gateway.fix.session.events import Event, LoggedOn, MessageReceived
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
-from tests.gateway.fix.wire import at, framed, from_venue, stamp, text
+from tests.kit.wire import at, framed, from_venue, stamp, text
 
 SPECS = Path(str(files("fixcore") / "specs"))
 REPORT = "37=O|17=E|150=0|39=0|55=ABC|54=1|151=1|14=0|6=0|"

@@ -19,7 +19,7 @@ from ordinal.gateway.ledger_api.server import ApiServer
 from ordinal.history.venue_log import observer_config
 from ordinal.supervisor.node import write_process_config
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue
-from tests.ordinal.venues import demo_venue
+from tests.kit.configs import demo_venue
 
 TOKENS = (
     *(TokenEntry(name, hash_token(name), name) for name in ("read", "write", "admin")),

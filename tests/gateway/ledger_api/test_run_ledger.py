@@ -12,9 +12,9 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import access_table
 from ordinal.errors import UsageError
 from ordinal.gateway.ledger_api.operations import Deposit, OpenAccount
-from tests.ordinal.running_demo import RunningVenue, http, running_demo, wait_until_healthy
+from tests.kit.configs import LEDGER, demo_venue, write_demo
+from tests.kit.running_demo import RunningVenue, http, running_demo, wait_until_healthy
 from tests.ordinal.test_clearing_venue import run_tool, wait_for
-from tests.ordinal.venues import LEDGER, demo_venue, write_demo
 
 SECOND_LEDGER = '\n[process.ledger-2]\nruns = ["ledger"]\nledger_port = 9001\n'
 

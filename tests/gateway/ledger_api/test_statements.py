@@ -16,8 +16,8 @@ from ordinal.exchange.records.ledger.trades import TradeBusted
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.gateway.ledger_api.statements import write_statement
-from tests.exchange.ledger.partition import TRADE
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue, transfers
+from tests.kit.clearing_partition import TRADE
 
 
 def set_day(venue: LedgerVenue, day: int, offset_ns: int = 0) -> None:

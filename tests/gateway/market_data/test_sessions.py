@@ -10,9 +10,9 @@ from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, SessionAdded
 from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.run_gateway import Gateway
-from tests.gateway.fix_client import FixClient, numbers
-from tests.gateway.in_process_venue import CENTS, PASSWORD_HASH, Venue, on_uvloop, until, venue
 from tests.gateway.market_data.books import BID, RebuiltBook, parse_refresh
+from tests.kit.fix_client import FixClient, numbers
+from tests.kit.in_process_venue import CENTS, PASSWORD_HASH, Venue, on_uvloop, until, venue
 
 SUBSCRIBE = "262=M1|263=1|264=0|265=1|267=3|269=0|269=1|269=2|146=1|55=ALFA|"
 NEVER_STALE_MS = 2**52

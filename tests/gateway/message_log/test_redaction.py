@@ -3,7 +3,7 @@
 import pytest
 
 from ordinal.gateway.message_log.redaction import Redactor
-from tests.gateway.fix_client import framed
+from tests.kit.fix_client import framed
 
 HEARTBEAT = framed("35=0|34=2|")
 

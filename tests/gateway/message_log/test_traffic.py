@@ -8,8 +8,8 @@ from ordinal.gateway.message_log.files import ChunkKind
 from ordinal.gateway.message_log.reader import read_session
 from ordinal.gateway.run_gateway import Gateway
 from ordinal.history.messages import format_entry, search_messages
-from tests.gateway.fix_client import framed, utc_now
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.fix_client import framed, utc_now
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 
 async def written(running: Venue) -> None:

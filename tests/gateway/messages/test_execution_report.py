@@ -36,9 +36,9 @@ from ordinal.gateway.fix.codec.outbound_frames import FrameEncoder
 from ordinal.gateway.messages import value_texts
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.value_texts import average_price
-from tests.gateway.fix.wire import NINE_O_CLOCK, soh, text
 from tests.gateway.sessions.delivery.test_mass_requests import ANSWERS
-from tests.records import amend
+from tests.kit.records import amend
+from tests.kit.wire import NINE_O_CLOCK, soh, text
 
 TIME = NINE_O_CLOCK + 123_456_789
 CENT = (1, 2, 1, 0)

@@ -30,9 +30,9 @@ from tests.gateway.drop_copy.test_encoder import (
     validate_extended,
     validate_stock,
 )
-from tests.gateway.fix.wire import text
 from tests.gateway.messages.test_execution_report import ACCEPTED, CANCEL_REJECTED, FILL, STATUS, TIME
-from tests.records import amend
+from tests.kit.records import amend
+from tests.kit.wire import text
 
 HOUR = 3_600_000_000_000
 EMPTY = RunningTotals("sym-2/ACME")

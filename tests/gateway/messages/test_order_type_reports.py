@@ -17,9 +17,9 @@ from ordinal.gateway.messages.dictionary.wire_format import select_wire_format
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
 from tests.gateway.conftest import own_dictionaries, stock_dictionaries
-from tests.gateway.fix.wire import NINE_O_CLOCK, framed, stamp, text
 from tests.gateway.messages.test_execution_report import ACCEPTED, AUCTION_FILL, EXPIRED, REDUCED, TOO_LARGE, TRIGGERED
-from tests.records import amend
+from tests.kit.records import amend
+from tests.kit.wire import NINE_O_CLOCK, framed, stamp, text
 
 OPTIONS = OrderOptions(2, 995, 3, True, NINE_O_CLOCK + 1_000, 20260106, SelfTradeMode.DECREMENT, "DESK")
 ORDERS = [

@@ -16,9 +16,9 @@ from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.messages.dictionary.message_table import HEADER, TRAILER, Part, fields, messages, parts
 from ordinal.gateway.messages.execution_report import render
 from tests.gateway.conftest import FILES
-from tests.gateway.fix.wire import Venue, at, from_client, soh, with_text
 from tests.gateway.messages.test_execution_report import ACCEPTED
 from tests.gateway.test_rejects import LOGONS, LOGOUTS, REJECTS, small_venue
+from tests.kit.wire import Venue, at, from_client, soh, with_text
 
 
 def run_session_lifecycle() -> list[str]:

@@ -11,8 +11,8 @@ from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, LimitSet
 from ordinal.gateway.fix.dictionary.version import BY_BEGIN_STRING
 from tests.gateway.conftest import stock_dictionaries
-from tests.gateway.fix.wire import framed, stamp
-from tests.gateway.sans_io_venue import SansIoVenue
+from tests.kit.sans_io_venue import SansIoVenue
+from tests.kit.wire import framed, stamp
 
 VERSIONS = ["FIX.4.2", "FIX.4.4", "FIXT.1.1"]
 

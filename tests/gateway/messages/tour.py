@@ -15,10 +15,10 @@ from ordinal.gateway.fix.dictionary.version import Version
 from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.messages.dictionary.message_table import fields
 from tests.exchange.matching.random_programs import A_DAY
-from tests.gateway.fix_client import FixClient, utc_now, values
-from tests.gateway.in_process_venue import Venue, venue
 from tests.gateway.market_data.test_sessions import NEVER_STALE_MS
-from tests.records import day_end_at
+from tests.kit.fix_client import FixClient, utc_now, values
+from tests.kit.in_process_venue import Venue, venue
+from tests.kit.records import day_end_at
 
 Frame = list[tuple[int, str]]
 """The fields of a message, from BeginString(8) to CheckSum(10)."""

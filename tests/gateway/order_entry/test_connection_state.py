@@ -20,7 +20,7 @@ from ordinal.exchange.records.trading.reference_data import InstrumentAdded, Par
 from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderCanceled
 from ordinal.gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
 from ordinal.gateway.sessions.handler import ConnectionEnd
-from tests.records import new_order
+from tests.kit.records import new_order
 
 ENABLED = DisconnectSettings(cancels=True, grace_ticks=2)
 

@@ -26,7 +26,7 @@ from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject, order_position
-from tests.records import UNITS, new_order
+from tests.kit.records import UNITS, new_order
 
 Units = tuple[int, int, int, int]
 

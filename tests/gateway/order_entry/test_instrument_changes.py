@@ -5,8 +5,8 @@ import pytest
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.operator_commands import InstrumentResumed
 from ordinal.exchange.records.trading.reference_data import InstrumentChanged, InstrumentDelisted, Units
-from tests.gateway.fix.wire import stamp
-from tests.gateway.sans_io_venue import CENT, SansIoVenue
+from tests.kit.sans_io_venue import CENT, SansIoVenue
+from tests.kit.wire import stamp
 
 NICKEL: Units = (5, 2, 1, 0)
 FLAGS = ("", f"43=Y|122={stamp(0)}|", "97=Y|")

@@ -5,9 +5,9 @@ from ordinal.exchange.records.trading.operator_commands import KillScope, KillSw
 from ordinal.exchange.records.trading.reference_data import ParticipantAdded
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import KillSwitchChanged, OrderAccepted, OrderRejected
-from tests.exchange.matching.tape import BUY, SymbolPartition
-from tests.gateway.fix_client import utc_now, values
-from tests.gateway.in_process_venue import on_uvloop, venue
+from tests.kit.fix_client import utc_now, values
+from tests.kit.in_process_venue import on_uvloop, venue
+from tests.kit.symbol_partition import BUY, SymbolPartition
 
 BLOCKED = "KILL_SWITCH: the operator has blocked order entry"
 

@@ -12,8 +12,8 @@ from ordinal.exchange.records.trading.order_entry import MassCancel
 from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.transport.fix_connection import FixConnection
-from tests.gateway.fix_client import FixClient, utc_now, values
-from tests.gateway.in_process_venue import SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
+from tests.kit.fix_client import FixClient, utc_now, values
+from tests.kit.in_process_venue import SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
 
 
 async def rest(client: FixClient, *orders: str) -> None:

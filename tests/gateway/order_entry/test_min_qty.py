@@ -6,7 +6,7 @@ import pytest
 
 from ordinal.gateway.fix.dictionary.version import Version
 from tests.gateway.order_entry.test_unsupported_fields import Client
-from tests.gateway.sans_io_venue import SansIoVenue
+from tests.kit.sans_io_venue import SansIoVenue
 
 XYZ = "55=XYZ|60=20260105-09:00:00|"
 

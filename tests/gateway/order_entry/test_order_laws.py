@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.gateway.sans_io_venue import SansIoVenue
+from tests.kit.sans_io_venue import SansIoVenue
 
 TIME = "60=20260105-09:00:00|"
 AT = "60=20260105-09:00:00.000000|"

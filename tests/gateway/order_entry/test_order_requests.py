@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.gateway.sans_io_venue import SansIoVenue
+from tests.kit.sans_io_venue import SansIoVenue
 
 ABC = "55=ABC|60=20260105-09:00:00|"
 

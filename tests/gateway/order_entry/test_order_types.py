@@ -10,8 +10,8 @@ from ordinal.exchange.records.trading.reference_data import InstrumentChanged, I
 from ordinal.exchange.records.trading.trade_tape import TradingPhase
 from ordinal.gateway.fix.dictionary.version import Version
 from tests.gateway.conftest import stock_dictionaries
-from tests.gateway.fix.wire import framed, stamp
-from tests.gateway.sans_io_venue import SansIoVenue
+from tests.kit.sans_io_venue import SansIoVenue
+from tests.kit.wire import framed, stamp
 
 BUY, SELL = "54=1|", "54=2|"
 

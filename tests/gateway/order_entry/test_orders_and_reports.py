@@ -7,8 +7,8 @@ import pytest
 
 from ordinal.exchange.records.trading.order_entry import NewOrder
 from ordinal.exchange.records.trading.order_stream import decode_order_stream
-from tests.gateway.fix_client import FixClient, numbers, utc_now, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.fix_client import FixClient, numbers, utc_now, values
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 
 def report(comp_id: str, number: int, body: str) -> str:

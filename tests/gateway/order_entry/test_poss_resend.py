@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.gateway.fix_client import FixClient, values
-from tests.gateway.in_process_venue import on_uvloop, until, venue
+from tests.kit.fix_client import FixClient, values
+from tests.kit.in_process_venue import on_uvloop, until, venue
 
 
 async def cancel_all(client: FixClient, request_id: str) -> None:

@@ -10,8 +10,8 @@ from ordinal.exchange.records.trading.trade_tape import TradingPhase
 from ordinal.gateway.fix.dictionary.version import Version
 from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.messages.dictionary.message_table import fields, inbound_messages
-from tests.gateway.fix.wire import stamp
-from tests.gateway.sans_io_venue import SansIoVenue
+from tests.kit.sans_io_venue import SansIoVenue
+from tests.kit.wire import stamp
 
 Values = dict[int, str]
 TYPES = ("40=1|", "40=2|44=9.90|", "40=3|99=10.50|", "40=4|99=10.50|44=10.60|")

@@ -6,8 +6,8 @@ from dataclasses import replace
 from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
 from tests.gateway.drop_copy.test_sessions import HEADER, HOP
-from tests.gateway.fix_client import FixClient, utc_now, values
-from tests.gateway.in_process_venue import on_uvloop, until, venue
+from tests.kit.fix_client import FixClient, utc_now, values
+from tests.kit.in_process_venue import on_uvloop, until, venue
 
 HUB = "50=TRADER|57=MATCHING|115=FIRM|116=NORTH|128=POOL|"
 REPLY_ROUTING = "57=TRADER|50=MATCHING|128=FIRM|129=NORTH|115=POOL|"

@@ -11,10 +11,10 @@ from ordinal.gateway.fix.dictionary.version import Version
 from ordinal.gateway.messages.dictionary.group_table import GROUPS
 from ordinal.gateway.messages.dictionary.order_tags import ORDER_TAGS
 from tests.gateway.conftest import stock_dictionaries
-from tests.gateway.fix.wire import FIX44, Venue, framed, from_client, soh, stamp
 from tests.gateway.messages.dictionary.test_order_tags import fields_of
 from tests.gateway.messages.test_stock_dictionary import Members, stock_of
-from tests.gateway.sans_io_venue import SansIoVenue
+from tests.kit.sans_io_venue import SansIoVenue
+from tests.kit.wire import FIX44, Venue, framed, from_client, soh, stamp
 
 TIME = "20260105-09:00:00"
 ORDER = f"55=XYZ|54=1|60={TIME}|38=1|40=2|44=10|"

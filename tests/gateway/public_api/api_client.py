@@ -12,7 +12,7 @@ import aiohttp
 from jsonschema import Draft202012Validator
 
 from ordinal.monitor.console.openapi import build_document
-from tests.ordinal.running_demo import DEADLINE_S, RunningVenue
+from tests.kit.running_demo import DEADLINE_S, RunningVenue
 
 Json = dict[str, Any]
 DOCUMENT: Json = json.loads(json.dumps(build_document()))

@@ -9,10 +9,10 @@ import pytest
 
 from ordinal.gateway.http.tokens import hash_token
 from tests.gateway.public_api.api_client import ApiClient, open_api
+from tests.kit.configs import write_demo
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import DEADLINE_S, checkout, running_demo
 from tests.ordinal.admin.test_admin import admin
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import DEADLINE_S, checkout, running_demo
-from tests.ordinal.venues import write_demo
 
 pytestmark = pytest.mark.long
 

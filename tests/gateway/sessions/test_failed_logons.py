@@ -6,9 +6,9 @@ import pytest
 from structlog.testing import capture_logs
 
 from ordinal.gateway.sessions.credentials import hashed_password
-from tests.gateway.fix_client import framed, utc_now, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 from tests.gateway.sessions.test_logon import blocked_password_checks, reasons
+from tests.kit.fix_client import framed, utc_now, values
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 REJECTED = "LOGON_REJECTED: credentials do not match"
 INVALID = "INVALID_LOGON_OPTION: unsupported value ({})"

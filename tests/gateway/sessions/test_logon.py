@@ -13,8 +13,8 @@ from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.credentials import is_address_allowed
 from ordinal.gateway.sessions.handler import SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
-from tests.gateway.fix_client import framed, numbers, utc_now, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.fix_client import framed, numbers, utc_now, values
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 CREDENTIALS_REJECTED = "35=5|49=ORDINAL|56=ACME-1|34={}|52=T|58=LOGON_REJECTED: credentials do not match|"
 

@@ -8,8 +8,8 @@ from ordinal.exchange.records.platform.passwords import decode_password
 from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.gateway.sessions.credentials import FailedLogons, LogonLimits, hashed_password
 from ordinal.gateway.sessions.passwords import Passwords
-from tests.gateway.fix_client import FixClient, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, venue
+from tests.kit.fix_client import FixClient, values
+from tests.kit.in_process_venue import Venue, on_uvloop, venue
 
 ALLOWED = SessionOptions(password_change=True)
 ACCEPTED = "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"

@@ -11,10 +11,10 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.operator_commands import InstrumentResumed, SessionReset
 from ordinal.gateway.fix.codec.fields import timestamp_text
-from tests.gateway.fix_client import FixClient, framed, numbers, utc_now, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 from tests.gateway.market_data.test_sessions import NEVER_STALE_MS
 from tests.gateway.sessions.test_scheduled_resets import Days, days, set_schedule
+from tests.kit.fix_client import FixClient, framed, numbers, utc_now, values
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 __all__ = ["days"]
 

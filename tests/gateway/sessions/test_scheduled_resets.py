@@ -9,9 +9,9 @@ from ordinal.exchange.records.trading.reference_data import ResetScheduleSet, Se
 from ordinal.gateway import run_gateway
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.instant import Instant
-from tests.gateway.fix_client import FixClient, numbers, utc_now, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
 from tests.gateway.order_entry.test_mass_requests_and_disconnects import session_with, tick
+from tests.kit.fix_client import FixClient, numbers, utc_now, values
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 _A_DAY_NS = 86_400 * 1_000_000_000
 RESET = "35=5|49=ORDINAL|56={}|34={}|52=T|58=SESSION_RESET: log on again with MsgSeqNum(34)=1|"

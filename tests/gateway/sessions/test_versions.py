@@ -6,8 +6,8 @@ import pytest
 
 from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.gateway.fix.dictionary.version import Version
-from tests.gateway.fix_client import FixClient, utc_now, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, venue
+from tests.kit.fix_client import FixClient, utc_now, values
+from tests.kit.in_process_venue import Venue, on_uvloop, venue
 
 LOGON = "98=0|108=30|554=demo|"
 APPL = {Version.FIX_5_0_SP2: "1137=9|"}

@@ -5,8 +5,8 @@ import pytest
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.gateway.transport.allowance import Allowance
-from tests.gateway.fix_client import utc_now, values
-from tests.gateway.in_process_venue import on_uvloop, until, venue
+from tests.kit.fix_client import utc_now, values
+from tests.kit.in_process_venue import on_uvloop, until, venue
 
 MILLISECOND = 1_000_000
 NOW = 5_000 * MILLISECOND

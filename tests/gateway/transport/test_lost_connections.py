@@ -10,8 +10,8 @@ import uvloop
 
 from ordinal.gateway.sessions.journal import SessionJournal
 from ordinal.gateway.transport.fix_connection import FixConnection
-from tests.gateway.fix_client import FixClient, numbers, utc_now, values
-from tests.gateway.in_process_venue import SYMBOL_PARTITIONS, USER_PARTITIONS, Venue, on_uvloop, until, venue
+from tests.kit.fix_client import FixClient, numbers, utc_now, values
+from tests.kit.in_process_venue import SYMBOL_PARTITIONS, USER_PARTITIONS, Venue, on_uvloop, until, venue
 
 EXPECTING = re.compile(r"expecting (\d+) but")
 

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.fix_client import FixClient, close_all
-from tests.gateway.in_process_venue import on_uvloop, until, venue
 from tests.gateway.sessions.test_logon import reasons
 from tests.gateway.transport.test_tls import enable_mutual_tls
-from tests.ordinal.running_demo import running_demo
+from tests.kit.fix_client import FixClient, close_all
+from tests.kit.in_process_venue import on_uvloop, until, venue
+from tests.kit.running_demo import running_demo
 
 PER_ADDRESS = (
     "TOO_MANY_PENDING_CONNECTIONS: more unauthenticated connections from one address than the limit "

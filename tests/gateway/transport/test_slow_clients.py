@@ -7,8 +7,8 @@ import pytest
 from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
 from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
-from tests.gateway.fix_client import numbers, utc_now, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.fix_client import numbers, utc_now, values
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 LIMIT = 65_536
 

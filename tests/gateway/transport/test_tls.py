@@ -9,7 +9,7 @@ from pathlib import Path
 import trustme
 
 from ordinal.exchange.streams.tls import TlsEntry, client_context, server_context
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 
 async def enable_mutual_tls(running: Venue) -> Path:

@@ -13,9 +13,10 @@ import pytest
 
 from ordinal.exchange.decoding.source_digest import SOURCE_DIGEST
 from ordinal.exchange.matching.matcher import VERSION, Matcher
-from tests.gateway.fix_client import FixClient, values
-from tests.ordinal.members import logged_on, logged_on_again
-from tests.ordinal.running_demo import (
+from tests.kit.configs import DEMO
+from tests.kit.fix_client import FixClient, values
+from tests.kit.logons import logged_on, logged_on_again
+from tests.kit.running_demo import (
     DEADLINE_S,
     ORDINAL,
     RunningVenue,
@@ -24,7 +25,6 @@ from tests.ordinal.running_demo import (
     ordinal,
     running_demo,
 )
-from tests.ordinal.venues import DEMO
 
 MATCHER = "exchange/matching/matcher.py"
 RULE = "        if isinstance(record, NewOrder):\n"

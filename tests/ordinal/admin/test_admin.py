@@ -15,10 +15,10 @@ from ordinal.cli.app import run_command
 from ordinal.exchange.hosting.history import open_local_history
 from ordinal.exchange.record_text import describe_payload
 from ordinal.gateway.sessions.credentials import hashed_password
-from tests.gateway.fix_client import FixClient, utc_now, values
-from tests.ordinal.members import logged_on, logged_on_again
-from tests.ordinal.running_demo import RunningVenue, ordinal, running_demo
-from tests.ordinal.venues import DEMO, write_demo
+from tests.kit.configs import DEMO, write_demo
+from tests.kit.fix_client import FixClient, utc_now, values
+from tests.kit.logons import logged_on, logged_on_again
+from tests.kit.running_demo import RunningVenue, ordinal, running_demo
 
 EPSI = ("--partition", "sym-1", "--tick", "0.05", "--lot", "1", "--largest-order", "1000", "--price-band", "2.5")
 

@@ -8,8 +8,8 @@ from ordinal.admin.day_end import build_calendar_record
 from ordinal.config.loader import load_venue
 from ordinal.exchange.records.trading.reference_data import CalendarSet, InstrumentAdded
 from ordinal.exchange.records.trading.zone_offsets import UTC, ZoneOffsets
-from tests.ordinal.venues import DEMO
-from tests.records import day_end_at
+from tests.kit.configs import DEMO
+from tests.kit.records import day_end_at
 
 NOW = 1_704_067_200
 """2024-01-01, in seconds UTC."""

@@ -10,12 +10,12 @@ from ordinal.admin.instrument_move import encode_cl_ord_ids
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from tests.exchange.matching.tape import BUY, SymbolPartition, outcomes
-from tests.gateway.fix_client import FixClient, values
 from tests.gateway.public_api.api_client import open_api
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
-from tests.ordinal.venues import DISTANT_DAY_END, write_demo
+from tests.kit.configs import DISTANT_DAY_END, write_demo
+from tests.kit.fix_client import FixClient, values
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
+from tests.kit.symbol_partition import BUY, SymbolPartition, outcomes
 
 ALFA = 'symbol = "ALFA"\npartition = "sym-1"\ntick = "0.01"\n'
 

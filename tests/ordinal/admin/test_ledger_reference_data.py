@@ -11,8 +11,8 @@ from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.operations import DefineAsset, Submission
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, LimitSet
-from tests.ordinal.venues import demo_venue, write_demo
-from tests.ordinal.written_log import write_log
+from tests.kit.configs import demo_venue, write_demo
+from tests.kit.logs import write_log
 
 ALFA = '[[asset]]\nname = "ALFA"\nscale = 1\n'
 

@@ -15,9 +15,9 @@ from ordinal.admin.client import Attribution, connect_admin
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.telemetry.status_socket import serve_status
+from tests.kit.configs import DEMO, demo_venue
+from tests.kit.running_demo import RunningVenue, running_demo
 from tests.ordinal.monitor.demo_status import ACME_SESSION, process_status
-from tests.ordinal.running_demo import RunningVenue, running_demo
-from tests.ordinal.venues import DEMO, demo_venue
 
 ANA = Attribution("ana", "")
 

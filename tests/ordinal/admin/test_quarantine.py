@@ -16,10 +16,10 @@ from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.quarantine import QuarantineTarget, quarantine
 from ordinal.config.loader import load_venue
 from ordinal.errors import UsageError
-from tests.gateway.fix_client import values
-from tests.ordinal.members import logged_on, logged_on_again
-from tests.ordinal.running_demo import DEADLINE_S, ORDINAL, RunningVenue, checkout, http, ordinal, running_demo
-from tests.ordinal.venues import write_demo
+from tests.kit.configs import write_demo
+from tests.kit.fix_client import values
+from tests.kit.logons import logged_on, logged_on_again
+from tests.kit.running_demo import DEADLINE_S, ORDINAL, RunningVenue, checkout, http, ordinal, running_demo
 
 MATCHER, PARTITIONER = "exchange/matching/matcher.py", "exchange/partitioners/user_partitioner.py"
 

@@ -39,8 +39,8 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionRemoved,
     decode_reference_data,
 )
-from tests.ordinal.venues import CONFIGS, demo_venue, write_demo
-from tests.records import day_end_at
+from tests.kit.configs import CONFIGS, demo_venue, write_demo
+from tests.kit.records import day_end_at
 
 HASHES = demo_venue().password_hashes
 SYM_1: list[RefdataRecord] = [

@@ -14,7 +14,7 @@ from ordinal.errors import ConfigError
 from ordinal.exchange.records.trading.phases import Schedule
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, RefdataRecord, ScheduleSet
 from ordinal.exchange.records.trading.zone_offsets import UTC
-from tests.ordinal.venues import write_demo
+from tests.kit.configs import write_demo
 
 NOW = 1_704_067_200
 TABLE = """

@@ -9,11 +9,11 @@ import pytest
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.streams.local.storage.log_reader import open_log
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
-from tests.gateway.fix_client import values
-from tests.gateway.in_process_venue import until
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import DEADLINE_S, http, ordinal, running_demo, wait_until_healthy
-from tests.ordinal.venues import write_demo
+from tests.kit.configs import write_demo
+from tests.kit.fix_client import values
+from tests.kit.in_process_venue import until
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import DEADLINE_S, http, ordinal, running_demo, wait_until_healthy
 
 
 @pytest.mark.long

@@ -23,11 +23,11 @@ from ordinal.exchange.streams.local.replication.repair import open_own_log
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
 from ordinal.exchange.telemetry.status import PartitionStatus
 from ordinal.supervisor.node import lock_data_dir
-from tests.exchange.streams.local.harness import client, sequencer
 from tests.exchange.streams.local.replication.test_committers import publish, tape_of
 from tests.exchange.streams.local.storage import test_retention
+from tests.kit.configs import write_cluster, write_demo
+from tests.kit.local_streams import client, sequencer
 from tests.ordinal.derived_log import write_derived_log
-from tests.ordinal.venues import write_cluster, write_demo
 
 Command = Callable[..., tuple[int, str]]
 SEGMENT = "log/segment-00000001.log"

@@ -15,13 +15,13 @@ from typing import Any
 
 import pytest
 
-from bench.loopback_ports import free_port_base
 from ordinal.cli.app import run_command
 from ordinal.client.ledger import connect
 from ordinal.exchange.telemetry.log import structlog
 from ordinal.gateway.sessions.credentials import hashed_password
-from tests.ordinal.monitor.console.traded_venue import trade
-from tests.ordinal.running_demo import (
+from tests.kit.configs import CLUSTER, write_cluster
+from tests.kit.ports import free_port_base
+from tests.kit.running_demo import (
     RunningVenue,
     http,
     ordinal,
@@ -29,7 +29,7 @@ from tests.ordinal.running_demo import (
     wait_for,
     wait_until_healthy,
 )
-from tests.ordinal.venues import CLUSTER, write_cluster
+from tests.ordinal.monitor.console.traded_venue import trade
 
 AUDITOR = '[process.auditor]\nnode = "n3"\nruns = ["auditor:sym-1", "auditor:user-1", "auditor:clearing"]\n'
 PARTITIONS = ["sym-1", "sym-2", "user-1", "user-2", "clearing", "command", "state", "session"]

@@ -17,7 +17,8 @@ import quickfix
 import trustme
 
 from ordinal.cli.app import run_command
-from tests.ordinal.running_demo import (
+from tests.kit.configs import CONFIGS, DEMO, write_demo
+from tests.kit.running_demo import (
     DEADLINE_S,
     ORDINAL,
     RunningVenue,
@@ -26,7 +27,6 @@ from tests.ordinal.running_demo import (
     running_demo,
     wait_until_healthy,
 )
-from tests.ordinal.venues import CONFIGS, DEMO, write_demo
 from tests.scenarios.test_scenarios import SCENARIOS
 
 ORDER_ENTRY = ("ACME-1", "ACME-2", "BOLT-1", "CRUX-1", "CRUX-2")

@@ -8,13 +8,13 @@ from pathlib import Path
 import argon2
 import pytest
 
-from bench.loopback_ports import free_port_base
-from bench.venue_config import PORT_OFFSETS
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.gateway.http.tokens import hash_token
-from tests.ordinal.running_demo import ordinal, running_demo, wait_until_healthy
-from tests.ordinal.venues import DEMO
+from tests.kit.configs import DEMO
+from tests.kit.load.config import PORT_OFFSETS
+from tests.kit.ports import free_port_base
+from tests.kit.running_demo import ordinal, running_demo, wait_until_healthy
 
 
 def test_init_writes_a_valid_config_with_private_generated_passwords(

@@ -12,8 +12,8 @@ from typing import IO, Any
 
 import pytest
 
-from tests.ordinal.running_demo import DEADLINE_S, ORDINAL, RunningVenue, ordinal, running_demo
-from tests.ordinal.venues import DEMO
+from tests.kit.configs import DEMO
+from tests.kit.running_demo import DEADLINE_S, ORDINAL, RunningVenue, ordinal, running_demo
 
 UP, LEFT, BACKSPACE, ENTER, CTRL_C = "\x1b[A", "\x1b[D", "\x7f", "\r", "\x03"
 PROMPT = "ACME-1>"

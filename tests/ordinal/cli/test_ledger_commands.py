@@ -16,8 +16,8 @@ from ordinal.errors import ConfigError
 from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.routes import ERROR_CODES, ROUTES
-from tests.ordinal.running_demo import ROOT, ordinal, running_demo
-from tests.ordinal.venues import CONFIGS, DEMO, LEDGER
+from tests.kit.configs import CONFIGS, DEMO, LEDGER
+from tests.kit.running_demo import ROOT, ordinal, running_demo
 
 
 class Commands:

@@ -8,8 +8,8 @@ from ordinal.config.loader import load_venue
 from ordinal.config.nats_config import format_server_config, user_permissions
 from ordinal.config.process_plan import peer_config, plan_processes, stop_rank
 from ordinal.errors import ConfigError
+from tests.kit.configs import CLEARING_DEMO, CLUSTER, write_cluster
 from tests.ordinal.config.test_config import config_errors
-from tests.ordinal.venues import CLEARING_DEMO, CLUSTER, write_cluster
 
 NO_SERVERS = [(f"nats_port = 904{n}\nroute_port = 905{n}\n", "") for n in (1, 2, 3)]
 EXTERNAL = '\n[jetstream]\nservers = ["nats://127.0.0.1:4222"]\n'

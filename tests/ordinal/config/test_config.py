@@ -13,7 +13,7 @@ from ordinal.errors import ConfigError, ConfigErrors
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.reference_data import SessionOptions, decode_reference_data
 from ordinal.gateway.limits import GatewayLimits
-from tests.ordinal.venues import DEMO, write_demo
+from tests.kit.configs import DEMO, write_demo
 
 ALFA = 'symbol = "ALFA"\npartition = "sym-1"\ntick = "0.01"\nlot = "1"\nlargest_order = 1000000'
 

@@ -8,7 +8,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError
 from ordinal.fix_tools.bots.launch import plan_bots
-from tests.ordinal.venues import CLEARING_DEMO, demo_venue
+from tests.kit.configs import CLEARING_DEMO, demo_venue
 
 MINIMAL = """
 [[participant]]

@@ -10,7 +10,7 @@ from ordinal.errors import UsageError
 from ordinal.exchange.hosting.process_config import load_process_config
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.address import SequencerAddress
-from tests.ordinal.venues import demo_venue, write_demo
+from tests.kit.configs import demo_venue, write_demo
 
 DATA = Path("/venue")
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.postgres import BINARIES, PostgresServer
 from ordinal.dropcopy.database.store import Database
+from tests.kit.postgres import BINARIES, PostgresServer
 from tests.ordinal.dropcopy.rig import IDENTITY
 
 

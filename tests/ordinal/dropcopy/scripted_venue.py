@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Self
 
-from tests.gateway.fix_client import framed, utc_now
+from tests.kit.fix_client import framed, utc_now
 
 
 class ScriptedVenue:

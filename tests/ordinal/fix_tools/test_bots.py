@@ -19,12 +19,12 @@ from ordinal.exchange.records.trading.trade_tape import Trade
 from ordinal.fix_tools.bots.funding import fund_accounts
 from ordinal.fix_tools.bots.launch import plan_bots
 from ordinal.supervisor.supervision import pid_of
+from tests.kit.configs import DEMO, write_demo
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import DEADLINE_S, ROOT, RunningVenue, running_demo
 from tests.ordinal.admin.test_admin import admin
 from tests.ordinal.fix_tools.books import read_book
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import DEADLINE_S, ROOT, RunningVenue, running_demo
 from tests.ordinal.test_clearing_venue import read_transactions
-from tests.ordinal.venues import DEMO, write_demo
 
 SYMBOLS = ("BETA", "GAMA", "DLTA")
 

@@ -19,9 +19,9 @@ from ordinal.fix_tools.transcript import (
     read_transcript,
 )
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
-from tests.gateway.fix_client import framed
-from tests.gateway.in_process_venue import until
-from tests.ordinal.running_demo import ordinal
+from tests.kit.fix_client import framed
+from tests.kit.in_process_venue import until
+from tests.kit.running_demo import ordinal
 
 NAMES = {"SENDER": "US", "TARGET": "THEM", "PASSWORD": "secret", "VERSION": "FIX.4.4", "EMPTY": ""}
 PLACEHOLDERS = Placeholders(NAMES, 7, 4, 50)

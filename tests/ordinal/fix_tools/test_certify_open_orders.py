@@ -8,9 +8,9 @@ import pytest
 
 from ordinal.errors import CheckFailedError
 from ordinal.fix_tools.certify import Certification, play_all
-from tests.gateway.fix_client import FixClient, values
-from tests.ordinal.running_demo import RunningVenue, running_demo
-from tests.ordinal.venues import CONFIGS, write_demo
+from tests.kit.configs import CONFIGS, write_demo
+from tests.kit.fix_client import FixClient, values
+from tests.kit.running_demo import RunningVenue, running_demo
 
 CONFORMANCE = CONFIGS / "conformance" / "order-entry"
 

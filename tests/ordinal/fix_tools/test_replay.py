@@ -12,9 +12,9 @@ from random import Random
 import pytest
 
 from ordinal.cli.app import run_command
+from tests.kit.configs import CONFIGS, write_demo
+from tests.kit.running_demo import DEADLINE_S, ORDINAL, RunningVenue, ordinal, running_demo
 from tests.ordinal.fix_tools.books import Levels, read_book
-from tests.ordinal.running_demo import DEADLINE_S, ORDINAL, RunningVenue, ordinal, running_demo
-from tests.ordinal.venues import CONFIGS, write_demo
 
 THROTTLE = ('comp_id = "CRUX-1"\n', 'comp_id = "CRUX-1"\nthrottle = true\n')
 HEADER = "time,action,order_id,symbol,side,quantity,price\n"

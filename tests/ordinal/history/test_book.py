@@ -22,10 +22,10 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.trade_tape import TradingPhase
 from ordinal.history.book import BookView, PriceLevel, print_book, view_book
 from ordinal.history.venue_log import observer_config, read_log
+from tests.kit.configs import demo_venue
+from tests.kit.logs import write_log
+from tests.kit.records import UNITS, new_order
 from tests.ordinal.derived_log import REFDATA
-from tests.ordinal.venues import demo_venue
-from tests.ordinal.written_log import write_log
-from tests.records import UNITS, new_order
 
 ORDERS = "orders/ACME/ACME-1"
 

@@ -3,9 +3,9 @@
 from ordinal.exchange.hosting.history import open_local_history
 from ordinal.history.trace import trace_order
 from tests.gateway.drop_copy.test_projections import start_desks
-from tests.gateway.fix_client import numbers, values
-from tests.gateway.in_process_venue import on_uvloop, until, venue
-from tests.ordinal.venues import demo_venue
+from tests.kit.configs import demo_venue
+from tests.kit.fix_client import numbers, values
+from tests.kit.in_process_venue import on_uvloop, until, venue
 
 
 @on_uvloop

@@ -29,11 +29,11 @@ from ordinal.history.order_search import find_orders
 from ordinal.history.trace import TraceEntry, print_trace, trace_order
 from ordinal.history.venue_log import observer_config, read_log
 from tests.exchange.streams.local.storage import test_retention
+from tests.kit.configs import DEMO, demo_venue
+from tests.kit.logs import Writes, write_log
+from tests.kit.records import UNITS, new_order
+from tests.kit.running_demo import ordinal
 from tests.ordinal.derived_log import write_derived_log
-from tests.ordinal.running_demo import ordinal
-from tests.ordinal.venues import DEMO, demo_venue
-from tests.ordinal.written_log import Writes, write_log
-from tests.records import UNITS, new_order
 
 ACME, BOLT = "orders/ACME/ACME-1", "orders/BOLT/BOLT-1"
 BUY, SELL = Side.BUY, Side.SELL

@@ -22,7 +22,7 @@ from ordinal.exchange.telemetry.status import (
     SessionStatus,
 )
 from ordinal.polling.status_poller import NOT_POLLED, PollResult
-from tests.ordinal.venues import demo_venue
+from tests.kit.configs import demo_venue
 
 ACME_SESSION = SessionStatus("ACME-1", "gateway-1", "ACME", "order_entry", "sym-1", "", False, None, None, 0)
 

@@ -29,8 +29,8 @@ from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import PipelineObserver
 from ordinal.polling.status_poller import PollResult
+from tests.kit.configs import CONFIGS
 from tests.ordinal.monitor.demo_status import decoder_status, process_status
-from tests.ordinal.venues import CONFIGS
 
 VENUE = load_venue(CONFIGS / "cluster.toml")
 PLAN = plan_processes(VENUE, Path("/nowhere"))

@@ -18,8 +18,8 @@ from ordinal.exchange.telemetry.status import (
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.polling.status_poller import PollResult
+from tests.kit.configs import CLEARING_DEMO, LEDGER
 from tests.ordinal.monitor.demo_status import decoder_status, monitor_config, process_status, sequencer_status
-from tests.ordinal.venues import CLEARING_DEMO, LEDGER
 
 STATUS = LedgerStatus("", LedgerIndexes(9, 8, 7), 0, 1, 0, 2, 3, 4, {"ok": 5}, {"overdraft": 6}, {}, 0, ready=True)
 

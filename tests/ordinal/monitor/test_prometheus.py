@@ -16,9 +16,9 @@ from urllib.parse import urlencode
 
 import pytest
 
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import ROOT, RunningVenue, http, ordinal, running_demo, wait_for
-from tests.ordinal.venues import CONFIGS, write_demo
+from tests.kit.configs import CONFIGS, write_demo
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import ROOT, RunningVenue, http, ordinal, running_demo, wait_for
 
 MONITORING = CONFIGS / "monitoring"
 RULES = (MONITORING / "alerts.yml").read_text()

@@ -9,7 +9,7 @@ from ordinal.exchange.streams.api import ReadRun
 from ordinal.exchange.streams.levels import SEQUENCED
 from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, TradingStatus
 from ordinal.monitor.trading import PartitionTotals, update_totals
-from tests.gateway.in_process_venue import PARTITIONS, on_uvloop, until, venue
+from tests.kit.in_process_venue import PARTITIONS, on_uvloop, until, venue
 
 
 def replica(tag: str, tape_end: int, orders: int, started: int = 1, rewinds: int = 0) -> DecoderHostStatus:

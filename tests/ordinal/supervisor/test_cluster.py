@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from bench.loopback_ports import free_port_base
 from ordinal.config.loader import load_venue
 from ordinal.supervisor.nats_server import find_server, write_server_config
-from tests.ordinal.running_demo import DEADLINE_S, ORDINAL, ordinal, running_demo, wait_until_healthy
-from tests.ordinal.venues import CLUSTER, CLUSTER_PORT_OFFSETS, write_cluster
+from tests.kit.configs import CLUSTER, CLUSTER_PORT_OFFSETS, write_cluster
+from tests.kit.ports import free_port_base
+from tests.kit.running_demo import DEADLINE_S, ORDINAL, ordinal, running_demo, wait_until_healthy
 
 
 def trade(port: int, session: str, commands: str) -> list[str]:

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from bench.loopback_ports import free_port_base
-from bench.venue_config import PORT_OFFSETS
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.supervisor.data_directory import prepare_data_dir
-from tests.ordinal.running_demo import ORDINAL, ordinal
-from tests.ordinal.venues import CLUSTER, CONFIGS, DEMO, write_cluster, write_demo
+from tests.kit.configs import CLUSTER, CONFIGS, DEMO, write_cluster, write_demo
+from tests.kit.load.config import PORT_OFFSETS
+from tests.kit.ports import free_port_base
+from tests.kit.running_demo import ORDINAL, ordinal
 
 REMEDY = "a venue cannot change its engine, so choose another directory"
 

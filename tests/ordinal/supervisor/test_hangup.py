@@ -15,12 +15,12 @@ from typing import BinaryIO
 
 import pytest
 
-from bench.loopback_ports import free_port_base
-from bench.venue_config import PORT_OFFSETS
 from ordinal.exchange.telemetry.status_socket import fetch_status
-from tests.gateway.fix_client import FixClient, values
-from tests.ordinal.running_demo import DEADLINE_S, ORDINAL, ROOT, running_demo
-from tests.ordinal.venues import CONFIGS, DEMO
+from tests.kit.configs import CONFIGS, DEMO
+from tests.kit.fix_client import FixClient, values
+from tests.kit.load.config import PORT_OFFSETS
+from tests.kit.ports import free_port_base
+from tests.kit.running_demo import DEADLINE_S, ORDINAL, ROOT, running_demo
 
 ECHO_VENUE = CONFIGS / "certification.toml"
 """Two processes, so it starts quickly."""

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 import trustme
 
-from bench.loopback_ports import free_port_base
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OBSERVER, OPERATOR, peer_config, plan_processes
 from ordinal.config.venue import Venue
@@ -20,9 +19,10 @@ from ordinal.exchange.streams.api import StreamClientError
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.supervisor import nats_server
 from ordinal.supervisor.nats_server import find_server, write_server_config
+from tests.kit.configs import CLUSTER_PORT_OFFSETS, write_cluster
+from tests.kit.ports import free_port_base
+from tests.kit.running_demo import DEADLINE_S
 from tests.ordinal.config.test_cluster_config import EXTERNAL, NO_SERVERS
-from tests.ordinal.running_demo import DEADLINE_S
-from tests.ordinal.venues import CLUSTER_PORT_OFFSETS, write_cluster
 
 TLS = '\n[jetstream]\nauthorities = "authority.pem"\ncertificate = "nats.pem"\nkey = "nats.pem"\n'
 

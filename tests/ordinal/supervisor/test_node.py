@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from bench.loopback_ports import free_port_base
-from bench.venue_config import PORT_OFFSETS
 from ordinal.exchange.operating_system import open_pidfd
 from ordinal.exchange.records.partitions import VENUE_PARTITIONS
 from ordinal.exchange.streams.local.storage.log_reader import open_log
-from tests.ordinal.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo, wait_until_healthy
-from tests.ordinal.venues import DEMO, write_demo
+from tests.kit.configs import DEMO, write_demo
+from tests.kit.load.config import PORT_OFFSETS
+from tests.kit.ports import free_port_base
+from tests.kit.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo, wait_until_healthy
 
 
 def test_a_venue_opens_prints_its_endpoints_and_stops_in_order(tmp_path: Path) -> None:

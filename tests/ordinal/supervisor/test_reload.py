@@ -16,11 +16,11 @@ from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.supervisor.node import write_process_config
 from ordinal.supervisor.reload import reload
-from tests.gateway.fix_client import FixClient, values
+from tests.kit.configs import CLEARING_DEMO, write_demo
+from tests.kit.fix_client import FixClient, values
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import RunningVenue, http, ordinal, running_demo, wait_until_healthy
 from tests.ordinal.admin.test_admin import admin, summarize_reports
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import RunningVenue, http, ordinal, running_demo, wait_until_healthy
-from tests.ordinal.venues import CLEARING_DEMO, write_demo
 
 AUDITOR = """
 [process.auditor]

@@ -10,11 +10,11 @@ from ordinal.admin.client import Attribution, connect_admin
 from ordinal.config.loader import load_venue
 from ordinal.errors import UsageError
 from ordinal.supervisor.reload import reload
-from tests.gateway.fix_client import values
+from tests.kit.configs import write_demo
+from tests.kit.fix_client import values
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import RunningVenue, ordinal, running_demo, wait_for
 from tests.ordinal.admin.test_admin import admin, records, summarize_reports
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import RunningVenue, ordinal, running_demo, wait_for
-from tests.ordinal.venues import write_demo
 
 UNCHANGED = "nothing to change: the venue already matches the config\n"
 SYM_3 = """[partition.sym-3]

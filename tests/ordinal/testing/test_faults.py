@@ -11,7 +11,7 @@ from ordinal.testing.faults import (
     RejectOrder,
     SkipReport,
 )
-from tests.gateway.fix_client import framed
+from tests.kit.fix_client import framed
 
 HEARTBEAT = framed("35=0|56=A|")
 

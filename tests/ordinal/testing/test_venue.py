@@ -12,8 +12,8 @@ from ordinal.errors import ConfigError
 from ordinal.supervisor.node import lock_data_dir
 from ordinal.testing.faults import DelayReports, Disconnect, RejectOrder, SkipReport
 from ordinal.testing.venue import TemporaryVenue
-from tests.gateway.fix_client import FixClient, numbers, values
-from tests.ordinal.running_demo import ROOT
+from tests.kit.fix_client import FixClient, numbers, values
+from tests.kit.running_demo import ROOT
 
 
 async def log_on(port: int, comp_id: str, number: int = 1) -> FixClient:

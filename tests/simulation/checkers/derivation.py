@@ -16,7 +16,7 @@ from ordinal.exchange.records.trading.connection_state import GATEWAY_STREAMS
 from ordinal.exchange.records.trading.heartbeat import STREAM as HEARTBEAT
 from ordinal.exchange.records.trading.market_data import STREAM as MARKET_DATA
 from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
-from tests.exchange.decoding.rederive import rederive
+from tests.kit.decoders import rederive
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.hosting import simulated_venue
 

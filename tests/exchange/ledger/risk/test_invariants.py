@@ -20,7 +20,7 @@ from tests.exchange.ledger.risk.credit_venue import (
     Stage,
     put_random_input,
 )
-from tests.exchange.matching.tape import BUY, IOC, SELL
+from tests.kit.symbol_partition import BUY, IOC, SELL
 
 
 class Trial:

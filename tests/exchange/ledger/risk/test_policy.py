@@ -15,7 +15,7 @@ from ordinal.exchange.records.trading.reference_data import InstrumentAdded, Ins
 from ordinal.exchange.records.trading.trade_tape import OrderRejected, decode_tape
 from tests.exchange.ledger.functions.modules import load_example
 from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
-from tests.exchange.matching.tape import BUY, SELL
+from tests.kit.symbol_partition import BUY, SELL
 
 
 @pytest.fixture

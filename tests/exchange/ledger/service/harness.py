@@ -34,9 +34,9 @@ from ordinal.exchange.streams.local.storage.disk import DISK
 from ordinal.exchange.streams.local.storage.retention import retain
 from ordinal.exchange.streams.local.storage.segment import list_segments
 from ordinal.exchange.streams.retention import Retention
-from tests.exchange.ledger.partition import START_TIME
-from tests.exchange.streams.local.harness import HeldDisk, client, sequencer, until, written_size
-from tests.ordinal.venues import LEDGER
+from tests.kit.clearing_partition import START_TIME
+from tests.kit.configs import LEDGER
+from tests.kit.local_streams import HeldDisk, client, sequencer, until, written_size
 
 PARTITIONS = ("clearing", "command", "state")
 ACCESS = (*access_table(load_venue(LEDGER)), Access("other", "clearing", ("*",), ("*",)))

@@ -26,9 +26,9 @@ from ordinal.exchange.records.ledger.functions import FunctionChanged
 from ordinal.exchange.records.ledger.operations import Deposit, PlaceHold, ReleaseHold, Reversal, Submission
 from ordinal.exchange.streams.api import ReadGapError
 from ordinal.exchange.telemetry.log import logger
-from tests.exchange.ledger.partition import TRADE, funded
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue, transfers
-from tests.exchange.streams.local.harness import client, until
+from tests.kit.clearing_partition import TRADE, funded
+from tests.kit.local_streams import client, until
 
 
 def ids(page: Page) -> tuple[list[int], int | None]:

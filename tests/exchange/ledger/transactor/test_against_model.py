@@ -17,8 +17,8 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from tests.exchange.ledger.partition import ClearingPartition, funded
 from tests.exchange.ledger.transactor.model import Model
+from tests.kit.clearing_partition import ClearingPartition, funded
 
 accounts, holds, usd = st.sampled_from("ABABC"), st.sampled_from("ghi"), st.just("USD")
 amounts = st.sampled_from((1, 10, 40, 50, 60, 100, 0, 2**63, 2**64)).map(pack_amount)

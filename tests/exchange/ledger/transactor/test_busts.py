@@ -6,9 +6,9 @@ from ordinal.exchange.records.ledger.functions import RemoveFunction
 from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected
 from ordinal.exchange.records.ledger.transactions import Transaction
-from tests.exchange.ledger.partition import TRADE, TRADES, ClearingPartition, funded
 from tests.exchange.ledger.transactor.test_functions import amounts, load_example, with_function
 from tests.exchange.ledger.transactor.test_trades import alerts
+from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, funded
 
 
 def amend(partition: ClearingPartition, schema: type[TradeBusted | TradeCorrected], **changes: object) -> Transaction:

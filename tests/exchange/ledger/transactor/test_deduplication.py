@@ -22,7 +22,7 @@ from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.exchange.records.ledger.transactions import (
     Transaction,
 )
-from tests.exchange.ledger.partition import OPERATIONS, TRADE, TRADES, funded
+from tests.kit.clearing_partition import OPERATIONS, TRADE, TRADES, funded
 
 PAY = Transfer("A", "B", "USD", 100)
 

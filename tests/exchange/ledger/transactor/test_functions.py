@@ -18,7 +18,7 @@ from ordinal.exchange.records.ledger.operations import Chain, DefineAsset, Depos
 from ordinal.exchange.records.ledger.statuses import AlertReason, Status
 from ordinal.exchange.records.ledger.transactions import MAX_TRANSACTION_BYTES, Transaction
 from tests.exchange.ledger.functions.modules import OK, build_module, call, load_example
-from tests.exchange.ledger.partition import TRADE, TRADES, ClearingPartition, funded
+from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, funded
 
 SPLIT = load_example("split_payment")
 ADD_TO_KEY = build_module(

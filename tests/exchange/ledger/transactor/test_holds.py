@@ -13,7 +13,7 @@ from ordinal.exchange.records.ledger.transactions import (
     ExpireHold,
 )
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from tests.exchange.ledger.partition import SECOND, funded
+from tests.kit.clearing_partition import SECOND, funded
 
 
 def hold(name: str, amount: int, timeout_s: int = 0) -> PlaceHold:

@@ -12,7 +12,7 @@ from ordinal.exchange.records.ledger.operations import Deposit, Leg, Reversal
 from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.history.audit.bookkeeping import BookkeepingAudit
-from tests.exchange.ledger.partition import ClearingPartition, funded
+from tests.kit.clearing_partition import ClearingPartition, funded
 
 
 @pytest.fixture

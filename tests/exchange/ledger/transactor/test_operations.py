@@ -31,7 +31,7 @@ from ordinal.exchange.records.ledger.transactions import (
     Transaction,
 )
 from ordinal.exchange.records.trading.reference_data import LimitSet
-from tests.exchange.ledger.partition import OPERATIONS, START_TIME, TRADE, TRADES, funded
+from tests.kit.clearing_partition import OPERATIONS, START_TIME, TRADE, TRADES, funded
 
 
 def pay(amount: int, target: str = "B") -> Transfer:

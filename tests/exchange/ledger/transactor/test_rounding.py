@@ -15,9 +15,9 @@ from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, Tra
 from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
 from ordinal.gateway.ledger_api.presenter import Presenter
-from tests.exchange.ledger.partition import TRADE, TRADES, ClearingPartition, funded
 from tests.exchange.ledger.transactor.test_busts import amend
 from tests.exchange.ledger.transactor.test_functions import amounts, load_example, with_function
+from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, funded
 
 DUST: dict[str, Any] = {"base": "BTC", "price": 90_000_00, "quantity": 5, "quantity_decimals": 8}
 """0.00000005 BTC at 90,000.00, which is 0.45 cents."""

@@ -13,7 +13,7 @@ from ordinal.exchange.records.ledger.transactions import (
     Entry,
     Transaction,
 )
-from tests.exchange.ledger.partition import TRADE, TRADES, ClearingPartition, funded
+from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, funded
 
 
 def alerts(transaction: Transaction) -> list[tuple[str, str, str]]:

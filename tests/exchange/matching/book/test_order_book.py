@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ordinal.exchange.matching.book.order_book import MAX_RUN_LENGTH, Book, BookSide, Order, PriceLadder
-from tests.exchange.matching.tape import make_order
+from tests.kit.symbol_partition import make_order
 
 
 def rest(side: BookSide, name: str, price: int, quantity: int) -> Order:

@@ -21,7 +21,7 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionRemoved,
     decode_reference_data,
 )
-from tests.records import day_end_at
+from tests.kit.records import day_end_at
 
 WELL_FORMED = [
     InstrumentAdded("ALFA", (5, 2, 1, 0), 1_000_000),

@@ -11,8 +11,8 @@ from ordinal.exchange.streams.api import History, StreamClient
 from ordinal.exchange.streams.jetstream.client import JetStreamClient
 from ordinal.exchange.streams.jetstream.history import JetStreamHistory
 from ordinal.exchange.streams.limits import StreamLimits
-from tests.exchange.streams.local.harness import ACCESS, HeldDisk, client, sequencer, written_size
-from tests.nats_cluster import NatsCluster
+from tests.kit.local_streams import ACCESS, HeldDisk, client, sequencer, written_size
+from tests.kit.nats_cluster import NatsCluster
 
 
 class Engine(Protocol):

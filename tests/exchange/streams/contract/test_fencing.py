@@ -13,7 +13,7 @@ from ordinal.exchange.streams.api import (
 )
 from ordinal.exchange.streams.levels import SEQUENCED
 from tests.exchange.streams.contract.engines import Engine
-from tests.exchange.streams.local.harness import Recorder, until
+from tests.kit.local_streams import Recorder, until
 
 STREAM = "orders/ACME/ACME-1"
 

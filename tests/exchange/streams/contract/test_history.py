@@ -8,7 +8,7 @@ from ordinal.exchange.streams.api import (
 )
 from ordinal.exchange.streams.levels import SETTLED
 from tests.exchange.streams.contract.engines import Engine
-from tests.exchange.streams.local.harness import Recorder
+from tests.kit.local_streams import Recorder
 
 
 async def publish(writer: StreamClient, stream: str, *payloads: bytes) -> None:

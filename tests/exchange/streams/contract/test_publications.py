@@ -10,7 +10,7 @@ from ordinal.exchange.streams.api import (
 )
 from ordinal.exchange.streams.levels import COMMITTED_1, SEQUENCED, SETTLED
 from tests.exchange.streams.contract.engines import Engine
-from tests.exchange.streams.local.harness import Recorder, until
+from tests.kit.local_streams import Recorder, until
 
 
 @pytest.mark.parametrize("level", [SEQUENCED, COMMITTED_1])

@@ -5,7 +5,7 @@ import pytest
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.levels import SEQUENCED, SETTLED
 from tests.exchange.streams.contract.engines import Engine
-from tests.exchange.streams.local.harness import Recorder, until
+from tests.kit.local_streams import Recorder, until
 
 
 async def test_records_staged_during_an_outage_are_published_after_it(engine: Engine) -> None:

@@ -10,7 +10,7 @@ from ordinal.exchange.streams.api import (
 )
 from ordinal.exchange.streams.levels import SEQUENCED, SETTLED
 from tests.exchange.streams.contract.engines import Engine
-from tests.exchange.streams.local.harness import Recorder, until
+from tests.kit.local_streams import Recorder, until
 
 
 async def test_a_reader_may_begin_at_any_position_and_at_the_end(engine: Engine) -> None:

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 
 from ordinal.exchange.streams.jetstream.connection import Connection
-from tests.nats_cluster import NatsCluster
+from tests.kit.nats_cluster import NatsCluster
 
 
 @pytest.fixture(scope="module")

@@ -16,7 +16,7 @@ from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold, e
 from ordinal.exchange.streams.jetstream.log_reader import LogReader
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, encode_attempt
 from ordinal.exchange.streams.limits import StreamLimits
-from tests.nats_cluster import ADMIN
+from tests.kit.nats_cluster import ADMIN
 
 
 class LogWriter:

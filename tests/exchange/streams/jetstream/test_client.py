@@ -24,8 +24,8 @@ from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Differe
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.streams.levels import SETTLED
 from ordinal.exchange.streams.limits import StreamLimits
-from tests.exchange.streams.local.harness import Recorder, until
-from tests.nats_cluster import NatsCluster
+from tests.kit.local_streams import Recorder, until
+from tests.kit.nats_cluster import NatsCluster
 
 PROCESSES = ("one", "two", "three")
 ACCESS = [Access(process, "sym-1", ("*",), ("*",)) for process in PROCESSES]

@@ -19,8 +19,8 @@ from ordinal.exchange.streams.levels import SETTLED
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.retention import Retention
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
-from tests.exchange.streams.local.harness import Recorder
-from tests.nats_cluster import ADMIN, NatsCluster, flip_bit
+from tests.kit.local_streams import Recorder
+from tests.kit.nats_cluster import ADMIN, NatsCluster, flip_bit
 
 PARTITIONS = ("command", "sym-1")
 STREAMS = ("tape", "orders/A/1", "refdata")

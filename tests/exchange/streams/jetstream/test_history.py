@@ -16,7 +16,7 @@ from ordinal.exchange.streams.jetstream.log_admin import call_api, prepare_logs
 from ordinal.exchange.streams.jetstream.log_reader import LogReader
 from ordinal.exchange.streams.jetstream.messages import LogEntry
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
-from tests.nats_cluster import ADMIN, NatsCluster
+from tests.kit.nats_cluster import ADMIN, NatsCluster
 
 PARTITIONS = ("command", "sym-1")
 STREAMS = ("tape", "orders/A/1", "refdata", "operator")

@@ -21,8 +21,8 @@ from ordinal.exchange.streams.levels import SETTLED
 from ordinal.exchange.streams.retention import REMOVE, Retention
 from ordinal.exchange.telemetry.status import LogDamage
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
-from tests.exchange.streams.local.harness import Recorder
-from tests.nats_cluster import ADMIN
+from tests.kit.local_streams import Recorder
+from tests.kit.nats_cluster import ADMIN
 
 PARTITIONS = ("command", "state", "session", "sym-1", "user-1")
 CHECKPOINTS, SNAPSHOTS = "checkpoints/matcher/sym-1/a", "matcher/sym-1/a"

@@ -12,7 +12,7 @@ from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.streams.levels import COMMITTED_1
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.storage.log_reader import open_log
-from tests.exchange.streams.local.harness import ACCESS, Recorder, client, committer, sequencer, until, written_size
+from tests.kit.local_streams import ACCESS, Recorder, client, committer, sequencer, until, written_size
 
 EXTENDED_ACCESS = AccessTable(
     (*ACCESS, Access("writer", "sym-2", ("*",), ("*",)), Access("writer", "command", ("*",), ("*",)))

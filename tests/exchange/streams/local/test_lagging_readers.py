@@ -14,7 +14,7 @@ from ordinal.exchange.streams.local.protocol.block import filter_block, make_run
 from ordinal.exchange.streams.local.protocol.block_reader import BlockReader
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.log_table import PartitionTable
-from tests.exchange.streams.local.harness import Recorder, client, sequencer, until
+from tests.kit.local_streams import Recorder, client, sequencer, until
 
 TAPE = "tape"
 

@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 from ordinal.exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from tests.exchange.streams.contract.test_fencing import STREAM, own, reject_reason
-from tests.exchange.streams.local.harness import client, sequencer, until
+from tests.kit.local_streams import client, sequencer, until
 
 
 async def own_with_retry(connection: StreamClient) -> ExclusivePublication:

@@ -8,7 +8,7 @@ from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.levels import SEQUENCED
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.replica_group import ReplicaGroup
-from tests.exchange.streams.local.harness import Recorder, client, sequencer, until
+from tests.kit.local_streams import Recorder, client, sequencer, until
 
 NO_PROGRESS_UPDATES = StreamLimits(level_interval_ms=600_000)
 

@@ -19,7 +19,7 @@ from ordinal.exchange.streams.local.protocol.wire import (
     control_frame,
 )
 from ordinal.exchange.streams.local.sequencer import Sequencer
-from tests.exchange.streams.local.harness import Recorder, address, client, sequencer, until
+from tests.kit.local_streams import Recorder, address, client, sequencer, until
 
 
 class OrdersOnlyRecorder(Recorder):

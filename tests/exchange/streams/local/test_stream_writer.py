@@ -8,7 +8,7 @@ from ordinal.exchange.records.positions import Nanoseconds, StreamEnd, StreamPos
 from ordinal.exchange.streams.api import ForeignRecordsError
 from ordinal.exchange.streams.local.protocol.block import Run
 from ordinal.exchange.streams.local.stream_writer import LostRecordsError, StreamWriter
-from tests.exchange.streams.local.harness import IdleConnection, client, sequencer
+from tests.kit.local_streams import IdleConnection, client, sequencer
 
 NOW = Nanoseconds(1)
 

@@ -21,7 +21,7 @@ from ordinal.gateway.fix.codec.fields import (
     whole_seconds,
 )
 from ordinal.gateway.fix.codec.parser import split_fields
-from tests.gateway.fix.wire import FIX44, NINE_O_CLOCK, framed, soh, text
+from tests.kit.wire import FIX44, NINE_O_CLOCK, framed, soh, text
 
 SECOND = 1_000_000_000
 

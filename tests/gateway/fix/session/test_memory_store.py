@@ -1,6 +1,6 @@
 """Tests the in-memory store of outbound messages."""
 
-from tests.gateway.fix.wire import Venue, at, from_client
+from tests.kit.wire import Venue, at, from_client
 
 
 def test_store_keeps_the_latest_messages_until_a_reset() -> None:

@@ -22,7 +22,7 @@ from ordinal.gateway.fix.session.transitions import IllegalTriggerError
 from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.venue_session import create_session
-from tests.gateway.fix.wire import (
+from tests.kit.wire import (
     ORDER,
     ORDER_ENTRY,
     Venue,

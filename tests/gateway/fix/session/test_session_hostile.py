@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.session.events import Event, LoggedOn, ResendRequested
-from tests.gateway.fix.wire import ORDER, Venue, at, framed, from_client, soh
+from tests.kit.wire import ORDER, Venue, at, framed, from_client, soh
 
 _TAGS = st.sampled_from(
     [

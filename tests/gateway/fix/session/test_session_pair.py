@@ -13,7 +13,7 @@ from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.venue_session import create_session
-from tests.gateway.fix.wire import ORDER_ENTRY, at, framed, frames, from_venue, member_settings, soh, text, with_text
+from tests.kit.wire import ORDER_ENTRY, at, framed, frames, from_venue, member_settings, soh, text, with_text
 
 BODY = soh("11=A1|55=ABC|54=1|60=20260105-09:00:00|38=10|40=2|44=9.90|")
 

@@ -7,7 +7,7 @@ from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import LogonReceived
 from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from tests.gateway.fix.wire import ORDER, at, framed, from_client, soh
+from tests.kit.wire import ORDER, at, framed, from_client, soh
 
 LOGON = from_client("A", 1, "98=0|108=30|141=Y|553=u1|554=secret|")
 

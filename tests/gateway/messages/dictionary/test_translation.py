@@ -13,7 +13,6 @@ from ordinal.gateway.messages.dictionary.translation import translation_to
 from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat, select_wire_format
 from ordinal.gateway.messages.execution_report import render
 from tests.gateway.conftest import stock_dictionaries
-from tests.gateway.fix.wire import soh, text
 from tests.gateway.messages.test_execution_report import (
     ACCEPTED,
     ANSWERS,
@@ -28,7 +27,8 @@ from tests.gateway.messages.test_execution_report import (
     TIME,
     UNSOLICITED,
 )
-from tests.records import amend
+from tests.kit.records import amend
+from tests.kit.wire import soh, text
 
 OTHERS = (Version.FIX_4_2, Version.FIX_5_0_SP2)
 AT = "60=20260105-09:00:00.123|"

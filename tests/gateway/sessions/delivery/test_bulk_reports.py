@@ -3,8 +3,8 @@
 import pytest
 
 from ordinal.gateway.sessions.replayer import Replayer
-from tests.gateway.fix_client import values
-from tests.gateway.in_process_venue import on_uvloop, until, venue
+from tests.kit.fix_client import values
+from tests.kit.in_process_venue import on_uvloop, until, venue
 
 
 @pytest.mark.parametrize(("orders", "expected_replays"), [(20, 0), (250, 2)])

@@ -14,8 +14,8 @@ from ordinal.exchange.streams.local.storage.disk import DISK
 from ordinal.exchange.streams.local.storage.scrubber import Scrubber
 from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, SegmentBytes, read_blocks
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
-from tests.gateway.fix_client import FixClient, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.fix_client import FixClient, values
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 ORDERS = ["A0", "A1", "A2", "A3", "A4"]
 

@@ -4,8 +4,8 @@ import pytest
 
 from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.platform.session_journal import StateChangeReason
-from tests.gateway.fix_client import numbers, values
-from tests.gateway.in_process_venue import on_uvloop, until, venue
+from tests.kit.fix_client import numbers, values
+from tests.kit.in_process_venue import on_uvloop, until, venue
 
 
 @pytest.mark.parametrize("partitioner", ["lives on", "starts afresh"])

@@ -12,9 +12,9 @@ from ordinal.exchange.records.trading.order_stream import decode_order_stream, i
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import MassCanceled, MassResponse, MassStatusReported
 from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES, MassRequests
-from tests.gateway.fix.wire import NINE_O_CLOCK, text
-from tests.gateway.sans_io_venue import SansIoVenue
-from tests.records import amend
+from tests.kit.records import amend
+from tests.kit.sans_io_venue import SansIoVenue
+from tests.kit.wire import NINE_O_CLOCK, text
 
 SECOND = 1_000_000_000
 TIME = "60=20260105-09:00:00|"

@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from ordinal.exchange.records.trading.reference_data import SessionOptions
-from tests.gateway.fix_client import FixClient, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.fix_client import FixClient, values
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 
 def enable_order_list(running: Venue) -> None:

@@ -10,8 +10,8 @@ from ordinal.exchange.streams.local.storage.archive import write_archive
 from ordinal.exchange.streams.local.storage.disk import DISK
 from ordinal.exchange.streams.local.storage.segment import Segment, SegmentBytes, read_blocks
 from ordinal.gateway.transport.fix_connection import PauseReason
-from tests.gateway.fix_client import FixClient, numbers, utc_now, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.fix_client import FixClient, numbers, utc_now, values
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 TIMES = re.compile(rb"\x0135=8\x01.*?\x0134=(\d+)\x0152=([^\x01]+)\x01(?:43=Y\x01122=([^\x01]+)\x01)?")
 

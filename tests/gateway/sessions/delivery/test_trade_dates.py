@@ -7,8 +7,8 @@ from datetime import date, datetime, timedelta
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.reference_data import CalendarSet, SessionOptions
 from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
-from tests.gateway.fix_client import FixClient, values
-from tests.gateway.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.fix_client import FixClient, values
+from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 
 NEW_YORK = ZoneOffsets("America/New_York", -5 * 3600)
 

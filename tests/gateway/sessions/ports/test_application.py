@@ -11,8 +11,8 @@ from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
-from tests.gateway.fix_client import values
-from tests.gateway.in_process_venue import Venue, on_uvloop, venue
+from tests.kit.fix_client import values
+from tests.kit.in_process_venue import Venue, on_uvloop, venue
 
 
 class Recorder(SessionHandler):

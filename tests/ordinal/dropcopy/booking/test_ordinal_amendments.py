@@ -10,8 +10,8 @@ from ordinal.gateway.messages.dictionary.wire_format import WireFormat
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
 from tests.gateway.messages.test_execution_report import FILL, TIME
+from tests.kit.records import amend
 from tests.ordinal.dropcopy.booking.books import Books
-from tests.records import amend
 
 CORRECTION = FillAmended(
     70, 0, TIME + 10**9, *astuple(FILL)[3:10], 2, 6, 1_800, 57, 2, TIME, 57, 1, 989, 3, 900, 2, FILL.liquidity,

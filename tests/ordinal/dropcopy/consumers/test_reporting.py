@@ -13,7 +13,7 @@ from ordinal.dropcopy.consumers.reporting import ReportingConsumer, rebuild_repo
 from ordinal.dropcopy.consumers.retention import prune
 from ordinal.dropcopy.database.schema import dropcopy_log
 from ordinal.dropcopy.errors import InvalidInputError
-from tests.gateway.fix_client import framed
+from tests.kit.fix_client import framed
 from tests.ordinal.dropcopy.consumers.test_retention import ignore_progress, set_watermarks
 from tests.ordinal.dropcopy.rig import NOW, append, drain, make_config
 

@@ -7,7 +7,7 @@ from ordinal.dropcopy.recorder.recording import Recording
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.session.session import Session
-from tests.gateway.fix_client import framed
+from tests.kit.fix_client import framed
 from tests.ordinal.dropcopy.rig import NOW, make_config
 
 LOGON = "98=0|108=30|"

@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from bench.venue_process import VenueProcess, running_venue
 from ordinal.dropcopy.database.store import Database
+from tests.kit.configs import write_demo
+from tests.kit.running_demo import ordinal
+from tests.kit.venue_process import VenueProcess, running_venue
 from tests.ordinal.dropcopy.recorder.running import query, read_fill_ids, read_holes, read_source, recording, until
 from tests.ordinal.dropcopy.rig import IDENTITY
-from tests.ordinal.running_demo import ordinal
-from tests.ordinal.venues import write_demo
 from tests.processes.test_drop_copies import kill_gateway, until_open
 
 pytestmark = pytest.mark.long

@@ -3,7 +3,7 @@
 import pytest
 
 from ordinal.dropcopy.config.calendar import SECOND
-from tests.gateway.fix_client import framed
+from tests.kit.fix_client import framed
 from tests.ordinal.dropcopy.recorder.harness import LOGON, POSS_DUP, Harness
 from tests.ordinal.dropcopy.rig import NOW
 

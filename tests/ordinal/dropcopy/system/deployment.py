@@ -9,8 +9,8 @@ from pathlib import Path
 
 from pyarrow import parquet
 
-from bench.postgres import free_port
-from tests.ordinal.running_demo import DEADLINE_S, ORDINAL, http
+from tests.kit.postgres import free_port
+from tests.kit.running_demo import DEADLINE_S, ORDINAL, http
 
 
 class Deployment:

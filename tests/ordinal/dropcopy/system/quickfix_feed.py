@@ -10,7 +10,7 @@ from pathlib import Path
 
 import quickfix
 
-from tests.processes.stock_quickfix import stock_dictionaries
+from tests.kit.stock_quickfix import stock_dictionaries
 
 
 @contextmanager

@@ -13,10 +13,10 @@ import pytest
 from sqlalchemy import text
 
 from ordinal.dropcopy.database.store import Database
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import running_demo
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import running_demo
 
 PROGRESS = {
     "record": text("SELECT last_position FROM source"),

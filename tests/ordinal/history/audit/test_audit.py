@@ -30,14 +30,14 @@ from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.local.storage.log_reader import open_log
 from ordinal.exchange.streams.retention import REMOVE
 from ordinal.history.audit.replay import AuditedStream, DifferenceError, PartitionAudit, audit_venue, log_ends
-from tests.exchange.decoding.rederive import rederive
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.exchange.streams.local.storage.test_retention import SEALED, retain, write
+from tests.kit.configs import DEMO, demo_venue
+from tests.kit.decoders import rederive
+from tests.kit.logs import Writes, write_log
+from tests.kit.records import amend, new_order
+from tests.kit.running_demo import ordinal
 from tests.ordinal.admin.test_reference_data import SYM_1
-from tests.ordinal.running_demo import ordinal
-from tests.ordinal.venues import DEMO, demo_venue
-from tests.ordinal.written_log import Writes, write_log
-from tests.records import amend, new_order
 
 
 def order(number: int, side: Side, quantity: int) -> bytes:

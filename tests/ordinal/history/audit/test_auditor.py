@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.ordinal.running_demo import (
+from tests.kit.configs import write_demo
+from tests.kit.running_demo import (
     DEADLINE_S,
     RunningVenue,
     http,
@@ -17,7 +18,6 @@ from tests.ordinal.running_demo import (
     running_demo,
     wait_until_healthy,
 )
-from tests.ordinal.venues import write_demo
 
 AUDITED = ("sym-1", "sym-2", "user-1", "user-2")
 

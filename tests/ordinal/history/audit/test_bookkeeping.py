@@ -13,9 +13,9 @@ from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.exchange.records.ledger.transactions import Transaction
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from ordinal.history.audit.replay import DifferenceError, audit_venue, format_audit_result
-from tests.exchange.ledger.partition import funded
 from tests.exchange.ledger.service.harness import funded_venue
-from tests.ordinal.venues import LEDGER
+from tests.kit.clearing_partition import funded
+from tests.kit.configs import LEDGER
 
 
 @pytest.mark.parametrize(

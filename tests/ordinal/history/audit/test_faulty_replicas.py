@@ -34,9 +34,9 @@ from ordinal.history.venue_log import observer_config
 from ordinal.monitor.replica_states import ReplicaStates, StateDifference
 from tests.exchange.decoding.echo_venue import EchoVenue, echo_replica, echo_venue
 from tests.exchange.decoding.snapshot_bytes import encode_snapshot
-from tests.exchange.streams.local.harness import until
-from tests.ordinal.venues import demo_venue
-from tests.records import amend, new_order
+from tests.kit.configs import demo_venue
+from tests.kit.local_streams import until
+from tests.kit.records import amend, new_order
 
 REFDATA = [
     encode(InstrumentAdded("ALFA", (1, 2, 1, 0), 1_000_000)),

@@ -13,10 +13,10 @@ from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
 from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.history.audit.replay import published_input_end
-from tests.exchange.decoding.rederive import rederive
+from tests.kit.decoders import rederive
+from tests.kit.logs import write_log
+from tests.kit.records import new_order
 from tests.ordinal.derived_log import write_derived_log
-from tests.ordinal.written_log import write_log
-from tests.records import new_order
 
 ENTRY = ProjectionEntry("user-1", "user-1", SCOPE, Scope.of(("ACME",), (), ()).encoded())
 SPECS = decoder_specs({"desk": ENTRY, "other": ENTRY})

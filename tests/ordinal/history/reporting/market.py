@@ -18,9 +18,9 @@ from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import Publication, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.sequencer import Sequencer
-from tests.exchange.streams.local.harness import client, sequencer
-from tests.ordinal.venues import DEMO
-from tests.records import day_end_at, new_order
+from tests.kit.configs import DEMO
+from tests.kit.local_streams import client, sequencer
+from tests.kit.records import day_end_at, new_order
 
 INSTRUMENTS = {
     "sym-1": InstrumentAdded("ALFA", (1, 2, 1, 0), 1_000_000),

@@ -29,8 +29,8 @@ from ordinal.exchange.streams.local.storage.segment import list_segments
 from ordinal.exchange.streams.retention import Retention
 from ordinal.history.reporting import export
 from ordinal.history.reporting.merged_tape import MergedTape, parse_cut
+from tests.kit.records import UNITS, day_end_at
 from tests.ordinal.history.reporting.market import Market
-from tests.records import UNITS, day_end_at
 
 GTC = TimeInForce.GOOD_TILL_CANCEL
 TEN = "2030-01-01T10:00:00.000000000Z"

@@ -2,8 +2,8 @@
 
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf
 from ordinal.exchange.records.trading.order_entry import CancelOrder, OrderType, ReplaceOrder, Side, TimeInForce
+from tests.kit.records import UNITS
 from tests.ordinal.history.reporting.market import Market
-from tests.records import UNITS
 
 
 async def test_ratios_count_events_as_rts_9_does(market: Market) -> None:

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Page, WebSocketRoute, async_playwright, expect
 
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import DEADLINE_S, running_demo
 from tests.ordinal.admin.test_admin import admin
-from tests.ordinal.members import logged_on
 from tests.ordinal.monitor.console.traded_venue import HOSTILE, TradedVenue, traded_venue
-from tests.ordinal.running_demo import DEADLINE_S, running_demo
 
 pytestmark = pytest.mark.long
 expect.set_options(timeout=DEADLINE_S * 1000)

@@ -13,17 +13,17 @@ from typing import Any
 import aiohttp
 import pytest
 
-from bench.loopback_ports import free_port_base
-from bench.venue_config import PORT_OFFSETS
 from ordinal.exchange.hosting.limits import LimitTable
 from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
 from ordinal.gateway.http.errors import ApiError
 from ordinal.monitor.console.log_queries import LogQueryRunner, OrdersQuery
 from ordinal.monitor.console.operator_responses import OrderList
 from ordinal.monitor.console.operator_routes import CONSOLE_ROUTES
+from tests.kit.configs import DEMO
+from tests.kit.load.config import PORT_OFFSETS
+from tests.kit.ports import free_port_base
+from tests.kit.running_demo import DEADLINE_S, ORDINAL, ROOT, http
 from tests.ordinal.monitor.console.traded_venue import HOSTILE, TradedVenue, traded_venue
-from tests.ordinal.running_demo import DEADLINE_S, ORDINAL, ROOT, http
-from tests.ordinal.venues import DEMO
 
 STATIC = ROOT / "ordinal" / "monitor" / "console" / "static"
 

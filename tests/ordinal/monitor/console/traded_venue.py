@@ -6,10 +6,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.gateway.fix_client import FixClient, values
-from tests.ordinal.members import logged_on
-from tests.ordinal.running_demo import RunningVenue, running_demo, wait_until_healthy
-from tests.ordinal.venues import write_demo
+from tests.kit.configs import write_demo
+from tests.kit.fix_client import FixClient, values
+from tests.kit.logons import logged_on
+from tests.kit.running_demo import RunningVenue, running_demo, wait_until_healthy
 
 HOSTILE = "<img/src=x/onerror=alert(1)>"
 

@@ -17,9 +17,9 @@ from ordinal.exchange.streams.local.replication.accepted_loss import AcceptedLos
 from ordinal.exchange.streams.local.replication.repair import LogLostError
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.log_reader import open_log
-from tests.exchange.streams.local.harness import Recorder, client, committer, sequencer, until, written_size
 from tests.exchange.streams.local.storage.test_log import DeferredDisk, FullDisk
 from tests.exchange.streams.local.test_lagging_readers import HeldDisk
+from tests.kit.local_streams import Recorder, client, committer, sequencer, until, written_size
 
 LIMITS = StreamLimits(segment_bytes=1000, block_bytes=300, record_bytes=200)
 

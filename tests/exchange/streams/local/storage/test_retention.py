@@ -20,7 +20,7 @@ from ordinal.exchange.streams.local.storage.retainer import Retainer
 from ordinal.exchange.streams.local.storage.segment import SegmentBytes
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE, Retention
 from ordinal.exchange.telemetry.status import RetentionStatus
-from tests.exchange.streams.local.harness import Recorder, client, sequencer, until
+from tests.kit.local_streams import Recorder, client, sequencer, until
 
 LIMITS = StreamLimits(segment_bytes=3 * CHUNK_BYTES, recent_bytes=CHUNK_BYTES)
 SEALED = 3

@@ -9,7 +9,7 @@ from ordinal.exchange.streams.local.protocol.block import BlockHeader
 from ordinal.exchange.streams.local.storage.log_reader import open_log
 from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
 from tests.exchange.streams.local.storage.bit_rot import flip_bit
-from tests.ordinal.written_log import write_log
+from tests.kit.logs import write_log
 
 
 def read(blocks: Iterator[tuple[BlockHeader, bytes]]) -> list[int | str]:

@@ -1,7 +1,7 @@
 """Helpers that log FIX clients on to a running venue."""
 
-from tests.gateway.fix_client import FixClient
-from tests.ordinal.running_demo import RunningVenue
+from tests.kit.fix_client import FixClient
+from tests.kit.running_demo import RunningVenue
 
 
 async def logged_on(venue: RunningVenue, comp_id: str, password: str = "demo") -> FixClient:

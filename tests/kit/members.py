@@ -11,14 +11,14 @@ import struct
 from collections.abc import Mapping, Sequence
 from typing import cast
 
-from bench.fix_text import PASSWORD, VENUE
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived, ResendRequested
 from ordinal.gateway.fix.session.memory_store import MemoryStore
 from ordinal.gateway.fix.session.session import Session
-from tests.gateway.fix.wire import member_settings
+from tests.kit.load.fix_text import PASSWORD, VENUE
+from tests.kit.wire import member_settings
 
 HEART_BT_INT_S = 5
 REPORTS = frozenset((b"8", b"9", b"r", b"j"))

@@ -42,8 +42,8 @@ from ordinal.gateway.order_entry.converter import (
 )
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
 from ordinal.gateway.sessions.delivery.recipients import recipients
-from tests.gateway.fix.wire import NINE_O_CLOCK, at, framed, frames, stamp
-from tests.records import day_end_at
+from tests.kit.records import day_end_at
+from tests.kit.wire import NINE_O_CLOCK, at, framed, frames, stamp
 
 CENT: Units = (1, 2, 1, 0)
 PARTICIPANTS = {"CL1": "ACME", "CL2": "ACME", "CL3": "BOLT"}

@@ -2,8 +2,9 @@
 
 from pathlib import Path
 
-CONFIG = Path(__file__).with_name("bench.toml")
-SHIPPED_CONFIGS = Path(__file__).parents[1] / "config"
+_ROOT = Path(__file__).parents[3]
+CONFIG = _ROOT / "bench" / "bench.toml"
+SHIPPED_CONFIGS = _ROOT / "config"
 PARTICIPANTS = ("ACME", "BOLT", "CRUX", "DUNE")
 COMP_IDS = tuple(f"{participant}-{number}" for participant in PARTICIPANTS for number in (1, 2))
 WINDOW = 500

@@ -10,7 +10,7 @@ import heapq
 import random
 from dataclasses import dataclass, field
 
-from bench.fix_text import cancel_body, new_order_body, utc_timestamp
+from tests.kit.load.fix_text import cancel_body, new_order_body, utc_timestamp
 
 SYMBOLS = ("ALFA", "BETA", "GAMA", "DLTA")
 BUY, SELL = 1, 2

@@ -61,7 +61,7 @@ from ordinal.gateway.run_gateway import Gateway
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.ports.port import FixPort
 from ordinal.gateway.transport.fix_connection import FixConnection
-from tests.gateway.fix_client import FixClient
+from tests.kit.fix_client import FixClient
 
 SYMBOL_PARTITIONS = ("sym-1", "sym-2")
 PARTITIONS = (*SYMBOL_PARTITIONS, "user-1", "user-2", "user-3", *VENUE_PARTITIONS)

@@ -16,9 +16,9 @@ from tempfile import TemporaryDirectory
 
 import msgspec
 
-from bench.loopback_ports import HOST, free_port_base
-from bench.network_config import HTTP_OFFSET, VenueLayout
-from bench.venue_config import (
+from ordinal.exchange.telemetry.status import ChildStatus, NodeStatus, StatusDocument
+from ordinal.exchange.telemetry.status_socket import fetch_status, read_status
+from tests.kit.load.config import (
     CONFIG,
     DROP_COPY_OFFSET,
     LEDGER_OFFSET,
@@ -26,8 +26,8 @@ from bench.venue_config import (
     ORDER_ENTRY_OFFSET,
     PORT_OFFSETS,
 )
-from ordinal.exchange.telemetry.status import ChildStatus, NodeStatus, StatusDocument
-from ordinal.exchange.telemetry.status_socket import fetch_status, read_status
+from tests.kit.load.layout import HTTP_OFFSET, VenueLayout
+from tests.kit.ports import HOST, free_port_base
 
 OPEN_DEADLINE_S = 60.0
 STOP_DEADLINE_S = 30.0

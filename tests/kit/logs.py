@@ -11,7 +11,7 @@ from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.replication.repair import open_own_log
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.sequencer_peer import Peer
-from tests.ordinal.venues import demo_venue
+from tests.kit.configs import demo_venue
 
 Writes = Sequence[tuple[str, str, str | None, list[bytes]]]
 """(partition, stream, replica tag, payloads), in the order in which they are to be sequenced."""

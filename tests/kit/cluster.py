@@ -19,9 +19,9 @@ from ordinal.exchange.streams.jetstream.log_reader import LogReader
 from ordinal.exchange.telemetry.status_socket import read_status
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.nats_server import find_server, write_server_config
-from tests.cluster.network import Host, bridged_hosts
-from tests.ordinal.running_demo import ORDINAL
-from tests.ordinal.venues import CONFIGS
+from tests.kit.configs import CONFIGS
+from tests.kit.hosts import Host, bridged_hosts
+from tests.kit.running_demo import ORDINAL
 
 DEADLINE_S = 90
 NODES = ("n1", "n2", "n3")

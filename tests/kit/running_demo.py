@@ -18,10 +18,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from bench.loopback_ports import free_port_base
-from bench.venue_config import PORT_OFFSETS
 from ordinal.exchange.telemetry.status_socket import read_status
-from tests.ordinal.venues import CLUSTER_PORT_OFFSETS, DEMO
+from tests.kit.configs import CLUSTER_PORT_OFFSETS, DEMO
+from tests.kit.load.config import PORT_OFFSETS
+from tests.kit.ports import free_port_base
 from tests.tidy.sources import PACKAGES
 
 ROOT = Path(__file__).parents[2]

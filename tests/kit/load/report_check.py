@@ -8,8 +8,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from bench.load_client import LoadClient, LoadSession
-from bench.order_program import OrderProgram
+from tests.kit.load.client import LoadClient, LoadSession
+from tests.kit.load.order_program import OrderProgram
 
 Fields = dict[bytes, bytes]
 NEW, REJECTED, CANCELED, TRADED = b"0", b"8", b"4", b"F"

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from functools import partial
 from typing import cast
 
-from bench.fix_text import HEARTBEAT_SECONDS, frame, logon, utc_timestamp
-from bench.order_program import OrderProgram
-from bench.pacing import interval_timer
+from tests.kit.load.fix_text import HEARTBEAT_SECONDS, frame, logon, utc_timestamp
+from tests.kit.load.order_program import OrderProgram
+from tests.kit.load.pacing import interval_timer
 
 ADMINISTRATIVE = re.compile(rb"\x0135=([^89])\x01")
 TEST_REQUEST_ID = re.compile(rb"\x01112=([^\x01]*)\x01")

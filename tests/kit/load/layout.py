@@ -6,9 +6,9 @@ from pathlib import Path
 
 from argon2 import PasswordHasher
 
-from bench.fix_text import PASSWORD, VENUE
-from bench.order_program import SYMBOLS
-from bench.venue_config import DROP_COPY_OFFSET, MARKET_DATA_OFFSET, ORDER_ENTRY_OFFSET, RAISED_LIMITS
+from tests.kit.load.config import DROP_COPY_OFFSET, MARKET_DATA_OFFSET, ORDER_ENTRY_OFFSET, RAISED_LIMITS
+from tests.kit.load.fix_text import PASSWORD, VENUE
+from tests.kit.load.order_program import SYMBOLS
 
 PORT_BASE = 9000
 HTTP_OFFSET = 80

@@ -1,0 +1,1 @@
+"""The harnesses and FIX clients that tests and benchmarks share."""
