@@ -24,7 +24,7 @@ from ordinal.exchange.streams.levels import SETTLED
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from ordinal.gateway.messages.trade_dates import TradeDates
+from ordinal.gateway.messages.value_texts import TradeDates
 from ordinal.gateway.sessions.journal import SCHEDULE, Resets
 from ordinal.gateway.sessions.reset_schedule import ScheduledResets
 

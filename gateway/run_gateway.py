@@ -37,11 +37,11 @@ from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.market_data.application import MarketDataApplication
 from ordinal.gateway.message_log.limits import MessageLogLimits
 from ordinal.gateway.message_log.writer import MessageLog
-from ordinal.gateway.messages.trade_dates import TradeDates
+from ordinal.gateway.messages.value_texts import TradeDates
 from ordinal.gateway.operator_reader import OperatorReader, wait_for_reference_data
+from ordinal.gateway.order_entry.admission import STALL_CHECK_MS
 from ordinal.gateway.order_entry.application import OrderEntryApplication
 from ordinal.gateway.order_entry.converter import RequestConverter
-from ordinal.gateway.order_entry.stall_gate import STALL_CHECK_MS
 from ordinal.gateway.sessions.acquirer import SessionAcquirer
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.credentials import LogonLimits

@@ -4,8 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import product
 from typing import Final
 
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import (
     APPLICATION_MESSAGES,
     HEADER,
@@ -18,6 +17,7 @@ from ordinal.gateway.messages.dictionary.message_table import (
     messages,
     parts,
 )
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 
 _INTRODUCTION = """\
 # Messages

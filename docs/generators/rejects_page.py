@@ -5,8 +5,7 @@ from collections.abc import Iterable
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT, REJECT
 from ordinal.gateway.fix.reject_reasons import NO_REASON, NO_REPLY, SessionRejectReason
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
-from ordinal.gateway.messages.order_rejects import REJECT_MAPPINGS
+from ordinal.gateway.messages.rejects import REJECT_MAPPINGS, GatewayRejectReason
 
 _INTRODUCTION = """\
 # Reject codes
@@ -17,8 +16,7 @@ what is allowed.
 Codes and numeric reasons are stable. Sentences may change, except that of `MSG_SEQ_NUM_TOO_LOW`, which standard FIX
 engines parse. The metric `ordinal_rejects_total{gateway,code}` counts rejects.
 
-This page is generated from [`order_rejects.py`](../../gateway/messages/order_rejects.py),
-[`gateway_rejects.py`](../../gateway/messages/gateway_rejects.py) and
+This page is generated from [`rejects.py`](../../gateway/messages/rejects.py) and
 [`reject_reasons.py`](../../gateway/fix/reject_reasons.py) by
 `python -m docs.generators.rejects_page > docs/reference/rejects.md`.
 """

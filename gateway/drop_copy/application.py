@@ -30,14 +30,14 @@ from ordinal.gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     ORDER_MASS_STATUS_REQUEST,
     TRADE_CAPTURE_REPORT_REQUEST,
+    Version,
 )
-from ordinal.gateway.fix.dictionary.version import Version
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import LoggedOn
 from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.messages.dictionary.dialect import Dialect
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject
 from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext

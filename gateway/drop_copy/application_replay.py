@@ -30,9 +30,9 @@ from ordinal.gateway.messages.application_sequencing import (
     build_resend_completed,
     parse_application_request,
 )
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.news import LostRange, format_lost_range
-from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
+from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 
 _RESEND_FLAG: Final = b"1352=Y\x01"
 """ApplResendFlag, which follows ApplSeqNum(1181)."""

@@ -34,10 +34,10 @@ from ordinal.gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT_REQUEST,
 )
 from ordinal.gateway.fix.session.writer import encode_business_reject, encode_text
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
-from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
+from ordinal.gateway.messages.rejects import GatewayRejectReason
+from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES, MassRequests
 
 DROP_COPY_REQUEST_TYPES: Final = frozenset(

@@ -23,7 +23,7 @@ from ordinal.gateway.drop_copy.encoder import DropCopyEncoder, MassCancelCopies
 from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.messages.news import FEED_HEARTBEAT_BUILDERS, RunningTotals, TotalsState, not_delivered_news
-from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
+from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
 from ordinal.gateway.sessions.delivery.recipients import ReportBatch
 

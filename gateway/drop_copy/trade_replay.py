@@ -24,7 +24,7 @@ from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.trade_capture import (
     TradeRejectReason,
     TradeRequest,
@@ -33,7 +33,7 @@ from ordinal.gateway.messages.trade_capture import (
     parse_trade_request,
     trade_capture_report,
 )
-from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
+from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 
 RECORDS_PER_READ = 500
 """Maximum records per read, so that a replay does not starve other sessions."""

@@ -1,7 +1,6 @@
 """Replies of the echo venue, which returns the orders and security definitions that it receives. Sans-I/O."""
 
-from ordinal.gateway.fix.codec.fields import SOH, Fields
-from ordinal.gateway.fix.codec.groups import Group
+from ordinal.gateway.fix.codec.fields import SOH, Fields, Group
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.dictionary.tags import HEADER_TAGS, NEW_ORDER_SINGLE, POSS_RESEND
 

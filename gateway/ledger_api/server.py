@@ -13,12 +13,11 @@ from ordinal.exchange.hosting.relay import Relay
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits
 from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.streams.tls import TlsEntry, server_context
-from ordinal.gateway.http.application import add_routes, create_application, to_api_error
+from ordinal.gateway.http.application import TokenGuard, add_routes, create_application, to_api_error
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import ListenerLimits, RequestLimits
 from ordinal.gateway.http.listener import HttpListener, bind_tcp, bind_unix
 from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.token_guard import TokenGuard
 from ordinal.gateway.http.tokens import OPERATOR_TOKEN, authenticate
 from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedReply
 from ordinal.gateway.ledger_api.responses import Error

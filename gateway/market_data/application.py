@@ -8,8 +8,7 @@ from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.records.platform.session_journal import ReportRun
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.codec.routing import ROUTING_TAGS
+from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, Message
 from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import LoggedOn

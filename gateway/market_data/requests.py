@@ -4,8 +4,7 @@ from collections.abc import Collection, Mapping
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from ordinal.gateway.fix.codec.fields import Fields, parse_unsigned, printable_value
-from ordinal.gateway.fix.codec.groups import group_entries
+from ordinal.gateway.fix.codec.fields import Fields, group_entries, parse_unsigned, printable_value
 from ordinal.gateway.fix.dictionary.tags import (
     MARKET_DATA_REQUEST,
     SECURITY_LIST_REQUEST,
@@ -14,8 +13,8 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.messages.dictionary.order_tags import ZERO
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.dictionary.inbound import ZERO
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 
 REQUEST_ID_TAGS: Final = {
     MARKET_DATA_REQUEST: b"262",

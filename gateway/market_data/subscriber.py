@@ -11,8 +11,7 @@ from ordinal.exchange.market_data.state import InstrumentState
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.records.trading.trade_tape import TradingPhase
 from ordinal.gateway.fix.codec.fields import Fields, encode_fields, printable_value
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.codec.routing import encode_reply_routing
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message, encode_reply_routing
 from ordinal.gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     INCREMENTAL_REFRESH,
@@ -25,7 +24,15 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.gateway.fix.reject_reasons import NO_REASON, Reason
 from ordinal.gateway.fix.session.writer import encode_business_reject, encode_text
 from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.market_data.encoder import ListResult, MarketDataEncoder, affects_view, split_by_size
+from ordinal.gateway.market_data.encoder import (
+    ListResult,
+    MarketDataEncoder,
+    SessionStatus,
+    affects_view,
+    find_session_status,
+    render_session_status,
+    split_by_size,
+)
 from ordinal.gateway.market_data.requests import (
     REQUEST_ID_TAGS,
     BookRequest,
@@ -37,9 +44,8 @@ from ordinal.gateway.market_data.requests import (
     validate_instrument,
     validate_session_request,
 )
-from ordinal.gateway.market_data.status import SessionStatus, find_session_status, render_session_status
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
 from ordinal.gateway.messages.news import news
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 
 _ALL_SYMBOLS: Final = ""
 """Stands for the symbol in a request for the whole security list or the trading session's status."""

@@ -7,8 +7,7 @@ from collections.abc import Iterable
 from enum import Enum, IntEnum, unique
 from typing import Final, NamedTuple
 
-from ordinal.gateway.fix.codec.fields import Fields, parse_unsigned
-from ordinal.gateway.fix.codec.groups import group_entries
+from ordinal.gateway.fix.codec.fields import Fields, group_entries, parse_unsigned
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.dictionary.tags import (
     APPLICATION_MESSAGE_REPORT,

@@ -45,9 +45,16 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_CANCEL_REQUEST,
 )
 from ordinal.gateway.fix.reject_reasons import OTHER
-from ordinal.gateway.messages.order_rejects import REJECT_MAPPINGS, UNKNOWN_ORDER, format_request_reject
-from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
-from ordinal.gateway.messages.value_texts import TIME_TEXTS, UNIT_TEXTS, UnitTexts, average_price, format_optional
+from ordinal.gateway.messages.rejects import REJECT_MAPPINGS, UNKNOWN_ORDER, format_request_reject
+from ordinal.gateway.messages.value_texts import (
+    TIME_TEXTS,
+    UNIT_TEXTS,
+    UTC_DATES,
+    TradeDates,
+    UnitTexts,
+    average_price,
+    format_optional,
+)
 
 # ExecRestatementReason(378): 8 is Market Option. Only 99, Other, fits an unfilled remainder (FIX 4.4 vol. 2).
 _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {

@@ -16,7 +16,7 @@ from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import NEWS
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from ordinal.gateway.messages.application_sequencing import build_heartbeat_report
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 
 _DAY = 86_400 * NANOSECONDS_PER_SECOND
 _MILLISECOND = 1_000_000

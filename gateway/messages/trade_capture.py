@@ -6,17 +6,17 @@ from enum import Enum, unique
 from typing import Final, NamedTuple
 
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
-from ordinal.gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, parse_timestamp
-from ordinal.gateway.fix.codec.groups import group_entries
+from ordinal.gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, group_entries, parse_timestamp
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE_CAPTURE_REPORT_REQUEST_ACK, Tag
 from ordinal.gateway.fix.reject_reasons import OTHER
 from ordinal.gateway.messages.execution_report import derive_ord_status
-from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
 from ordinal.gateway.messages.value_texts import (
     ORDER_TYPE_CODES,
     TIME_TEXTS,
     UNIT_TEXTS,
+    UTC_DATES,
+    TradeDates,
     average_price,
     format_optional,
 )

@@ -1,12 +1,13 @@
-"""Formats the order attributes, quantities, prices and times of reports as FIX text, and caches the results."""
+"""Formats the order attributes, quantities, prices, times and trade dates of reports, and caches the results."""
 
 from collections.abc import Callable
 from typing import Final, TypeVar
 
 from ordinal.exchange.records.decimal_text import decimal_text
 from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType
-from ordinal.exchange.records.trading.reference_data import Units
+from ordinal.exchange.records.trading.reference_data import CalendarSet, Units
 from ordinal.exchange.records.trading.trade_tape import Notional
+from ordinal.exchange.reference.trading_calendar import DAY, TradingCalendar
 from ordinal.gateway.fix.codec.fields import timestamp_text
 
 AVG_PX_DECIMALS: Final = 8
@@ -104,3 +105,48 @@ def average_price(notional: Notional, cum_qty: int, units: Units) -> str:
 def format_optional(tag: str, value: str | None) -> str:
     """Format a field, or return an empty string if the value is None."""
     return "" if value is None else f"{tag}={value}\x01"
+
+
+class TradeDates:
+    """TradeDate(75): the trading day that contains a time, by the calendar of the venue's oldest symbol partition.
+
+    A calendar change never affects earlier times, so a resend has the TradeDate of the original (decision 82). Times
+    are in nanoseconds UTC.
+    """
+
+    __slots__ = ("_calendar", "_calendars", "_end", "_start", "_text")
+
+    def __init__(self) -> None:
+        self._calendars: dict[tuple[int, str], TradingCalendar] = {}
+        self._calendar = TradingCalendar()
+        # The span and the text of the date that was formatted last.
+        self._start = self._end = 0
+        self._text = ""
+
+    def apply(self, partition: str, created: int, record: CalendarSet, now: int) -> None:
+        """Apply a record sequenced at `now`. `created` is the time of the partition's first reference data."""
+        self._calendars.setdefault((created, partition), TradingCalendar()).apply(record, now)
+        self._calendar = self._calendars[min(self._calendars)]
+        self._start = self._end = 0
+
+    def set_back(self, partition: str, created: int, now: int) -> None:
+        """Follow a partition's time back to `now`."""
+        if (created, partition) in self._calendars:
+            self._calendars[created, partition].set_back(now)
+            self._start = self._end = 0
+
+    def format(self, time: int) -> str:
+        """Return the trade date of a time as YYYYMMDD."""
+        if not self._start <= time < self._end:
+            day = self._calendar.find_day(time)
+            self._start, self._end = self._calendar.find_span(day)
+            self._text = timestamp_text(day * DAY)[:8].decode()
+        return self._text
+
+    def find_span(self, midnight: int) -> tuple[int, int]:
+        """Return the start and the end of a trade date, which is given as its midnight in UTC."""
+        return self._calendar.find_span(midnight // DAY)
+
+
+UTC_DATES = TradeDates()
+"""The trade dates of a venue whose days end at midnight UTC."""

@@ -11,13 +11,16 @@ from ordinal.gateway.fix.session.handshake import describe_invalid_option
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.messages.dictionary.field_table import CANCEL_ON_DISCONNECT
-from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from ordinal.gateway.messages.dictionary.order_tags import VALUE_DEPENDENT_TAGS, application_message, validate_extra_tag
+from ordinal.gateway.messages.dictionary.inbound import (
+    VALUE_DEPENDENT_TAGS,
+    VENUE_DICTIONARIES,
+    application_message,
+    validate_extra_tag,
+)
 from ordinal.gateway.messages.dictionary.translation import translation_to
-from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, Dialect, WireFormat
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 
 
 def create_session(

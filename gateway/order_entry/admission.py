@@ -1,19 +1,150 @@
-"""Applies the throttle and stall checks to a request, and converts it to a record for its partitions. Sans-I/O.
+"""Decides whether a request is admitted, despite the session's throttle and any stalled partition. Sans-I/O.
 
 These checks could give a different result for a resend, so a failed request is still sequenced and the matcher rejects
 it (architecture, rejections). The session sends a Reject(3) only for a FIX protocol violation.
 """
 
 from collections.abc import Collection
+from enum import Enum, auto
 
 from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.records.trading.order_stream import OrderStreamPayload
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.codec.routing import encode_reply_routing
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message, encode_reply_routing
 from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
+from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS, GatewayLimits
 from ordinal.gateway.order_entry.converter import MASS_REQUEST_TYPES, RequestConverter, SessionReject
-from ordinal.gateway.order_entry.throttle import Throttle, Verdict
+from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
+
+_ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
+_MILLISECOND = 1_000_000
+_SECOND = 1_000_000_000
+
+
+class Verdict(Enum):
+    """The throttle's decision on a message."""
+
+    ADMITTED = auto()
+    REJECTED = auto()
+    """The message goes to the matcher, to be rejected as THROTTLED."""
+    REJECTED_WITH_LOGOUT = auto()
+    """As REJECTED, and the session is logged out with TOO_MANY_BREACHES."""
+
+
+class _LeakyBucket:
+    """A leaky bucket that admits `count` messages per `window`, in bursts of up to `burst`."""
+
+    __slots__ = ("_burst_tolerance", "_empty_at", "_interval")
+
+    def __init__(self, count: int, burst: int, window: int) -> None:
+        self._interval = window // count
+        self._burst_tolerance = self._interval * (burst - 1)
+        self._empty_at = 0
+        """The time at which the bucket will be empty."""
+
+    def try_acquire(self, now: int) -> bool:
+        empty_at = self._empty_at
+        if empty_at < now:
+            empty_at = now
+        elif empty_at - now > self._burst_tolerance:
+            return False
+        self._empty_at = empty_at + self._interval
+        return True
+
+
+class Throttle:
+    """Limits the order rate of one session, over all its connections. Times are monotonic nanoseconds.
+
+    Cancels, status requests and mass requests are never throttled here, because a member in trouble needs them. Resends
+    are exempt because they were already counted.
+
+    Each rejected order is a breach. The count restarts after `throttle_window_ms` without one.
+    """
+
+    def __init__(self, limits: GatewayLimits = DEFAULT_GATEWAY_LIMITS) -> None:
+        self._window = limits.throttle_window_ms * _MILLISECOND
+        self._orders = _LeakyBucket(limits.throttle_orders, limits.throttle_burst, self._window)
+        self._breaches_allowed = limits.throttle_breaches
+        self._ban = limits.throttle_ban_s * _SECOND
+        self._breaches = 0
+        self._last_breach = 0
+        self._ban_ends = 0
+
+    def check(self, msg_type: bytes, is_resend: bool, now: int) -> Verdict:
+        """Count a message and return the decision. `is_resend` means that it has PossDupFlag(43)=Y."""
+        if is_resend or msg_type not in _ORDERS or self._orders.try_acquire(now):
+            return Verdict.ADMITTED
+        return self._breach(now)
+
+    def _breach(self, now: int) -> Verdict:
+        if now - self._last_breach > self._window:
+            self._breaches = 0
+        self._last_breach = now
+        self._breaches += 1
+        if self._breaches <= self._breaches_allowed:
+            return Verdict.REJECTED
+        self._breaches = 0
+        self._ban_ends = now + self._ban
+        return Verdict.REJECTED_WITH_LOGOUT
+
+    def ban_left_s(self, now: int) -> int:
+        """Return the seconds, rounded up, for which a Logon is still rejected as BANNED_FOR_BREACHES, or 0."""
+        return max(0, -(-(self._ban_ends - now) // _SECOND))
+
+
+STALL_CHECK_MS = 250
+"""The interval between two checks of a connection."""
+_BLOCKED_DURING_STALL_MS = 500
+"""How long a connection may stay blocked while a partition is stalled."""
+
+
+class StallGate:
+    """Decides how stalled partitions affect one connection (decision 38). Times are monotonic nanoseconds.
+
+    After a stall, the gate stays closed until the input that waited during the stall has been processed.
+    """
+
+    def __init__(self, detector: StallDetector) -> None:
+        self._detector = detector
+        self._announced: list[str] = []
+        self._delayed_since: int | None = None
+        self._was_delayed = False
+        """Whether input has waited since the previous check."""
+        self._blocked_on: tuple[str, int] | None = None
+        self._blocked_ms = 0
+
+    def on_input_delayed(self, since: int) -> None:
+        """Note that input is waiting in the socket or for a sequence gap to close."""
+        self._was_delayed = True
+        if self._delayed_since is None:
+            self._delayed_since = since
+
+    def closed_partitions(self, now: int, age: int | None = None) -> list[str]:
+        """Return the partitions for which an order must be rejected. `age` is how long it waited before a resend."""
+        since = self._delayed_since if age is None else (self._delayed_since or now) - age
+        return self._detector.stalled_partitions(now, since)
+
+    def check(self, is_input_delayed: bool, now: int) -> list[Message]:
+        """Return a News for each partition that has stalled or recovered. Call this every STALL_CHECK_MS."""
+        if not self._was_delayed:
+            self._delayed_since = None
+        self._was_delayed = is_input_delayed
+        before, self._announced = self._announced, self.closed_partitions(now)
+        changed = sorted(set(before) ^ set(self._announced))
+        return [self._detector.build_news(partition, partition in self._announced) for partition in changed]
+
+    def check_blocked(self, blocked_on: tuple[str, int] | None, timeout_ms: int, election_ms: int = 0) -> bool:
+        """Return whether the connection has been blocked for too long. Call this after each `check`.
+
+        `blocked_on` is (cause, a counter that changes with progress), or None if the connection is not blocked.
+        It may stay blocked for at least `election_ms`, the time allowed for a leader election.
+        """
+        # Count checks rather than elapsed time: a gateway that was suspended has not read its acknowledgements yet.
+        self._blocked_ms = self._blocked_ms + STALL_CHECK_MS if blocked_on == self._blocked_on else 0
+        self._blocked_on = blocked_on
+        limit_ms = _BLOCKED_DURING_STALL_MS if self._announced else timeout_ms
+        return blocked_on is not None and self._blocked_ms >= max(limit_ms, election_ms)
+
 
 RoutedRequest = tuple[tuple[str, ...], OrderStreamPayload]
 """(target symbol partitions, record)."""

@@ -18,8 +18,8 @@ from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.fix.session.events import LoggedOn, LogonReceived
 from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
-from ordinal.gateway.order_entry.admission import RoutedRequest, admit
+from ordinal.gateway.messages.rejects import GatewayRejectReason
+from ordinal.gateway.order_entry.admission import RoutedRequest, StallGate, Throttle, admit
 from ordinal.gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
 from ordinal.gateway.order_entry.converter import (
     MASS_REQUEST_TYPES,
@@ -27,11 +27,9 @@ from ordinal.gateway.order_entry.converter import (
     RequestConverter,
     SessionReject,
 )
-from ordinal.gateway.order_entry.order_options import list_default_fields
+from ordinal.gateway.order_entry.field_parsers import list_default_fields
 from ordinal.gateway.order_entry.order_reports import OrderReports
 from ordinal.gateway.order_entry.order_streams import OrderStreams
-from ordinal.gateway.order_entry.stall_gate import StallGate
-from ordinal.gateway.order_entry.throttle import Throttle
 from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher

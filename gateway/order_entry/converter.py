@@ -41,8 +41,7 @@ from ordinal.gateway.fix.codec.fields import (
     parse_timestamp,
     parse_unsigned,
 )
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from ordinal.gateway.fix.codec.routing import ROUTING_TAGS
+from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, SlowPathRequest
 from ordinal.gateway.fix.dictionary.tags import (
     NEW_ORDER_SINGLE,
     ORDER_CANCEL_REPLACE_REQUEST,
@@ -54,7 +53,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
-from ordinal.gateway.messages.dictionary.order_tags import ZERO, describe_unsupported_field
+from ordinal.gateway.messages.dictionary.inbound import ZERO, describe_unsupported_field
 from ordinal.gateway.messages.value_texts import ORDER_TYPE_CODES
 from ordinal.gateway.order_entry.field_parsers import (
     PRICE_REJECTIONS,
@@ -62,8 +61,10 @@ from ordinal.gateway.order_entry.field_parsers import (
     InvalidRequestError,
     SupportedValues,
     UnitParser,
+    ValueParser,
+    lacks_options,
+    parse_instructions,
 )
-from ordinal.gateway.order_entry.order_options import ValueParser, lacks_options, parse_instructions
 
 SINGLE_REQUEST_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)

@@ -1,11 +1,32 @@
-"""Parses the enumerated and decimal fields of orders. Sans-I/O."""
+"""Parses the enumerated and decimal fields of orders and replaces, and their optional attributes. Sans-I/O.
+
+The matcher decides whether the options suit the order type, the time in force and the trading phase. They are parsed in
+two steps, because an unsupported instruction takes precedence over an invalid price or quantity, and other errors in
+options do not.
+"""
 
 from collections.abc import Mapping
-from typing import NamedTuple, TypeVar
+from contextlib import suppress
+from functools import lru_cache
+from typing import Final, NamedTuple, TypeVar
 
+from msgspec.structs import replace
+
+from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.trading.order_entry import OrderOptions, SelfTradeMode
+from ordinal.exchange.records.trading.reference_data import SessionOptions, Units
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.fix.codec.fields import DECIMAL_DIGITS, MAX_ECHO_BYTES, NotANumberError, OffUnitError, parse_units
+from ordinal.gateway.fix.codec.fields import (
+    DECIMAL_DIGITS,
+    MAX_ECHO_BYTES,
+    Fields,
+    NotANumberError,
+    OffUnitError,
+    parse_timestamp,
+    parse_units,
+)
+from ordinal.gateway.messages.dictionary.inbound import ZERO
 
 _ALLOWED_NUMBERS_TEXT = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
 _MAX_CACHED_VALUES = 16_384
@@ -80,3 +101,116 @@ class UnitParser(dict[bytes | None, int]):
             self.clear()
         self[text] = number
         return number
+
+
+lacks_options: Final = frozenset(b"18 99 110 111 126 432 1138 2362 2964".split()).isdisjoint
+"""Return whether a message's fields include no optional attribute. There is no wrapper: this runs for every order."""
+
+_SELF_TRADE_MODES: Final = {b"%d" % mode: mode for mode in SelfTradeMode}
+_SELF_TRADE_CODES: Final = {mode.name.lower(): code for code, mode in _SELF_TRADE_MODES.items()}
+_POST_ONLY: Final = b"6"
+_EXEC_INSTS: Final = frozenset((b"1", b"5", _POST_ONLY))
+"""Not held (1) and held (5) are instructions to a broker, and have no effect."""
+_NO_OPTIONS: Final = OrderOptions()
+
+
+def list_default_fields(options: SessionOptions) -> list[tuple[bytes, bytes]]:
+    """Return the (tag, value) pairs that a session adds to its new orders unless they have the tag."""
+    defaults = []
+    if options.default_account is not None:
+        defaults.append((b"1", options.default_account.encode("latin-1")))
+    if options.self_trade_prevention is not None:
+        defaults.append((b"2964", _SELF_TRADE_CODES[options.self_trade_prevention]))
+    return defaults
+
+
+def parse_instructions(fields: Fields) -> OrderOptions | None:
+    """Parse ExecInst and self-trade prevention; None if neither is given. Raises InvalidRequestError."""
+    return _parse_instructions(fields.get(b"18"), fields.get(b"2964"), fields.get(b"2362"))
+
+
+@lru_cache(maxsize=1_024)
+def _parse_instructions(exec_inst: bytes | None, mode: bytes | None, owner: bytes | None) -> OrderOptions | None:
+    exec_insts = [] if exec_inst is None else exec_inst.split(b" ")
+    if exec_inst is not None and not _EXEC_INSTS.issuperset(exec_insts):
+        raise _build_unsupported(b"ExecInst(18)=%b; omit it or send 1, 5 or 6", exec_inst)
+    if mode is not None and mode not in _SELF_TRADE_MODES:
+        raise _build_unsupported(b"SelfMatchPreventionInstruction(2964)=%b; send 1, 2, 3 or 100", mode)
+    options = OrderOptions(
+        post_only=_POST_ONLY in exec_insts,
+        self_trade_mode=None if mode is None else _SELF_TRADE_MODES[mode],
+        self_trade_id=None if owner is None else owner.decode("latin-1"),
+    )
+    return None if options == _NO_OPTIONS else options
+
+
+class ValueParser:
+    """Parses MinQty, the expiry, StopPx and MaxFloor for one instrument. `lots` parses its OrderQty(38)."""
+
+    def __init__(self, units: Units, lots: UnitParser) -> None:
+        tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = units
+        self._lots = lots
+        self._stop_prices = UnitParser(tick_mantissa, tick_decimals, STOP_PRICE_REJECTIONS)
+        self._max_floors = UnitParser(lot_mantissa, lot_decimals, MAX_FLOOR_REJECTIONS)
+
+    def add_to(self, options: OrderOptions | None, fields: Fields, is_replace: bool = False) -> OrderOptions | None:
+        """Add these to the instructions of an otherwise valid order or replace. Raises InvalidRequestError."""
+        min_qty = self._parse_min_qty(fields, is_replace) if b"110" in fields else 0
+        time = _parse_expire_time(fields[b"126"]) if b"126" in fields else 0
+        date = _parse_expire_date(fields[b"432"]) if b"432" in fields else 0
+        stop_price = self._parse_stop_price(fields) if b"99" in fields else 0
+        max_floor = self._parse_max_floor(fields) if b"111" in fields or b"1138" in fields else 0
+        if not (min_qty or time or date or stop_price or max_floor):
+            return options
+        return replace(
+            options or _NO_OPTIONS,
+            min_qty=min_qty,
+            expire_time=time,
+            expire_date=date,
+            stop_price=stop_price,
+            max_floor=max_floor,
+        )
+
+    def _parse_min_qty(self, fields: Fields, is_replace: bool) -> int:
+        text = fields[b"110"]
+        if ZERO.fullmatch(text):
+            return 0
+        # A replace may repeat the minimum of an untriggered stop, which only the matcher knows.
+        may_repeat = is_replace and fields[b"40"] in (b"3", b"4")
+        if not may_repeat and fields[b"40"] in (b"2", b"4", b"K") and fields.get(b"59", b"0") in (b"0", b"1", b"6"):
+            # Smaller orders could not trade with a resting minimum, so the book could become crossed.
+            raise _build_unsupported(b"MinQty(110)=%b on an order that can rest; omit it or send an IOC order", text)
+        with suppress(InvalidRequestError):
+            if may_repeat or self._lots[text] <= self._lots[fields.get(b"38", text)]:
+                return self._lots[text]
+        raise _build_unsupported(b"MinQty(110)=%b; send a multiple of the lot size, at most OrderQty(38)", text)
+
+    def _parse_stop_price(self, fields: Fields) -> int:
+        if fields[b"40"] not in (b"3", b"4") and ZERO.fullmatch(fields[b"99"]):
+            return 0
+        return self._stop_prices[fields[b"99"]]
+
+    def _parse_max_floor(self, fields: Fields) -> int:
+        # Unlike StopPx, zero is not taken for an absent field: it asks for a hidden order.
+        max_floor, *others = {self._max_floors[fields[tag]] for tag in (b"111", b"1138") if tag in fields}
+        if others:
+            explanation = b"DisplayQty(1138) differs; send one of them"
+            raise InvalidRequestError(RejectReason.INVALID_MAX_FLOOR, fields[b"111"], explanation)
+        return max_floor
+
+
+def _parse_expire_time(text: bytes) -> int:
+    time = parse_timestamp(text)
+    if not 0 < time <= MAX_INT:
+        raise InvalidRequestError(RejectReason.INVALID_EXPIRY, text, b"send a future time before the year 2262")
+    return time
+
+
+def _parse_expire_date(text: bytes) -> int:
+    if parse_timestamp(text + b"-00:00:00") < 0:
+        raise InvalidRequestError(RejectReason.INVALID_EXPIRY, text, b"send a current or future date as YYYYMMDD")
+    return int(text)
+
+
+def _build_unsupported(template: bytes, value: bytes) -> InvalidRequestError:
+    return InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=template % value[:MAX_ECHO_BYTES])

@@ -12,7 +12,7 @@ from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.trade_dates import TradeDates
+from ordinal.gateway.messages.value_texts import TradeDates
 from ordinal.gateway.order_entry.order_streams import OrderStreams
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import ControlRecord, Feed, Records, ReportDispatcher, render_reports

@@ -3,6 +3,8 @@
 import asyncio
 from collections.abc import Mapping, Sequence
 
+import msgspec
+
 from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.order_entry import MassCancel, MassStatusRequest, SessionRecord, order_stream
@@ -11,10 +13,31 @@ from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported
 from ordinal.exchange.streams.api import ExclusivePublication, HistoryRemovedError, StreamClient
 from ordinal.gateway.clock import instant
 from ordinal.gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
-from ordinal.gateway.order_entry.saved_state import SavedState
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
 from ordinal.gateway.sessions.journal_reader import read_records
 from ordinal.gateway.sessions.owned_session import OwnedSession
+
+
+class SavedState(msgspec.Struct, array_like=True):
+    """The `application_state` of an order-entry session.
+
+    `cancel_on_disconnect`: whether the last connection had it enabled.
+    `mass_requests`: the encoded open requests, as of the inbound message `as_of`, a sequence index and MsgSeqNum.
+    """
+
+    cancel_on_disconnect: bool = False
+    mass_requests: bytes = b""
+    as_of: tuple[int, int] = (0, 0)
+
+    @classmethod
+    def decode(cls, state: bytes) -> "SavedState":
+        """Decode the state. It is empty for a new session."""
+        return msgspec.msgpack.decode(state, type=cls) if state else cls()
+
+    def encode(self) -> bytes:
+        """Encode the state."""
+        return msgspec.msgpack.encode(self)
+
 
 _FIRST_READ_COUNT = 1
 

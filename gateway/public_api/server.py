@@ -1,24 +1,79 @@
-"""Serves the public API over aiohttp, within the limits of `HttpLimits`."""
+"""The REST routes of the public API, and the server for them and for its WebSockets.
+
+The handlers of routes do not await, and their docstrings appear in the OpenAPI document.
+"""
 
 import asyncio
 import time
 from collections.abc import Mapping
+from typing import Annotated
 
 import msgspec
 from aiohttp import WSCloseCode, web
+from msgspec import Meta
 
+from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.gateway.http.application import add_routes, list_parameters, send_result
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.schemas import decode_parameters
+from ordinal.gateway.http.schemas import Request, decode_parameters
+from ordinal.gateway.public_api import messages
 from ordinal.gateway.public_api.connection import WebSocketConnection
-from ordinal.gateway.public_api.messages import is_full_depth
+from ordinal.gateway.public_api.messages import Depth, Interval, Symbol, is_full_depth
 from ordinal.gateway.public_api.pacer import Pacer
-from ordinal.gateway.public_api.routes import OPENAPI_PATH, ROUTES, STREAM_PATH
+from ordinal.gateway.public_api.presenter import Market
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
+
+STREAM_PATH = "/api/v1/stream"
+OPENAPI_PATH = "/api/v1/openapi.json"
+
+
+class _BookQuery(Request, frozen=True):
+    symbol: Symbol
+    depth: Depth = 10
+
+
+class _TradesQuery(Request, frozen=True):
+    symbol: Symbol
+    limit: Annotated[int, Meta(ge=1, le=RECENT_TRADES, description="The largest number of trades.")] = 100
+
+
+class _CandlesQuery(Request, frozen=True):
+    symbol: Symbol
+    interval: Interval = "1m"
+    limit: Annotated[int, Meta(ge=1, le=max(CANDLES_KEPT.values()), description="The largest number of candles.")] = 100
+
+
+def list_instruments(market: Market, parameters: Request) -> messages.Instruments:
+    """List the instruments, with their status, best prices and statistics."""
+    return messages.Instruments([market.get_presenter(symbol).present_instrument() for symbol in market.instruments])
+
+
+def get_book(market: Market, parameters: _BookQuery) -> messages.Book:
+    """Return an order book, aggregated by price."""
+    return market.get_presenter(parameters.symbol).present_book(parameters.depth)
+
+
+def list_trades(market: Market, parameters: _TradesQuery) -> messages.Trades:
+    """List an instrument's latest trades."""
+    return market.get_presenter(parameters.symbol).present_trades(parameters.limit)
+
+
+def list_candles(market: Market, parameters: _CandlesQuery) -> messages.Candles:
+    """List an instrument's latest candles."""
+    return market.get_presenter(parameters.symbol).present_candles(parameters.interval, parameters.limit)
+
+
+ROUTES = (
+    Route("GET", "/api/v1/instruments", list_instruments),
+    Route("GET", "/api/v1/book", get_book),
+    Route("GET", "/api/v1/trades", list_trades),
+    Route("GET", "/api/v1/candles", list_candles),
+)
+
 
 _HEARTBEAT_S = 1.0
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import QUEUED_COST, QUEUED_REQUESTS, REJECT_COST

@@ -15,8 +15,8 @@ from argon2.exceptions import InvalidHashError, VerificationError
 
 from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.operating_system import set_thread_niceness
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
-from ordinal.gateway.transport.pending_connections import site_of
+from ordinal.gateway.messages.rejects import GatewayRejectReason
+from ordinal.gateway.transport.acceptor import site_of
 
 _hasher = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
 """19 MiB and two passes, which a gateway can afford. Verification uses the parameters stored in each hash."""

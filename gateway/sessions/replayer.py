@@ -26,8 +26,8 @@ from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.messages.application_sequencing import NOT_RESENT_AFTER_RESET
 from ordinal.gateway.messages.dictionary.translation import translate_message
 from ordinal.gateway.messages.dictionary.wire_format import WireFormat
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
 from ordinal.gateway.messages.news import journal_lost_news
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
 from ordinal.gateway.sessions.message_store import MessageStore

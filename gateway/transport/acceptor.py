@@ -1,23 +1,172 @@
-"""Listens on a port and enforces the limits on its connections."""
+"""Listens on a port, enforces the limits on its connections, and records those that it rejects."""
 
 import asyncio
 import contextlib
 import errno
 import os
 import resource
+import socket
 import ssl
-from collections import Counter
-from collections.abc import Callable
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from ipaddress import IPv6Address
+from typing import Generic, TypeVar, cast
 
+from msgspec.structs import asdict
+
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import RejectedLogon
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
+from ordinal.gateway.fix.reject_reasons import Reason
+from ordinal.gateway.fix.session.events import LogonReceived
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.message_log.writer import MessageLog
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
-from ordinal.gateway.transport.fix_connection import ConnectionHandler, FixConnection
-from ordinal.gateway.transport.pending_connections import PendingConnections
-from ordinal.gateway.transport.rejected_logons import RejectedLogons
-from ordinal.gateway.transport.tls_handshake import TlsHandshake
+from ordinal.gateway.messages.rejects import GatewayRejectReason
+from ordinal.gateway.transport.fix_connection import LINGER_S, ConnectionHandler, ConnectionOwner, FixConnection
+
+_Connection = TypeVar("_Connection")
+
+
+def site_of(address: str) -> str | int:
+    """Return the key for per-address limits: the IPv4 address, or the IPv6 /64, which one host can control."""
+    try:
+        peer = IPv6Address(address)
+    except ValueError:
+        return address
+    return address if peer.ipv4_mapped is not None else int(peer) >> 64
+
+
+class PendingConnections(Generic[_Connection]):
+    """The unauthenticated connections of one port, by source address (for IPv6, by /64), oldest first."""
+
+    def __init__(self) -> None:
+        self._by_site: dict[str | int, list[_Connection]] = {}
+        self._sites: dict[_Connection, str | int] = {}
+
+    def __len__(self) -> int:
+        return len(self._sites)
+
+    def __iter__(self) -> Iterator[_Connection]:
+        return iter(self._sites)
+
+    def add(self, connection: _Connection, address: str) -> int:
+        """Register a connection. Return the number now pending from its address."""
+        site = self._sites[connection] = site_of(address)
+        self._by_site.setdefault(site, []).append(connection)
+        return len(self._by_site[site])
+
+    def discard(self, connection: _Connection) -> None:
+        """Remove a connection that has authenticated or closed, if it is registered."""
+        site = self._sites.pop(connection, None)
+        if site is not None:
+            self._by_site[site].remove(connection)
+            if not self._by_site[site]:
+                del self._by_site[site]
+
+    def next_to_evict(self) -> _Connection:
+        """Return the oldest connection of the address that has the most. Raises ValueError if there is none."""
+        return max(self._by_site.values(), key=len)[0]
+
+
+_MAX_RECENT = 100
+log = logger()
+
+
+class RejectedLogons:
+    """A port's most recent rejected connections and Logons, and the counts of all by code, for status and metrics."""
+
+    def __init__(self) -> None:
+        self.recent: deque[RejectedLogon] = deque(maxlen=_MAX_RECENT)
+        self.counts: Counter[str] = Counter()
+
+    def add(
+        self,
+        session: str | None,
+        reason: Reason,
+        peer: str,
+        logon: LogonReceived | None = None,
+        numbers: tuple[int | None, int | None] = (None, None),
+    ) -> None:
+        """Record a reject. `session` is None if the peer has not named a known session.
+
+        `numbers` are the session's next inbound and outbound MsgSeqNums, if the gateway knows them.
+        """
+        version, msg_seq_num = (None, None) if logon is None else (logon.begin_string.decode(), logon.msg_seq_num)
+        rejected = RejectedLogon(
+            time=instant().wall,
+            session=session,
+            reason=reason.text,
+            peer=peer,
+            version=version,
+            msg_seq_num=msg_seq_num,
+            next_in=numbers[0],
+            next_out=numbers[1],
+        )
+        self.counts[reason.code.name] += 1
+        self.recent.append(rejected)
+        log.warning("logon rejected", **{key: value for key, value in asdict(rejected).items() if key != "time"})
+
+
+_handshakes: set[asyncio.Task[None]] = set()
+"""The loop holds tasks only weakly. `FixConnection.run` could cancel one before a transport has taken its socket."""
+
+
+class TlsHandshake(asyncio.Protocol):
+    """Admits an accepted TCP socket, and then moves it to a TLS transport that serves `connection`.
+
+    With `create_server(ssl=...)` the event loop reports a connection only after the handshake, so an idle peer could be
+    neither counted by address nor evicted.
+    """
+
+    def __init__(
+        self,
+        connection: FixConnection,
+        owner: ConnectionOwner,
+        context: ssl.SSLContext,
+        timeout_s: int,
+        rejected: RejectedLogons,
+    ) -> None:
+        self._connection = connection
+        self._owner = owner
+        self._context = context
+        self._timeout_s = timeout_s
+        self._rejected = rejected
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        try:
+            if self._owner.admit(self._connection, transport):
+                # Not start_tls: uvloop may read the ClientHello from this transport before a task can call it.
+                accepted = self._connection.tls_socket = transport.get_extra_info("socket").dup()
+                task = asyncio.get_running_loop().create_task(self._negotiate(accepted))
+                _handshakes.add(task)
+                task.add_done_callback(_handshakes.discard)
+        except OSError as error:
+            self._fail(reason_of(error))
+        finally:
+            cast(asyncio.Transport, transport).abort()
+
+    async def _negotiate(self, accepted: socket.socket) -> None:
+        try:
+            await asyncio.get_running_loop().connect_accepted_socket(
+                lambda: self._connection,
+                accepted,
+                ssl=self._context,
+                ssl_handshake_timeout=self._timeout_s,
+                ssl_shutdown_timeout=LINGER_S,
+            )
+        except ssl.SSLError as error:
+            self._fail(error.reason or reason_of(error))
+        except OSError:  # closed by the peer, evicted or timed out
+            self._connection.connection_lost(None)
+        except Exception as error:
+            self._connection.failed(error)
+
+    def _fail(self, reason: str) -> None:
+        self._rejected.add(None, GatewayRejectReason.TLS_FAILED.format(detail=reason), self._connection.peer)
+        self._connection.connection_lost(None)
+
 
 _BACKLOG = 1_024
 """The listen backlog. All members connect at once when a venue opens."""

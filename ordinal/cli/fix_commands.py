@@ -21,9 +21,9 @@ from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.fix_tools.certify import Certification, TranscriptResult, play_all, render_record
 from ordinal.fix_tools.fix_terminal import LogonSettings, run_terminal
 from ordinal.fix_tools.quickfix_dictionary import quickfix_dictionaries
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import Port
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 
 Authorities = Annotated[
     Path | None, typer.Option("--tls", metavar="FILE", help="Connect by TLS, trusting the certificates in this file.")

@@ -15,7 +15,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.gateway.message_log.reader import LogEntry, read_session
+from ordinal.gateway.message_log.files import LogEntry, read_session
 from ordinal.history.messages import entry_to_json, find_gateway_logs, format_entry, search_messages
 
 

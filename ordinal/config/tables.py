@@ -26,7 +26,7 @@ from ordinal.exchange.records.trading.reference_data import (
     Units,
 )
 from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.sessions.reset_schedule import ALLOWED
 
 _DECIMAL = re.compile(r"(0|[1-9][0-9]{0,8})(\.[0-9]{1,9})?")

@@ -4,8 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 from xml.etree import ElementTree
 
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import (
     APPLICATION_MESSAGES,
     HEADER,
@@ -17,6 +16,7 @@ from ordinal.gateway.messages.dictionary.message_table import (
     messages,
     parts,
 )
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 
 _NAMES: Final = {
     Version.FIX_4_2: ("FIX42", {"type": "FIX", "major": "4", "minor": "2", "servicepack": "0"}),

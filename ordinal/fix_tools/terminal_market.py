@@ -19,8 +19,7 @@ from ordinal.exchange.record_text import printable
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.fix_tools.terminal_language import Command, describe_reject, encode_body
 from ordinal.fix_tools.terminal_options import InvalidCommandError
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.codec.groups import group_entries
+from ordinal.gateway.fix.codec.fields import Fields, group_entries
 from ordinal.gateway.fix.dictionary.data_dictionary import GroupDefinition
 from ordinal.history.book_table import PriceLevel, build_book_table
 

@@ -13,13 +13,19 @@ from ordinal.errors import UnreachableError, UsageError
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.telemetry.status import GatewayStatus
 from ordinal.exchange.telemetry.status_socket import fetch_status
-from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, CREDENTIAL_TAGS, DATA_TAGS, LOGON, REJECT, Tag
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind, logs_directory
-from ordinal.gateway.message_log.reader import LogEntry
+from ordinal.gateway.fix.dictionary.tags import (
+    BUSINESS_MESSAGE_REJECT,
+    CREDENTIAL_TAGS,
+    DATA_TAGS,
+    LOGON,
+    REJECT,
+    Tag,
+    Version,
+)
+from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind, LogEntry, logs_directory
 from ordinal.gateway.messages.dictionary import message_table
-from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.messages.dictionary.field_table import FIELDS
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.history.venue_log import DATA_DIR_HINT
 
 _WRITE_TIMEOUT_S = 20

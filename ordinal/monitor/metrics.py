@@ -27,7 +27,7 @@ from ordinal.exchange.telemetry.status import (
     RecordCounts,
     SequencerStatus,
 )
-from ordinal.gateway.messages.order_rejects import CODES
+from ordinal.gateway.messages.rejects import CODES
 from ordinal.monitor.trading import PartitionTotals, update_totals
 from ordinal.polling.cluster import (
     list_damage,

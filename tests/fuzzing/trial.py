@@ -27,28 +27,24 @@ from ordinal.gateway.fix.codec.fields import FieldViolation
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.codec.parser import split_fields
 from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
-from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST
-from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST, Version
 from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.session.events import Event, ResetReceived
+from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
 from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import select_wire_format
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
-from ordinal.gateway.messages.order_rejects import CODES
+from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
+from ordinal.gateway.messages.rejects import CODES, GatewayRejectReason
 from ordinal.gateway.messages.venue_session import create_session, wire_format_of
-from ordinal.gateway.order_entry.admission import admit
+from ordinal.gateway.order_entry.admission import Throttle, admit
 from ordinal.gateway.order_entry.converter import (
     MASS_REQUEST_TYPES,
     SINGLE_REQUEST_TYPES,
     RequestConverter,
     SessionReject,
 )
-from ordinal.gateway.order_entry.throttle import Throttle
 from tests.fuzzing.frames import Member
 from tests.gateway.order_entry.test_converter import Reference
 from tests.kit.records import new_order

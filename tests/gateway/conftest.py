@@ -9,9 +9,9 @@ import pytest
 import quickfix
 
 from ordinal.fix_tools.quickfix_dictionary import quickfix_dictionaries
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import Port
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 
 Dictionaries = tuple[quickfix.DataDictionary, quickfix.DataDictionary]
 """(transport, application). They are the same dictionary before FIX 5.0."""

@@ -12,8 +12,7 @@ from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT, REJECT
 from ordinal.gateway.fix.limits import Limits
 from ordinal.gateway.fix.reject_reasons import NO_REPLY, SessionRejectReason
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
-from ordinal.gateway.messages.order_rejects import CODES, REJECT_MAPPINGS
+from ordinal.gateway.messages.rejects import CODES, REJECT_MAPPINGS, GatewayRejectReason
 from tests.gateway.order_entry.test_order_types import ORDER_TYPE_REJECTS
 from tests.kit.sans_io_venue import SansIoVenue
 from tests.kit.wire import ORDER, Venue, at, code_of, framed, from_client, from_venue, soh, text

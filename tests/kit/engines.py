@@ -19,7 +19,7 @@ from fixcore.message.message import Message
 from fixcore.session.session_settings import SessionSettings
 from fixcore.transport.initiator import SocketInitiator
 
-from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.dictionary.tags import Version
 
 Report = dict[int, str]
 

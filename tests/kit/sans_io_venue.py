@@ -28,8 +28,8 @@ from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import MassResponse
 from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
 from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.dictionary.wire_format import WireFormat
 from ordinal.gateway.messages.execution_report import render

@@ -9,7 +9,7 @@ from time import monotonic
 
 import quickfix
 
-from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.dictionary.tags import Version
 
 DEADLINE_S = 20.0
 PAGE = (Path(__file__).parents[2] / "docs" / "members" / "engines.md").read_text().partition("\n## QuickFIX for")[2]

@@ -7,12 +7,12 @@ from ordinal.gateway.fix.instant import MICROSECONDS, Instant
 from ordinal.gateway.fix.limits import DEFAULT_LIMITS, Limits
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.fix.session.events import Event, LoggedOn, ResetReceived
+from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
 from ordinal.gateway.fix.session.memory_store import MemoryStore
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
-from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.venue_session import create_session
 
 NINE_O_CLOCK = 1_767_603_600_000_000_000

@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.dictionary.tags import Version
 from tests.kit.configs import CONFIGS
 from tests.kit.running_demo import DEADLINE_S, ordinal, running_demo
 from tests.kit.stock_quickfix import StockClient

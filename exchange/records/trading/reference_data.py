@@ -186,9 +186,9 @@ class SessionOptions(Options, frozen=True):
     - `scope_participants`, `scope_accounts`, `scope_sessions`: their union is a drop-copy session's scope.
       `scope_projections` is the alternative to these three.
     - `default_account`: applied to orders that have no account.
-    - `dialect`: an ordinal.gateway.messages.dictionary.dialect.Dialect.
+    - `dialect`: an ordinal.gateway.messages.dictionary.wire_format.Dialect.
     - `addresses`: the allowed client networks, such as `10.1.0.0/16`. Empty allows any.
-    - `versions`: the allowed ordinal.gateway.fix.dictionary.version.Version values. Empty allows any.
+    - `versions`: the allowed ordinal.gateway.fix.dictionary.tags.Version values. Empty allows any.
     - `time_decimals`: fractional-second digits in outbound timestamps. None means the FIX version's precision.
     - `ignored_tags`: tags that are tolerated in messages for which FIX does not define them.
     - `sequence_reset`: whether the client may send SequenceReset in reset mode.

@@ -1,6 +1,7 @@
-"""Parses and encodes field values: integers, timestamps and decimal numbers."""
+"""Parses and encodes field values: integers, timestamps, decimal numbers and repeating groups."""
 
 from calendar import timegm
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
@@ -9,7 +10,7 @@ from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 
 Fields = dict[bytes, bytes]
-"""Raw tags and values. The value of a group's count tag is an ordinal.gateway.fix.codec.groups.Group."""
+"""Raw tags and values. The value of a group's count tag is a Group."""
 
 SOH = b"\x01"
 
@@ -185,3 +186,22 @@ def parse_units(text: bytes, mantissa: int, decimals: int) -> int:
     if remainder:
         raise OffUnitError(text)
     return units
+
+
+class Group(bytes):
+    """The value of a group's count tag. Its bytes are the count, an SOH and the entries as they were received."""
+
+    entries: list[Fields]
+
+
+def group_entries(fields: Fields, count_tag: bytes) -> Sequence[Fields]:
+    """Return the entries of a group in a message or in another group's entry; none if the group is absent.
+
+    Raises ValueError if the tag is present but the dictionary does not define it as a group.
+    """
+    value = fields.get(count_tag)
+    if value is None:
+        return ()
+    if not isinstance(value, Group):
+        raise ValueError(f"tag {count_tag.decode()} was not parsed as a group; use a dictionary that defines it")
+    return value.entries

@@ -12,8 +12,7 @@ from operator import itemgetter
 import msgspec
 
 from ordinal.gateway.fix.codec.fields import SEQ_NUM_DIGITS, Fields
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, RoutedMessage
-from ordinal.gateway.fix.codec.routing import ROUTING_TAGS
+from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, RoutedMessage
 from ordinal.gateway.fix.dictionary.data_dictionary import TIMESTAMP, DataDictionary
 from ordinal.gateway.fix.dictionary.tags import Tag
 

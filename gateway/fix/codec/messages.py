@@ -1,8 +1,11 @@
-"""Parsed inbound application messages, and the type of an outbound one."""
+"""Application messages, and the routing fields that their replies reverse (FIX 4.4 vol. 1, third-party routing)."""
+
+from typing import Final
 
 import msgspec
 
 from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.dictionary.tags import Tag
 
 
 class ApplicationMessage(msgspec.Struct, frozen=True, gc=False):
@@ -18,7 +21,7 @@ class ApplicationMessage(msgspec.Struct, frozen=True, gc=False):
 
 
 class RoutedMessage(ApplicationMessage, frozen=True):
-    """A message with routing fields, which its replies must reverse; see ordinal.gateway.fix.codec.routing."""
+    """A message with routing fields, which its replies must reverse; see `encode_reply_routing`."""
 
 
 class SlowPathRequest(ApplicationMessage, frozen=True):
@@ -30,3 +33,24 @@ class SlowPathRequest(ApplicationMessage, frozen=True):
 
 Message = tuple[bytes, bytes]
 """The MsgType and body of an outbound message."""
+
+
+_REVERSED_TAGS: Final = (
+    (Tag.TARGET_SUB_ID, Tag.SENDER_SUB_ID),
+    (Tag.SENDER_SUB_ID, Tag.TARGET_SUB_ID),
+    (Tag.TARGET_LOCATION_ID, Tag.SENDER_LOCATION_ID),
+    (Tag.SENDER_LOCATION_ID, Tag.TARGET_LOCATION_ID),
+    (Tag.DELIVER_TO_COMP_ID, Tag.ON_BEHALF_OF_COMP_ID),
+    (Tag.DELIVER_TO_SUB_ID, Tag.ON_BEHALF_OF_SUB_ID),
+    (Tag.DELIVER_TO_LOCATION_ID, Tag.ON_BEHALF_OF_LOCATION_ID),
+    (Tag.ON_BEHALF_OF_COMP_ID, Tag.DELIVER_TO_COMP_ID),
+    (Tag.ON_BEHALF_OF_SUB_ID, Tag.DELIVER_TO_SUB_ID),
+    (Tag.ON_BEHALF_OF_LOCATION_ID, Tag.DELIVER_TO_LOCATION_ID),
+)
+"""Pairs of a reply tag and the request tag that supplies its value."""
+ROUTING_TAGS: Final = frozenset(source for _, source in _REVERSED_TAGS)
+
+
+def encode_reply_routing(fields: Fields) -> bytes:
+    """Encode the header fields that route a reply to the originator of this message."""
+    return b"".join(b"%b=%b\x01" % (tag, fields[source]) for tag, source in _REVERSED_TAGS if source in fields)

@@ -7,8 +7,7 @@ field by field and reports violations. Both paths give the same result for any m
 import re
 from collections.abc import Mapping
 
-from ordinal.gateway.fix.codec.fields import SOH, Fields, FieldViolation, parse_unsigned
-from ordinal.gateway.fix.codec.groups import Group
+from ordinal.gateway.fix.codec.fields import SOH, Fields, FieldViolation, Group, parse_unsigned
 from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary, GroupDefinition
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason

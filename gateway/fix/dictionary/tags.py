@@ -1,8 +1,25 @@
-"""Names for standard FIX message types and tags."""
+"""Names for the supported FIX versions, and for their message types and tags."""
 
+from enum import StrEnum
 from typing import Final
 
-from ordinal.gateway.fix.dictionary.version import Version
+
+class Version(StrEnum):
+    """A FIX version. The value is its name in the config and on the command line. A Logon selects one."""
+
+    FIX_4_2 = "FIX.4.2"
+    FIX_4_4 = "FIX.4.4"
+    FIX_5_0_SP2 = "FIX.5.0SP2"
+    """Uses the FIXT.1.1 session protocol and BeginString."""
+
+    @property
+    def begin_string(self) -> str:
+        """BeginString(8) of every message."""
+        return "FIXT.1.1" if self is Version.FIX_5_0_SP2 else self.value
+
+
+BY_BEGIN_STRING: Final = {version.begin_string: version for version in Version}
+
 
 HEARTBEAT: Final = b"0"
 TEST_REQUEST: Final = b"1"

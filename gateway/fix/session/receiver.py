@@ -31,8 +31,7 @@ from ordinal.gateway.fix.session.events import (
 from ordinal.gateway.fix.session.handshake import Handshake
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
 from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.gateway.fix.session.state import ProtocolState
-from ordinal.gateway.fix.session.transitions import State
+from ordinal.gateway.fix.session.state import ProtocolState, State
 from ordinal.gateway.fix.session.validator import (
     MessageValidator,
     validate_gap_fill,

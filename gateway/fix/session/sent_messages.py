@@ -1,5 +1,9 @@
-"""Describes the use of each outbound MsgSeqNum, so that the driver can serve resends (architecture, sessions)."""
+"""What a session has sent: the use of each MsgSeqNum, and which ones the peer has acknowledged or requested again.
 
+The driver stores each SentEntry, so that it can serve resends (architecture, sessions).
+"""
+
+from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -45,3 +49,133 @@ class SeqNumsReset(NamedTuple):
 
 
 SentEntry = ReportsSent | StoredMessageSent | AdministrativeSent | SeqNumsReset
+
+
+class AckTracker:
+    """Tracks which outbound messages the peer has acknowledged.
+
+    A reply to our TestRequest acknowledges all earlier messages, unless the peer requested a resend in between. The
+    peer's first ResendRequest acknowledges all messages before its range. LastMsgSeqNumProcessed(369), and
+    NextExpectedMsgSeqNum(789) in a Logon, are explicit acknowledgements. Neither a socket write nor a Logout is an
+    acknowledgement: the peer may never have read the messages.
+
+    `acked_seq_num` is the last acknowledged MsgSeqNum. `request_at` is when to request an acknowledgement, in monotonic
+    nanoseconds, or 0 for never. TestReqIDs keep counting across sequence resets, so that a late reply cannot
+    acknowledge messages sent after a reset.
+    """
+
+    __slots__ = ("_request_count", "_request_seq_num", "_resend_requested", "acked_seq_num", "request_at")
+
+    def __init__(self, acked_seq_num: int = 0) -> None:
+        self._request_count = 0
+        self.clear()
+        self.acked_seq_num = acked_seq_num
+
+    def clear(self) -> None:
+        """Clear the state after a sequence reset."""
+        self.acked_seq_num = 0
+        self.on_connected()
+
+    def on_connected(self) -> None:
+        """Discard the previous connection's outstanding TestRequest."""
+        self.request_at = 0
+        self._request_seq_num = 0
+        self._resend_requested = False
+
+    def start_request(self, msg_seq_num: int) -> bytes:
+        """Register a TestRequest with this MsgSeqNum and return its TestReqID(112)."""
+        self._request_count += 1
+        self._request_seq_num = msg_seq_num
+        self.request_at = 0
+        return self._test_req_id
+
+    @property
+    def _test_req_id(self) -> bytes:
+        return b"TEST-%d" % self._request_count
+
+    def on_heartbeat(self, test_req_id: bytes) -> None:
+        """Handle a Heartbeat. `test_req_id` is empty if it had no TestReqID."""
+        if self._request_seq_num and test_req_id == self._test_req_id:
+            self.acknowledge(self._request_seq_num)
+            self._request_seq_num = 0
+            self._resend_requested = False
+
+    def acknowledge(self, msg_seq_num: int) -> None:
+        """Acknowledge all messages up to and including `msg_seq_num`."""
+        self.acked_seq_num = max(self.acked_seq_num, msg_seq_num)
+
+    def on_resend_request(self, msg_seq_num: int) -> None:
+        """Handle a request to resend from `msg_seq_num`.
+
+        Only the first request is an acknowledgement, because the peer may request each gap separately.
+        """
+        if not self._resend_requested:
+            self.acknowledge(msg_seq_num - 1)
+        self._resend_requested = True
+        self._request_seq_num = 0
+
+
+class GapFill(NamedTuple):
+    """The sequence numbers [begin, new_seq_no), which are skipped instead of resent."""
+
+    begin: int
+    new_seq_no: int
+
+
+class Resends:
+    """The ranges of the peer's ResendRequests. Messages are resent in order, with gap fills between them."""
+
+    __slots__ = ("_open_end", "_ranges")
+
+    def __init__(self) -> None:
+        self._ranges: deque[tuple[int, int]] = deque()
+        self._open_end = 0
+        """The last MsgSeqNum that the newest range covers if it is open-ended, otherwise 0."""
+
+    @property
+    def active(self) -> bool:
+        """Whether any range is incomplete."""
+        return bool(self._ranges)
+
+    @property
+    def waiting(self) -> int:
+        """The number of ranges queued after the current one."""
+        return max(0, len(self._ranges) - 1)
+
+    @property
+    def current(self) -> tuple[int, int] | None:
+        """The first and last MsgSeqNum remaining in the current range."""
+        return self._ranges[0] if self._ranges else None
+
+    def clear(self) -> None:
+        """Discard all ranges after a disconnect or a sequence reset."""
+        self._ranges.clear()
+
+    def add(self, begin: int, end: int, open_ended: bool = False) -> None:
+        """Queue an inclusive range of sequence numbers that have been sent. `open_ended` means EndSeqNo(16)=0."""
+        self._ranges.append((begin, end))
+        self._open_end = end if open_ended else 0
+
+    def on_resend_request_sent(self, msg_seq_num: int) -> None:
+        """Extend the final gap fill of an open-ended range over our own ResendRequest, if that directly follows it.
+
+        QuickFIX answers a ResendRequest that arrives during a gap, but does not count its MsgSeqNum as received. If the
+        resend stops short of that number, QuickFIX can wait for it forever.
+        """
+        if self._open_end == msg_seq_num - 1:
+            self._open_end = msg_seq_num
+
+    def advance_past(self, msg_seq_num: int) -> GapFill | None:
+        """Advance past `msg_seq_num`, and return the gap fill that must precede the message, if any."""
+        begin, end = self._ranges[0] if self._ranges else (1, 0)
+        if not begin <= msg_seq_num <= end:
+            raise ValueError(f"message {msg_seq_num} is not the next one to resend")
+        self._ranges[0] = (msg_seq_num + 1, end)
+        return GapFill(begin, msg_seq_num) if begin < msg_seq_num else None
+
+    def finish(self) -> GapFill | None:
+        """Complete the current range, and return the gap fill for its remainder, if any."""
+        begin, end = self._ranges.popleft()
+        if not self._ranges:
+            end = max(end, self._open_end)
+        return GapFill(begin, end + 1) if begin <= end else None

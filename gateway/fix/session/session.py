@@ -27,15 +27,13 @@ from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import Event, LogonReceived, MessageRejected, ResendRange
-from ordinal.gateway.fix.session.handshake import Handshake
+from ordinal.gateway.fix.session.handshake import Handshake, UnidentifiedConnection
 from ordinal.gateway.fix.session.heartbeats import HeartbeatTimer
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
 from ordinal.gateway.fix.session.receiver import MessageReceiver
 from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, SentEntry, StoredMessageSent
 from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.gateway.fix.session.state import ProtocolState, SequenceState, SessionProgress
-from ordinal.gateway.fix.session.transitions import SessionTrigger, State
-from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from ordinal.gateway.fix.session.state import ProtocolState, SequenceState, SessionProgress, SessionTrigger, State
 from ordinal.gateway.fix.session.validator import MessageValidator
 from ordinal.gateway.fix.session.writer import MessageWriter
 

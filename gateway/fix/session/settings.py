@@ -5,8 +5,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message, RoutedMessage
-from ordinal.gateway.fix.codec.routing import ROUTING_TAGS
+from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, Message, RoutedMessage
 from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
 from ordinal.gateway.fix.instant import MILLISECONDS
 from ordinal.gateway.fix.limits import DEFAULT_LIMITS, Limits

@@ -1,20 +1,116 @@
-"""The state that the parts of a session share."""
+"""The state that the parts of a session share: its state machine, as a table, and its sequence numbers.
+
+All transitions are defined here. Sending and receiving a Logon or Logout are separate triggers, so the same table
+serves the acceptor and the initiator.
+
+A connection opens, both sides send Logon in either order, and the session is established. Both sides then send Logout
+in either order, and the connection closes. A Logon on an established session resets the sequence numbers (FIX 4.4 vol.
+2, ResetSeqNumFlag) and is answered like the first. The session can fail or lose its connection at any point.
+"""
 
 from collections import Counter
 from collections.abc import Sequence
+from enum import Enum, auto
 from typing import Final, NamedTuple, Protocol
 
 from ordinal.gateway.fix.codec.fields import parse_seq_num
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.fix.session.ack_tracker import AckTracker
 from ordinal.gateway.fix.session.events import Event, MessageQueued, MessageReceived, ResendRequested
 from ordinal.gateway.fix.session.inbound_gap import InboundGap, InboundMessage
-from ordinal.gateway.fix.session.resends import Resends
-from ordinal.gateway.fix.session.sent_messages import SentEntry, SeqNumsReset
+from ordinal.gateway.fix.session.sent_messages import AckTracker, Resends, SentEntry, SeqNumsReset
 from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.gateway.fix.session.transitions import RECEIVING_STATES, SessionTrigger, State, next_state
+
+
+class State(Enum):
+    """The protocol state of a session."""
+
+    DISCONNECTED = auto()
+    CONNECTED = auto()
+    LOGON_SENT = auto()
+    LOGON_RECEIVED = auto()
+    ESTABLISHED = auto()
+    LOGOUT_SENT = auto()
+    LOGOUT_EXCHANGED = auto()
+    CLOSING = auto()
+
+
+class SessionTrigger(Enum):
+    """An input to the state machine."""
+
+    CONNECTION_MADE = auto()
+    LOGON_SENT = auto()
+    LOGON_RECEIVED = auto()
+    LOGOUT_SENT = auto()
+    LOGOUT_RECEIVED = auto()
+    LOGOUT_ANSWERED = auto()
+    FAILED = auto()
+    CONNECTION_LOST = auto()
+
+
+class IllegalTriggerError(Exception):
+    """The trigger is not valid in the current state. This is a bug in the driver; the peer cannot cause it."""
+
+
+TRANSITIONS: dict[State, dict[SessionTrigger, State]] = {
+    State.DISCONNECTED: {
+        SessionTrigger.CONNECTION_MADE: State.CONNECTED,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+    },
+    State.CONNECTED: {
+        SessionTrigger.LOGON_SENT: State.LOGON_SENT,
+        SessionTrigger.LOGON_RECEIVED: State.LOGON_RECEIVED,
+        SessionTrigger.FAILED: State.CLOSING,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+    },
+    State.LOGON_SENT: {
+        SessionTrigger.LOGON_RECEIVED: State.ESTABLISHED,
+        # This Logout rejects our Logon. No session was established, so it needs no reply.
+        SessionTrigger.LOGOUT_RECEIVED: State.CLOSING,
+        SessionTrigger.FAILED: State.CLOSING,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+    },
+    State.LOGON_RECEIVED: {
+        SessionTrigger.LOGON_SENT: State.ESTABLISHED,
+        SessionTrigger.LOGOUT_SENT: State.CLOSING,
+        SessionTrigger.FAILED: State.CLOSING,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+    },
+    State.ESTABLISHED: {
+        SessionTrigger.LOGON_RECEIVED: State.LOGON_RECEIVED,
+        SessionTrigger.LOGOUT_SENT: State.LOGOUT_SENT,
+        SessionTrigger.LOGOUT_ANSWERED: State.LOGOUT_EXCHANGED,
+        SessionTrigger.FAILED: State.CLOSING,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+    },
+    State.LOGOUT_SENT: {
+        # The side that initiated the Logout closes the connection (FIX 4.4 vol. 2, Logout).
+        SessionTrigger.LOGOUT_RECEIVED: State.CLOSING,
+        SessionTrigger.FAILED: State.CLOSING,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+    },
+    State.LOGOUT_EXCHANGED: {
+        SessionTrigger.FAILED: State.CLOSING,
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+    },
+    State.CLOSING: {
+        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+    },
+}
+
+
+def next_state(state: State, trigger: SessionTrigger) -> State:
+    """Return the next state. Raises IllegalTriggerError if the table has no such transition."""
+    following = TRANSITIONS[state].get(trigger)
+    if following is None:
+        raise IllegalTriggerError(f"{trigger.name} in {state.name}")
+    return following
+
+
+RECEIVING_STATES = frozenset({State.ESTABLISHED, State.LOGOUT_SENT})
+"""States in which inbound messages are processed. The peer may still request resends after our Logout."""
+
 
 FIRST_OLD_LOGON: Final = 2
 """A peer that knows of a reset logs on with MsgSeqNum 1."""

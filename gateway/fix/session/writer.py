@@ -3,9 +3,8 @@
 from collections.abc import Sequence
 
 from ordinal.gateway.fix.codec.fields import MAX_ECHO_BYTES, Fields, FieldViolation, encode_fields, printable_value
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.codec.outbound_frames import FrameEncoder
-from ordinal.gateway.fix.codec.routing import encode_reply_routing
+from ordinal.gateway.fix.codec.framing import FrameEncoder
+from ordinal.gateway.fix.codec.messages import Message, encode_reply_routing
 from ordinal.gateway.fix.dictionary.tags import (
     BUSINESS_ID_TAGS,
     BUSINESS_MESSAGE_REJECT,
@@ -19,8 +18,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import MessageRejected
-from ordinal.gateway.fix.session.resends import GapFill
-from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, SentEntry, StoredMessageSent
+from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, GapFill, SentEntry, StoredMessageSent
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import ProtocolState
 

@@ -3,10 +3,24 @@
 A value of one FIX version is valid in all of them. Listing a field here does not make the venue accept it.
 """
 
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from ordinal.gateway.fix.dictionary.data_dictionary import FieldDefinition
-from ordinal.gateway.messages.dictionary.table_syntax import split_rows
+
+
+def split_rows(table: str) -> Iterator[list[str]]:
+    """Split a table into rows of words. An indented line continues the previous row."""
+    for line in table.replace("\n  ", " ").strip().splitlines():
+        yield line.split()
+
+
+def expand_ranges(texts: Iterable[str]) -> Iterator[bytes]:
+    """Expand tag numbers and inclusive ranges such as `200-202`."""
+    for text in texts:
+        first, _, last = text.partition("-")
+        yield from (b"%d" % tag for tag in range(int(first), int(last or first) + 1))
+
 
 _TABLE: Final = """
 1 Account STRING

@@ -1,16 +1,38 @@
-"""Builds the data dictionaries with which the venue parses and validates its members' messages."""
+"""Decides which tags the venue accepts from its members. Sans-I/O.
 
+The data dictionaries decide at the session level. An order, a replace or a mass request must also pass an allow-list: a
+tag is accepted if the venue acts on it, if it is informational, or if its value asks for the default behavior. Any
+other tag causes a business-level reject (docs/decisions/0031-tags-are-accepted-from-an-allow-list.md). That check runs
+once per learned layout (ordinal.gateway.fix.codec.layouts), not once per order.
+"""
+
+import re
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
-from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary, GroupDefinition, MessageDefinition
-from ordinal.gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES, Tag
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.messages.dictionary.dialect import Dialect
-from ordinal.gateway.messages.dictionary.field_table import FIELDS
+from ordinal.gateway.fix.codec.fields import MAX_ECHO_BYTES, SOH, Fields
+from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, RoutedMessage, SlowPathRequest
+from ordinal.gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary, GroupDefinition, MessageDefinition
+from ordinal.gateway.fix.dictionary.tags import (
+    ADMIN_MSG_TYPES,
+    APPLICATION_MSG_TYPES,
+    HEADER_TAGS,
+    LAST_FIX_4_4_TAG,
+    NEW_ORDER_SINGLE,
+    ORDER_CANCEL_REPLACE_REQUEST,
+    ORDER_CANCEL_REQUEST,
+    ORDER_MASS_CANCEL_REQUEST,
+    ORDER_MASS_STATUS_REQUEST,
+    ORDER_STATUS_REQUEST,
+    Tag,
+    Version,
+)
+from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.messages.dictionary.field_table import FIELDS, expand_ranges, split_rows
 from ordinal.gateway.messages.dictionary.group_table import GROUPS
 from ordinal.gateway.messages.dictionary.message_table import inbound_messages
-from ordinal.gateway.messages.dictionary.table_syntax import expand_ranges, split_rows
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 
 _STANDARD_TAGS: Final = """
 * 22 48 54 55 65 106 107 167 200-202 206 207 223-228 231 239 240 255 348-351 454 460 461 470-472 541 543 667 691 762
@@ -85,3 +107,129 @@ def _build_dictionary(version: Version) -> DataDictionary:
 
 VENUE_DICTIONARIES: Final = {version.begin_string.encode(): _build_dictionary(version) for version in Version}
 """The dictionary of inbound messages for each BeginString(8)."""
+
+
+_ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
+_CHECKED_TYPES: Final = frozenset((*_ORDERS, ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST))
+"""Cancels and status requests are not checked: they identify one order, and no standard tag changes their effect."""
+
+_ANNOTATIONS = HEADER_TAGS.union(
+    b"58 60 354 355 376 453 526 1028 2351 2352 2404".split(),
+    b"377 481 1029 1030 1031 1032 1688 1724 1725 1726 2102 2525 2593 2882 2883 2884".split(),
+)
+"""Text, TransactTime, Parties, SecondaryClOrdID, compliance data and regulatory flags."""
+_INSTRUMENT = frozenset(b"22 48 55 106 107 167 207 348 349 350 351 454 460 461 470 471 472 762 1151 1300".split())
+"""Symbol(55), which alone identifies the instrument, and tags that describe the instrument."""
+_MASS_REQUEST_TAGS = _ANNOTATIONS.union(b"11 54 530 584 585".split())
+_SUPPORTED_TAGS = frozenset(
+    b"%d" % part.tag
+    for message in inbound_messages(Version.FIX_5_0_SP2, Dialect.EXTENDED)
+    if message.msg_type.encode() in _ORDERS
+    for part in message.parts
+)
+"""The order tags that the venue acts on, from the message table."""
+ORDER_TAGS: Final = _ANNOTATIONS.union(
+    _INSTRUMENT,
+    _SUPPORTED_TAGS,
+    [b"15"],  # Currency
+    b"21 100 1133 2704".split(),  # routing to the venue
+    b"66 75 140 229 583 586 768 797 2422 2829".split(),  # the client's own references and timestamps
+    b"47 76 109 204 522 528 529 581 582 660 1815".split(),  # capacity and identity
+    b"12 13 479 497 635 1233 1238 2639 2897 2922".split(),  # commissions and currency code sources
+    b"70 77 78 81 203 427 439 440 494 513 589 590 591 1816".split(),  # the client's post-trade booking
+)
+"""Tags that an order or a replace may carry with any value."""
+
+_INSTRUCTIONS: Final = frozenset(
+    expand_ranges(
+        """18 99 110 111 126 152 168 210 211 388 389 423 432 516 835-838 840-844 846-849 957 1082-1090 1092 1094
+        1096-1114 1138 1608 1624 1628 1629 1803 1805 1822 2362 2676 2964""".split()  # noqa: SIM905
+    )
+)
+"""Standard execution instructions. The venue either acts on one or rejects it: `ignored_tags` cannot exempt them."""
+
+_DEFAULT_VALUES: Mapping[bytes, tuple[bytes, ...]] = {
+    b"55": (b"[N/A]",),  # no symbol, in a request for all orders
+    b"63": (b"0",),  # regular settlement
+    b"114": (b"N",),
+    b"121": (b"N",),
+    b"423": (b"2",),  # price per unit
+    b"544": (b"1",),  # cash
+    b"775": (b"0",),  # regular booking
+    b"854": (b"0", b"1"),  # units and contracts, which are equal without a contract multiplier
+    b"1091": (b"Y",),
+}
+"""Values that ask for what the venue does anyway."""
+
+VALUE_DEPENDENT_TAGS: Final = frozenset((*_DEFAULT_VALUES.keys() - ORDER_TAGS, Tag.POSS_DUP_FLAG, Tag.POSS_RESEND))
+"""Tags whose value determines whether an order can use the fast path."""
+
+ZERO: Final = re.compile(rb"0++(?:\.0*+)?")
+"""Many clients send zero in a numeric field that does not apply."""
+
+_KNOWN_TAGS: Final = ORDER_TAGS.union(_INSTRUCTIONS, _DEFAULT_VALUES)
+_LAST_TAGS: Final = {b"FIX.4.2": 446, b"FIX.4.4": LAST_FIX_4_4_TAG, FIXT: 50_002}
+_USER_DEFINED: Final = range(5_000, 40_000)
+"""Tags reserved for agreement between counterparties (FIX 4.4 vol. 1, user defined fields)."""
+
+
+def validate_extra_tag(begin_string: bytes, msg_type: bytes, tag: bytes) -> SessionRejectReason | None:
+    """Return the reject reason, if any, for a tag that this message lacks in both FIX 4.2 and FIX 4.4."""
+    number = int(tag)
+    is_extension = number in _USER_DEFINED or (number > LAST_FIX_4_4_TAG and tag in _KNOWN_TAGS)
+    if is_extension and msg_type in _CHECKED_TYPES:
+        return None  # clients send these in any version; the allow-list decides, and its reject has the ClOrdID
+    if is_extension and tag in ORDER_TAGS and msg_type in (ORDER_CANCEL_REQUEST, ORDER_STATUS_REQUEST):
+        return None  # a client that adds an informational tag to every request must be able to cancel its orders
+    if number > _LAST_TAGS[begin_string] or number in _USER_DEFINED:
+        return SessionRejectReason.INVALID_TAG_NUMBER
+    if number <= LAST_FIX_4_4_TAG:
+        return SessionRejectReason.TAG_NOT_DEFINED
+    # FIXT has no such tags; messages of FIX 5.0 SP2 have them.
+    return SessionRejectReason.INVALID_TAG_NUMBER if msg_type in ADMIN_MSG_TYPES else None
+
+
+def application_message(
+    msg_seq_num: int, msg_type: bytes, fields: Fields, sequence_index: int, ignored: frozenset[bytes] = frozenset()
+) -> ApplicationMessage:
+    """Return the event for a message that was read field by field. `ignored` is the session's `ignored_tags`.
+
+    A mass request is always a SlowPathRequest, so its layout is never learned: its allowed tags depend on its scope.
+    """
+    if msg_type in _CHECKED_TYPES:
+        checked = fields
+        if ignored:
+            exempt = ignored.difference(_allowed_tags(msg_type, fields), _INSTRUCTIONS)
+            checked = {tag: value for tag, value in fields.items() if tag not in exempt}
+        is_resent = fields.get(Tag.POSS_DUP_FLAG, b"N") != b"N" or fields.get(Tag.POSS_RESEND, b"N") != b"N"
+        if is_resent or msg_type not in _ORDERS or describe_unsupported_field(msg_type, checked):
+            return SlowPathRequest(msg_seq_num, msg_type, checked, sequence_index)
+    event = ApplicationMessage if ROUTING_TAGS.isdisjoint(fields) else RoutedMessage
+    return event(msg_seq_num, msg_type, fields, sequence_index)
+
+
+def describe_unsupported_field(msg_type: bytes, fields: Fields) -> bytes | None:
+    """Describe the first unsupported field and the remedy, as in `MaxShow(210)=5; omit it`. None if there is none."""
+    allowed = _allowed_tags(msg_type, fields)
+    if allowed.issuperset(fields):
+        return None
+    for tag, text in fields.items():
+        if tag in allowed:
+            continue
+        value = text.partition(SOH)[0]
+        defaults = _DEFAULT_VALUES.get(tag, ())
+        if ZERO.fullmatch(value) and (tag in GROUPS or b"0" in defaults):
+            continue
+        if value not in defaults:
+            name = b"%b(%b)" % (FIELDS[tag].name.encode(), tag) if tag in FIELDS else b"tag " + tag
+            alternative = b" or send " + b" or ".join(defaults) if defaults else b""
+            return b"%b=%b; omit it%b" % (name, value[:MAX_ECHO_BYTES], alternative)
+    return None
+
+
+def _allowed_tags(msg_type: bytes, fields: Fields) -> frozenset[bytes]:
+    if msg_type in _ORDERS:
+        return ORDER_TAGS
+    # In a request for all orders, an instrument tag would be a filter that the venue does not apply.
+    scope = fields[Tag.MASS_CANCEL_REQUEST_TYPE if msg_type == ORDER_MASS_CANCEL_REQUEST else Tag.MASS_STATUS_REQ_TYPE]
+    return _MASS_REQUEST_TAGS | _INSTRUMENT if scope == b"1" else _MASS_REQUEST_TAGS

@@ -13,10 +13,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.messages.dictionary.dialect import Dialect
-from ordinal.gateway.messages.dictionary.field_table import FIELDS
-from ordinal.gateway.messages.dictionary.table_syntax import split_rows
+from ordinal.gateway.fix.dictionary.tags import Version
+from ordinal.gateway.messages.dictionary.field_table import FIELDS, split_rows
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 
 
 class Field(NamedTuple):

@@ -11,14 +11,14 @@ from typing import Final, NamedTuple
 
 from ordinal.gateway.fix.codec.fields import SOH
 from ordinal.gateway.fix.dictionary.tags import (
+    BY_BEGIN_STRING,
     INCREMENTAL_REFRESH,
     SECURITY_LIST,
     SNAPSHOT_FULL_REFRESH,
     TRADE_CAPTURE_REPORT,
+    Version,
 )
-from ordinal.gateway.fix.dictionary.version import BY_BEGIN_STRING, Version
 from ordinal.gateway.fix.instant import MICROSECONDS
-from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.messages.dictionary.message_table import (
     HEADER,
     Derived,
@@ -29,7 +29,7 @@ from ordinal.gateway.messages.dictionary.message_table import (
     messages,
     parts,
 )
-from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
+from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, Dialect, WireFormat
 
 _NEWS: Final = b"B"
 _NO_SIDES: Final = 552

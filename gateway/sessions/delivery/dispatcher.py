@@ -38,7 +38,7 @@ from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.trade_dates import UTC_DATES, TradeDates
+from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.recipients import ControlReport, RejectReport, ReportBatch, recipients
 from ordinal.gateway.sessions.delivery.stall_detector import StallDetector

@@ -25,7 +25,7 @@ from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import EXECUTION_REPORT, ORDER_MASS_CANCEL_REPORT
 from ordinal.gateway.fix.reject_reasons import OTHER
 from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
-from ordinal.gateway.messages.order_rejects import format_request_reject
+from ordinal.gateway.messages.rejects import format_request_reject
 
 _SECOND = 1_000_000_000
 MAX_STATE_BYTES = 32_768

@@ -1,10 +1,10 @@
 """Checks a Logon's FIX version against the session's config and history. Sans-I/O."""
 
 from ordinal.exchange.records.trading.reference_data import SessionOptions
-from ordinal.gateway.fix.dictionary.version import BY_BEGIN_STRING
+from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.fix.session.events import LogonReceived
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.journal import JournalState
 
 

@@ -10,18 +10,18 @@ from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason
 from ordinal.gateway.fix.session.events import LogonReceived
-from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.credentials import Authenticator, NotCheckedError, is_address_allowed
 from ordinal.gateway.sessions.passwords import Passwords
 from ordinal.gateway.sessions.ports.allowed_versions import validate_version
 from ordinal.gateway.sessions.ports.registry import SessionRegistry
+from ordinal.gateway.transport.acceptor import RejectedLogons
 from ordinal.gateway.transport.allowance import BULK_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
-from ordinal.gateway.transport.rejected_logons import RejectedLogons
 
 log = logger()
 

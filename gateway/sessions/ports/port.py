@@ -5,14 +5,13 @@ from contextlib import suppress
 
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.message_log.writer import MessageLog
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.credentials import Authenticator, LogonLimits
 from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.sessions.passwords import Passwords
 from ordinal.gateway.sessions.ports.logon import LogonHandler
 from ordinal.gateway.sessions.ports.registry import SessionRegistry
-from ordinal.gateway.transport.acceptor import Acceptor
-from ordinal.gateway.transport.rejected_logons import RejectedLogons
+from ordinal.gateway.transport.acceptor import Acceptor, RejectedLogons
 
 _LOGOUT_S = 2.0
 """How long a shutdown waits for clients to disconnect, and then again for their sessions to be released."""

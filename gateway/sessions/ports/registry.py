@@ -10,8 +10,8 @@ from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
 from ordinal.gateway.messages.news import data_lost_news, reset_news
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.acquirer import SessionAcquirer
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd

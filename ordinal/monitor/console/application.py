@@ -11,8 +11,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 from ordinal.exchange.telemetry.health import FAILED
 from ordinal.gateway.http.application import create_application
 from ordinal.gateway.http.limits import HttpLimits
-from ordinal.gateway.public_api.routes import OPENAPI_PATH
-from ordinal.gateway.public_api.server import PublicApi
+from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.console.access import check_access, may_read_session_metrics
 from ordinal.monitor.console.openapi import build_document

@@ -12,7 +12,7 @@ from ordinal.gateway.http.openapi import (
     refer_to_errors,
 )
 from ordinal.gateway.public_api.messages import ClientMessage, ServerMessage, Update
-from ordinal.gateway.public_api.routes import ROUTES, STREAM_PATH
+from ordinal.gateway.public_api.server import ROUTES, STREAM_PATH
 from ordinal.monitor.console.access import OPERATOR_PREFIX
 from ordinal.monitor.console.operator_routes import CONSOLE_ROUTES
 

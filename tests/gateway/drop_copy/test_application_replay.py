@@ -23,7 +23,7 @@ from ordinal.gateway.fix.codec.fields import FieldViolation
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.codec.parser import split_fields
 from ordinal.gateway.messages.application_sequencing import ApplicationRejectReason
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from tests.gateway.drop_copy.test_encoder import (
     COPIED,
     NOT_COPIED,

@@ -29,12 +29,12 @@ from ordinal.gateway.drop_copy.encoder import (
 )
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.drop_copy.scope_history import ScopeHistory
+from ordinal.gateway.fix.codec.framing import FrameEncoder
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.codec.outbound_frames import FrameEncoder
 from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES
 from ordinal.gateway.sessions.delivery.recipients import ControlReport, recipients
 from tests.gateway.messages.test_execution_report import (

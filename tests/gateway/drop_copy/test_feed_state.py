@@ -15,7 +15,7 @@ from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.news import RunningTotals
 from ordinal.gateway.sessions.delivery.recipients import RejectReport, ReportBatch
 from tests.kit.records import amend

@@ -20,7 +20,7 @@ from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.sessions.delivery.recipients import ReportBatch
 from tests.gateway.drop_copy.test_application_replay import run_replay
 from tests.gateway.drop_copy.test_sessions import as_resent, original, totals, trade

@@ -19,10 +19,10 @@ from ordinal.gateway.drop_copy.trade_replay import RECORDS_PER_READ, TradeReplay
 from ordinal.gateway.fix.codec.fields import Fields, FieldViolation
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.codec.parser import split_fields
-from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
 from ordinal.gateway.fix.session.validator import MessageValidator
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.trade_capture import TradeRejectReason
 from ordinal.gateway.messages.venue_session import create_session
 from tests.gateway.drop_copy.test_encoder import ACCOUNT, SESSION_2, WHOLE, validate_stock

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.codec.groups import group_entries
+from ordinal.gateway.fix.codec.fields import Fields, group_entries
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
 from ordinal.gateway.fix.dictionary.quickfix_xml import DictionaryError, load_dictionary

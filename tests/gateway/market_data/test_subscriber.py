@@ -27,20 +27,18 @@ from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.reference_data import Units
 from ordinal.exchange.records.trading.trade_tape import TradingPhase
 from ordinal.gateway.fix.codec.fields import FieldViolation
+from ordinal.gateway.fix.codec.framing import FrameEncoder
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.codec.outbound_frames import FrameEncoder
 from ordinal.gateway.fix.codec.parser import split_fields
-from ordinal.gateway.fix.dictionary.tags import LAST_FIX_4_4_TAG
-from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.dictionary.tags import LAST_FIX_4_4_TAG, Version
 from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
 from ordinal.gateway.market_data.encoder import MarketDataEncoder
 from ordinal.gateway.market_data.requests import RequestRejectedError
 from ordinal.gateway.market_data.subscriber import FixSubscriber, Market, render_reject
-from ordinal.gateway.messages.dictionary.dialect import Dialect
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.dictionary.message_table import Port
 from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import select_wire_format
+from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from tests.gateway.conftest import Dictionaries, own_dictionaries, stock_dictionaries
 from tests.gateway.market_data.books import BID, OFFER, RebuiltBook, parse_refresh
 from tests.gateway.messages.test_stock_dictionary import stock_of

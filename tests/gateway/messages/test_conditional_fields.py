@@ -7,10 +7,9 @@ from typing import NamedTuple
 import pytest
 import quickfix
 
-from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Version
 from ordinal.gateway.messages.dictionary.message_table import Port, inbound_messages, messages
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from tests.gateway.conftest import own_dictionaries, stock_dictionaries
 from tests.gateway.messages.test_stock_dictionary import Members, stock_of
 from tests.gateway.messages.tour import Frame, take_tour

@@ -32,7 +32,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     StatusUnknown,
 )
 from ordinal.exchange.records.trading.user_feed import FeedHeartbeat, Fill, FillAmended, Liquidity, decode_user_feed
-from ordinal.gateway.fix.codec.outbound_frames import FrameEncoder
+from ordinal.gateway.fix.codec.framing import FrameEncoder
 from ordinal.gateway.messages import value_texts
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.value_texts import average_price

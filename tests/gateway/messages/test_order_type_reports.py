@@ -10,10 +10,9 @@ from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType
 from ordinal.exchange.records.trading.trade_tape import Report
 from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import select_wire_format
+from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
 from tests.gateway.conftest import own_dictionaries, stock_dictionaries

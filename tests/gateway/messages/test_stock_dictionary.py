@@ -11,9 +11,9 @@ from xml.etree import ElementTree
 import pytest
 import quickfix
 
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import HEADER, TRAILER, Part, fields, messages, parts
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.execution_report import render
 from tests.gateway.conftest import FILES
 from tests.gateway.messages.test_execution_report import ACCEPTED

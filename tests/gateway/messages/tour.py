@@ -11,9 +11,9 @@ from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, CancelOnBehalf, InstrumentHalted, PhaseSet
 from ordinal.exchange.records.trading.reference_data import LimitSet, SessionOptions
 from ordinal.exchange.records.trading.trade_tape import TradingPhase
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import fields
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from tests.exchange.matching.random_programs import A_DAY
 from tests.gateway.market_data.test_sessions import NEVER_STALE_MS
 from tests.kit.fix_client import FixClient, utc_now, values

@@ -5,9 +5,8 @@ from ordinal.exchange.records.trading.order_entry import InvalidOrder, PossDupRe
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.codec.messages import SlowPathRequest
 from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.order_entry.admission import admit
+from ordinal.gateway.order_entry.admission import Throttle, admit
 from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject
-from ordinal.gateway.order_entry.throttle import Throttle
 from tests.gateway.order_entry.test_converter import ENTERED, FIELDS, NINE_O_CLOCK, SECOND, Reference
 
 

@@ -8,7 +8,7 @@ from ordinal.exchange.records.trading import clock, operator_commands, reference
 from ordinal.exchange.records.trading.operator_commands import PhaseSet
 from ordinal.exchange.records.trading.reference_data import InstrumentChanged, InstrumentOptions, ParticipantLimitsSet
 from ordinal.exchange.records.trading.trade_tape import TradingPhase
-from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.dictionary.tags import Version
 from tests.gateway.conftest import stock_dictionaries
 from tests.kit.sans_io_venue import SansIoVenue
 from tests.kit.wire import framed, stamp

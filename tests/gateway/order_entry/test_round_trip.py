@@ -7,9 +7,9 @@ import pytest
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.operator_commands import PhaseSet
 from ordinal.exchange.records.trading.trade_tape import TradingPhase
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import fields, inbound_messages
+from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from tests.kit.sans_io_venue import SansIoVenue
 from tests.kit.wire import stamp
 

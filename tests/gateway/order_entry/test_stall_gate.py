@@ -1,6 +1,6 @@
 """The effect of a stall on one connection."""
 
-from ordinal.gateway.order_entry.stall_gate import StallGate
+from ordinal.gateway.order_entry.admission import StallGate
 from tests.gateway.sessions.delivery.test_stall_detector import MS, make_detector
 
 

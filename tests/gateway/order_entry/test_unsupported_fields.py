@@ -6,10 +6,9 @@ import pytest
 import quickfix
 
 from ordinal.gateway.fix.codec.parser import split_fields
-from ordinal.gateway.fix.dictionary.tags import DATA_TAGS
-from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, Version
 from ordinal.gateway.messages.dictionary.group_table import GROUPS
-from ordinal.gateway.messages.dictionary.order_tags import ORDER_TAGS
+from ordinal.gateway.messages.dictionary.inbound import ORDER_TAGS
 from tests.gateway.conftest import stock_dictionaries
 from tests.gateway.messages.dictionary.test_order_tags import fields_of
 from tests.gateway.messages.test_stock_dictionary import Members, stock_of

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from ordinal.exchange.records.trading.reference_data import SessionOptions
-from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.dictionary.tags import Version
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import Venue, on_uvloop, venue
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from ordinal.gateway.messages.gateway_rejects import GatewayRejectReason
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
 from tests.kit.fix_client import numbers, utc_now, values

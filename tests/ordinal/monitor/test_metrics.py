@@ -7,7 +7,7 @@ from ordinal.exchange.telemetry.status import (
     KillSwitchStatus,
     RejectedLogon,
 )
-from ordinal.gateway.messages.order_rejects import CODES
+from ordinal.gateway.messages.rejects import CODES
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.polling.status_poller import PollResult

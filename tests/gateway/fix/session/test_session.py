@@ -4,8 +4,7 @@ import pytest
 import quickfix
 
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from ordinal.gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES
-from ordinal.gateway.fix.dictionary.version import Version
+from ordinal.gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES, Version
 from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.limits import Limits
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
@@ -18,8 +17,8 @@ from ordinal.gateway.fix.session.events import (
     ResendRequested,
     ResetReceived,
 )
-from ordinal.gateway.fix.session.transitions import IllegalTriggerError
-from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
+from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
+from ordinal.gateway.fix.session.state import IllegalTriggerError
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.venue_session import create_session
 from tests.kit.wire import (

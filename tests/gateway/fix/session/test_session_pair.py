@@ -7,10 +7,10 @@ from hypothesis import strategies as st
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.limits import DEFAULT_LIMITS, Limits
 from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
+from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
 from ordinal.gateway.fix.session.memory_store import MemoryStore
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.gateway.fix.session.unidentified_connection import UnidentifiedConnection
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.venue_session import create_session
 from tests.kit.wire import ORDER_ENTRY, at, framed, frames, from_venue, member_settings, soh, text, with_text

@@ -6,11 +6,10 @@ import pytest
 import quickfix
 
 from ordinal.exchange.records.trading.cancel_reasons import CancelReason
-from ordinal.gateway.fix.codec.outbound_frames import FrameEncoder
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.fix.codec.framing import FrameEncoder
+from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.translation import translation_to
-from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat, select_wire_format
+from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, Dialect, WireFormat, select_wire_format
 from ordinal.gateway.messages.execution_report import render
 from tests.gateway.conftest import stock_dictionaries
 from tests.gateway.messages.test_execution_report import (

@@ -11,10 +11,9 @@ from msgspec.structs import astuple
 from ordinal.dropcopy.booking.entry import BookingError
 from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.database.amount import format_fees
-from ordinal.gateway.fix.dictionary.version import Version
-from ordinal.gateway.messages.dictionary.dialect import Dialect
+from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import WireFormat
+from ordinal.gateway.messages.dictionary.wire_format import Dialect, WireFormat
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
 from tests.gateway.messages.test_execution_report import ACCEPTED, CANCELED, FILL, REJECTED, TIME
