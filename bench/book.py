@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from rich.table import Table
 
 from bench.tables import table
-from ordinal.exchange.matching.book.order_book import Book, Order
+from ordinal.exchange.matching.order_book import Book, Order
 from ordinal.exchange.records.trading.order_entry import OrderAttributes
 
 EVENTS = 500_000

@@ -14,7 +14,7 @@ from ordinal.admin.operator_peer import operator_peer
 from ordinal.config.loader import load_venue
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading import reference_data
-from ordinal.exchange.records.trading.zone_offsets import UTC
+from ordinal.exchange.records.trading.phases import UTC
 from tests.kit.load.config import CONFIG
 from tests.kit.load.fix_text import PASSWORD, frame, new_order_body, utc_timestamp
 from tests.kit.load.order_program import BUY, DAY, IMMEDIATE_OR_CANCEL

@@ -33,7 +33,7 @@ from ordinal.exchange.records.trading.order_entry import (
     TimeInForce,
     order_stream,
 )
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 
 _UNITS = (1, 2, 1, 0)
 REQUESTS = AUCTION_ORDERS = 100_000

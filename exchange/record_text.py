@@ -8,9 +8,8 @@ from typing import TypedDict
 
 import msgspec
 
-from ordinal.exchange.records.codec import DECODE_ERRORS, Payload
-from ordinal.exchange.records.decimal_text import decimal_text
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.codec import DECODE_ERRORS, Payload, decimal_text
+from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading import order_entry
 from ordinal.exchange.records.trading.reference_data import Units

@@ -7,12 +7,12 @@ from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.records.trading import operator_commands, reference_data
-from ordinal.exchange.records.trading.listings import Listings
 from ordinal.exchange.records.trading.reference_data import (
     CalendarSet,
     DropCopyScopeSet,
     LimitSet,
     Listing,
+    Listings,
     ParticipantAdded,
     ResetScheduleSet,
     decode_reference_data,

@@ -19,10 +19,9 @@ from bench.measured_run import MeasuredRun, delays, run_rate, run_window
 from bench.process_usage import cpu_of
 from bench.tables import as_range, spread, table
 from ordinal.exchange.hosting.history import open_local_history
-from ordinal.exchange.records.ledger.statuses import Status
-from ordinal.exchange.records.ledger.streams import TRANSACTIONS
+from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import decode_transaction
+from ordinal.exchange.records.ledger.transactions import Status, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import StreamPosition
 from tests.kit.load.client import LoadClient

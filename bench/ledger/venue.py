@@ -12,7 +12,7 @@ from ordinal.client.ledger import LedgerClient, connect
 from ordinal.exchange.hosting.history import open_local_history
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.queries import open_stored_queries
-from ordinal.exchange.records.ledger.streams import TRANSACTOR
+from ordinal.exchange.records.ledger.names import TRANSACTOR
 from ordinal.exchange.telemetry.status import DecoderStatus
 from ordinal.gateway.ledger_api.operations import (
     CallFunction,

@@ -4,8 +4,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from ordinal.exchange.records.platform.checkpoints import Checkpoint
-from ordinal.exchange.records.positions import End, Nanoseconds, Position
-from ordinal.exchange.records.record import Destination
+from ordinal.exchange.records.positions import Destination, End, Nanoseconds, Position
 
 _SECOND_NS = 1_000_000_000
 

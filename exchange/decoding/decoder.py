@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Protocol
 
 from ordinal.exchange.decoding.snapshot import Part
-from ordinal.exchange.records.record import Outputs
+from ordinal.exchange.records.positions import Outputs
 
 
 class Decoder(Protocol):

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.decoding.snapshot import Part
-from ordinal.exchange.records.record import Outputs
+from ordinal.exchange.records.positions import Outputs
 
 
 def under_quarantine(decoder: Decoder, positions: Collection[int]) -> Decoder:

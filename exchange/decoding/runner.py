@@ -10,8 +10,7 @@ import msgspec
 
 from ordinal.exchange.decoding.cut import Cut
 from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.records.positions import End, Position, StreamPosition
-from ordinal.exchange.records.record import Destination
+from ordinal.exchange.records.positions import Destination, End, Position, StreamPosition
 from ordinal.exchange.streams.api import ReadRun
 from ordinal.exchange.telemetry.reasons import kind_and_reason
 

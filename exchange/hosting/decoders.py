@@ -9,7 +9,7 @@ from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.decoding.spec import DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
 from ordinal.exchange.partitioners.projection_entry import SCOPE, ProjectionEntry, kind_of_projection
 from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
-from ordinal.exchange.records.ledger.streams import TRANSACTIONS, TRANSACTOR, trades_stream
+from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, trades_stream
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.platform.projection import projected_user_stream, projection_stream
 from ordinal.exchange.records.trading import heartbeat, market_data, trade_tape
@@ -40,7 +40,7 @@ def _create_clearing_partitioner(partition: str) -> Decoder:
 
 
 def _create_risk_decoder(partition: str) -> Decoder:
-    from ordinal.exchange.ledger.risk.decoder import RiskDecoder
+    from ordinal.exchange.ledger.risk import RiskDecoder
 
     return RiskDecoder(partition)
 

@@ -8,18 +8,19 @@ import msgspec
 from ordinal.exchange.decoding.snapshot import Part
 from ordinal.exchange.records.ledger.amounts import Amount
 from ordinal.exchange.records.ledger.credit import BudgetChanged, SetAsideChanged
-from ordinal.exchange.records.ledger.functions import FunctionChanged, ValueSet
 from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS
-from ordinal.exchange.records.ledger.statuses import AlertReason
 from ordinal.exchange.records.ledger.trades import Remainder
 from ordinal.exchange.records.ledger.transactions import (
     AccountOpened,
+    AlertReason,
     AssetDefined,
     Effect,
+    FunctionChanged,
     Hold,
     HoldClosed,
     Transaction,
     TransactionReversed,
+    ValueSet,
 )
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import ClockAccepted

@@ -21,7 +21,7 @@ from ordinal.exchange.market_data.state import (
 from ordinal.exchange.matching.trading_day import TradingDay
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from ordinal.exchange.records.platform import venue_time
-from ordinal.exchange.records.record import Destination, Outputs
+from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import heartbeat, market_data, reference_data, trade_tape
 from ordinal.exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
 from ordinal.exchange.records.trading.market_data import (
@@ -38,6 +38,7 @@ from ordinal.exchange.records.trading.market_data import (
     TradingDayStarted,
 )
 from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.phases import UTC
 from ordinal.exchange.records.trading.reference_data import (
     REMEMBERED_TRADES,
     TICK_INTERVAL_MS,
@@ -59,7 +60,6 @@ from ordinal.exchange.records.trading.trade_tape import (
     decode_tape,
     pack_notional,
 )
-from ordinal.exchange.records.trading.zone_offsets import UTC
 
 VERSION = 6
 """Increment when the output or snapshot bytes of the decoder change (docs/internals/decoder-versions.md)."""

@@ -25,7 +25,7 @@ from ordinal.exchange.records.trading.market_data import (
     MarketHeartbeat,
     decode_market_data,
 )
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.streams.api import ReadGapError, ReadRun, StreamClient, retry_until_connected
 from ordinal.exchange.streams.levels import SETTLED
 from ordinal.exchange.telemetry.log import logger

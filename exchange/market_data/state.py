@@ -24,7 +24,7 @@ from ordinal.exchange.records.trading.market_data import (
     TradingDayStarted,
 )
 from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 
 FULL_DEPTH = 0
 """The depth that selects every price level, as in MarketDepth(264)."""

@@ -18,7 +18,7 @@ from ordinal.exchange.records.trading.market_data import (
     TradingDayStarted,
 )
 from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 
 
 class UpdateAction(IntEnum):

@@ -1,14 +1,60 @@
-"""The uncross and the indicative price of one instrument (docs/members/rules.md, auctions)."""
+"""The auction price, the uncross and the indicative price of one instrument (docs/members/rules.md, auctions).
 
-from ordinal.exchange.matching.auction_price import AuctionPrice, Interest, find_auction_price
-from ordinal.exchange.matching.book.instrument import Instrument
-from ordinal.exchange.matching.book.order_book import BookSide, Order
+The price is chosen by volume, surplus, market pressure and reference price, in that order.
+"""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
 from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.instrument import AuctionPrice, Instrument
 from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.order_rules import AT_THE_CLOSE, AT_THE_OPENING, MARKET
+from ordinal.exchange.matching.order_book import BookSide, Order
+from ordinal.exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING, MARKET
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.matching.volatility import update_bars
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.trade_tape import CancelReason
+
+
+class Interest(NamedTuple):
+    """One side of an auction: the lots of its market orders, and the lots at each limit price in ticks."""
+
+    market: int
+    levels: Mapping[int, int]
+
+
+def find_auction_price(buys: Interest, sells: Interest, reference: int | None) -> AuctionPrice | None:
+    """Return the outcome of an uncross, or None if nothing would trade. The cost depends only on the price levels."""
+    candidates = _find_best_candidates(buys, sells)
+    price = _choose_price(candidates, reference) if candidates else reference
+    if price is None:
+        return None
+    demand = buys.market + sum(lots for limit, lots in buys.levels.items() if limit >= price)
+    supply = sells.market + sum(lots for limit, lots in sells.levels.items() if limit <= price)
+    return AuctionPrice(price, min(demand, supply), demand - supply) if demand and supply else None
+
+
+def _find_best_candidates(buys: Interest, sells: Interest) -> list[tuple[int, int]]:
+    """Return the price and surplus of the limits with the most volume and then the least surplus, lowest first."""
+    demand, supply = buys.market + sum(buys.levels.values()), sells.market
+    best = -1, 0
+    candidates: list[tuple[int, int]] = []
+    for price in sorted(buys.levels.keys() | sells.levels.keys()):
+        supply += sells.levels.get(price, 0)
+        rank = min(demand, supply), -abs(demand - supply)
+        if rank > best:
+            best, candidates = rank, []
+        if rank == best:
+            candidates.append((price, demand - supply))
+        demand -= buys.levels.get(price, 0)
+    return candidates
+
+
+def _choose_price(candidates: list[tuple[int, int]], reference: int | None) -> int:
+    # If only one side has a surplus, the range shrinks to the candidate that is worst for that side.
+    low = max((price for price, surplus in candidates if surplus > 0), default=candidates[0][0])
+    high = min((price for price, surplus in candidates if surplus < 0), default=candidates[-1][0])
+    return (low + high) // 2 if reference is None else min(max(reference, low), high)
 
 
 def uncross(market: Market, instrument: Instrument, executor: Executor) -> int | None:

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from ordinal.exchange.matching.book.instrument import Instrument
+from ordinal.exchange.matching.instrument import Instrument
 from ordinal.exchange.records.ledger.amounts import charge, round_up, to_exact
 from ordinal.exchange.records.trading.order_entry import Side
 

@@ -15,7 +15,7 @@ from typing import NamedTuple
 import msgspec
 
 from ordinal.exchange.records.trading.clock import BASE_TICK_MS
-from ordinal.exchange.records.trading.connection_state import (
+from ordinal.exchange.records.trading.order_entry import (
     GATEWAY_TIMEOUT_TICKS,
     DisconnectCompleted,
     SessionConnected,

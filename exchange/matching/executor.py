@@ -8,23 +8,21 @@ from collections.abc import Sequence
 from msgspec import structs
 from msgspec.structs import force_setattr
 
-from ordinal.exchange.matching.acceptance import IMMEDIATE
-from ordinal.exchange.matching.book.instrument import Instrument
-from ordinal.exchange.matching.book.order_book import BookSide, MakerFill, Order
-from ordinal.exchange.matching.book.waiting_orders import OrderQueue
+from ordinal.exchange.matching.instrument import Instrument, find_price_bound
 from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.order_rules import (
+from ordinal.exchange.matching.order_book import BookSide, MakerFill, Order, OrderQueue
+from ordinal.exchange.matching.order_types import (
     AT_THE_CLOSE,
     FILL_OR_KILL,
+    IMMEDIATE,
     IMMEDIATE_OR_CANCEL,
     LIMIT,
     MARKET,
     OVERNIGHT,
     STOP,
     STOP_TYPES,
-    validate_market_state,
 )
-from ordinal.exchange.matching.price_protection import find_price_bound
+from ordinal.exchange.matching.order_validation import validate_market_state
 from ordinal.exchange.matching.quotas import REFILL_RECORDS, VISITS_PER_RECORD, Work
 from ordinal.exchange.matching.self_trade import (
     FILL_OR_KILL_ORDERS,
@@ -42,9 +40,9 @@ from ordinal.exchange.matching.volatility import (
     start_auction,
 )
 from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, SelfTradeMode
-from ordinal.exchange.records.trading.trade_tape import Requester, TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
 
 MAX_STOPS_PER_RECORD = 1_000
 """The maximum number of triggered stops that one input record executes. The rest stay queued."""

@@ -1,21 +1,18 @@
 """The state of a matcher, which its handlers share."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
+from heapq import heappop, heappush
 from operator import attrgetter
 
 import msgspec
 
-from ordinal.exchange.matching.accounts import Accounts
-from ordinal.exchange.matching.book.instrument import Instrument
-from ordinal.exchange.matching.book.order_book import Level, Order
-from ordinal.exchange.matching.book.waiting_orders import OrderQueue
 from ordinal.exchange.matching.budgets import Budgets
 from ordinal.exchange.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
 from ordinal.exchange.matching.connection_tracker import ConnectionTracker
-from ordinal.exchange.matching.expiries import Expiries
+from ordinal.exchange.matching.instrument import Instrument
+from ordinal.exchange.matching.order_book import Level, Order, OrderQueue
 from ordinal.exchange.matching.quotas import Quotas
-from ordinal.exchange.matching.rejects import Reject
 from ordinal.exchange.matching.trade_history import TradeHistory
 from ordinal.exchange.matching.trading_day import TradingDay
 from ordinal.exchange.records.codec import MAX_INT
@@ -32,12 +29,81 @@ from ordinal.exchange.records.trading.reference_data import (
     ParticipantLimitsSet,
     RefdataRecord,
 )
+from ordinal.exchange.records.trading.reject_reasons import Reject
 from ordinal.exchange.reference.phase_schedule import Period
+
+_MIN_CAPACITY = 1_024
+
+_Entry = tuple[int, int, str]
+"""(expiry, order position, participant)."""
 
 MILLISECOND = 1_000_000
 """One millisecond, in nanoseconds."""
 
 _ORDER_ID = attrgetter("position")
+
+
+class Accounts:
+    """The registered accounts. A participant may use its own or, if it has none, any unregistered account."""
+
+    __slots__ = ("_participants_with_accounts", "owners")
+
+    def __init__(self) -> None:
+        self.owners: dict[str, str] = {}
+        """Maps account to participant, in creation order. If it is empty, every account is allowed."""
+        self._participants_with_accounts: dict[str, None] = {}
+
+    def add(self, account: str, participant: str) -> None:
+        """Register an account. An existing account keeps its owner."""
+        if self.owners.setdefault(account, participant) == participant:
+            self._participants_with_accounts[participant] = None
+
+    def allows(self, participant: str, account: str) -> bool:
+        """Return whether the participant may use the account."""
+        owner = self.owners.get(account)
+        return participant not in self._participants_with_accounts if owner is None else owner == participant
+
+
+class Expiries:
+    """A heap of orders by one field of OrderOptions. It is derived from the live orders, so snapshots omit it.
+
+    An entry stays when its order ends or is replaced, so that other orders pay nothing. Such entries are dropped
+    whenever the heap has doubled in size.
+    """
+
+    def __init__(self, participants: Mapping[str, ClOrdIds], field: str) -> None:
+        self._participants = participants
+        self._field = field
+        self._heap: list[_Entry] = []
+        self._capacity = _MIN_CAPACITY
+
+    def __len__(self) -> int:
+        return len(self._heap)
+
+    @property
+    def earliest(self) -> int | None:
+        """A lower bound of the expiries of the live orders, or None if there is none."""
+        return self._heap[0][0] if self._heap else None
+
+    def add(self, order: Order, expiry: int) -> None:
+        """Add a live order whose field has the value `expiry`."""
+        heappush(self._heap, (expiry, order.position, order.participant))
+        if len(self._heap) > self._capacity:
+            self._heap = sorted({entry for entry in self._heap if self._find_order(entry) is not None})
+            self._capacity = max(_MIN_CAPACITY, 2 * len(self._heap))
+
+    def pop_due(self, latest: int) -> dict[int, Order]:
+        """Remove the live orders whose expiry is at most `latest`, and return them by position."""
+        due = {}
+        while self._heap and self._heap[0][0] <= latest:
+            if (order := self._find_order(heappop(self._heap))) is not None:
+                due[order.position] = order
+        return due
+
+    def _find_order(self, entry: _Entry) -> Order | None:
+        expiry, position, participant = entry
+        order = self._participants[participant].live_positions.get(position)
+        return order if order is not None and getattr(order.attributes.options, self._field, 0) == expiry else None
 
 
 class OrderSource(msgspec.Struct, frozen=True):

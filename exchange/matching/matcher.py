@@ -6,31 +6,28 @@ TapeWriter collects the output. All state is in the Market (docs/decisions/0046-
 
 from collections.abc import Iterator, Mapping
 
+from msgspec import structs
+
 from ordinal.exchange.decoding.snapshot import Part
-from ordinal.exchange.matching.activity import Activity
 from ordinal.exchange.matching.auctions import indicate
-from ordinal.exchange.matching.book.instrument import Instrument
 from ordinal.exchange.matching.budgets import Budgets
+from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, list_cl_ord_ids, resolve_order
 from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.handlers.amendments import AmendmentHandler
 from ordinal.exchange.matching.handlers.connections import ConnectionStateHandler
 from ordinal.exchange.matching.handlers.credit import CreditHandler
 from ordinal.exchange.matching.handlers.listings import ListingHandler
 from ordinal.exchange.matching.handlers.mass_requests import MassRequestHandler
-from ordinal.exchange.matching.handlers.operator_commands import OperatorHandler
-from ordinal.exchange.matching.handlers.orders import OrderHandler
+from ordinal.exchange.matching.handlers.operator_commands import AmendmentHandler, OperatorHandler
+from ordinal.exchange.matching.handlers.orders import OrderHandler, OrdersInScope, PossDupHandler, StatusHandler
 from ordinal.exchange.matching.handlers.phases import PhaseHandler
-from ordinal.exchange.matching.handlers.poss_dup import PossDupHandler
-from ordinal.exchange.matching.handlers.quarantine import write_quarantine_reject
-from ordinal.exchange.matching.handlers.status import OrdersInScope, StatusHandler
+from ordinal.exchange.matching.instrument import Instrument
 from ordinal.exchange.matching.market import Market, OrderSource
-from ordinal.exchange.matching.order_lookup import list_cl_ord_ids
 from ordinal.exchange.matching.snapshot import restore_market, snapshot_market
-from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.matching.tape_writer import Activity, TapeWriter
 from ordinal.exchange.records.codec import encode, try_decode
 from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT
 from ordinal.exchange.records.platform import epochs, projection, venue_time
-from ordinal.exchange.records.record import Destination, Outputs
+from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import (
     clock,
     heartbeat,
@@ -40,22 +37,27 @@ from ordinal.exchange.records.trading import (
     reference_data,
     trade_tape,
 )
-from ordinal.exchange.records.trading.connection_state import GATEWAY_STREAMS, decode_gateway_alive
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, KillSwitchSet, decode_operator_command
 from ordinal.exchange.records.trading.order_entry import (
+    GATEWAY_STREAMS,
     CancelOrder,
+    ChangeRequest,
     InvalidOrder,
     InvalidRequest,
     MassCancel,
+    MassRequest,
     MassStatusRequest,
     NewOrder,
     PossDupRequest,
     ReplaceOrder,
     ScopedStatusRequest,
+    SessionRecord,
     StatusRequest,
+    decode_gateway_alive,
+    decode_order_stream,
+    unwrap,
 )
-from ordinal.exchange.records.trading.order_stream import decode_order_stream
 from ordinal.exchange.records.trading.reference_data import (
     InstrumentDelisted,
     LimitSet,
@@ -63,6 +65,7 @@ from ordinal.exchange.records.trading.reference_data import (
     ScheduleSet,
     decode_reference_data,
 )
+from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 
 VERSION = 7
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
@@ -71,6 +74,8 @@ _IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, BUDGETS, market_data.ST
 _ORDER_STREAMS = "orders/"
 _STREAMS_WITH_DEADLINES = (reference_data.STREAM, operator_commands.STREAM, venue_time.STREAM)
 """Their records can change the day end, the schedule or an auction's time limit."""
+
+_QUARANTINED = Reject(RejectReason.QUARANTINED)
 
 
 class Matcher:
@@ -260,3 +265,52 @@ class Matcher:
 
     def _acknowledge_tick(self, tick: int, now: int) -> tuple[Destination, bytes]:
         return self._to_heartbeats, encode(heartbeat.MatcherHeartbeat(tick, now))
+
+
+def write_quarantine_reject(market: Market, tape: TapeWriter, stream: str, payload: bytes) -> None:
+    """Write the tape record that rejects a quarantined record. Never raises, and changes no state.
+
+    An unreadable request, or a record that is not a member request, yields an InputRejected, which has no recipient.
+    """
+    if stream == operator_commands.STREAM:
+        tape.write_command_rejected(RejectReason.QUARANTINED, "")
+        return
+    try:
+        source = market.find_source(stream)
+        rejected = source is not None and _reject_request(tape, source, unwrap(decode_order_stream(payload)))
+    except Exception:  # this is a poison record, so any failure must be tolerated
+        rejected = False
+    if not rejected:
+        tape.write_input_rejected(stream, RejectReason.QUARANTINED.name)
+
+
+def _reject_request(tape: TapeWriter, source: OrderSource, request: SessionRecord) -> bool:
+    """Write the response that rejects a request. Return False if there can be none."""
+    if isinstance(request, NewOrder):
+        # Do not echo the price or quantity, which could crash the readers of the reject too.
+        attributes = request.attributes
+        request = InvalidOrder(
+            request.sequence_index, request.msg_seq_num, request.route, request.cl_ord_id, attributes.account,
+            attributes.symbol, attributes.side, RejectReason.QUARANTINED, "",
+        )  # fmt: skip
+    if any(isinstance(field, str) and max(field, default="") > "\xff" for field in structs.astuple(request)):
+        return False  # gateways write Latin-1, and could not echo other text
+    match request:
+        case InvalidOrder():
+            tape.write_order_rejected(source, structs.replace(request, amounts=b""), _QUARANTINED)
+        case ChangeRequest():
+            tape.write_change_rejected(source, request, _try_resolve_order(source, request), _QUARANTINED)
+        case StatusRequest():
+            tape.write_status_unknown(source, request, RejectReason.QUARANTINED)
+        case MassRequest():
+            tape.write_mass_response(source, request, 0, _QUARANTINED)
+        case _:
+            return False
+    return True
+
+
+def _try_resolve_order(source: OrderSource, request: ChangeRequest) -> ResolvedOrder | None:
+    try:
+        return resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
+    except Exception:  # a reject without the order's status is better than no reject
+        return None

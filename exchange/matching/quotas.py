@@ -9,8 +9,7 @@ from enum import IntEnum
 
 import msgspec
 
-from ordinal.exchange.matching.rejects import Reject
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 
 
 class Work(IntEnum):

@@ -2,7 +2,7 @@
 
 from itertools import islice
 
-from ordinal.exchange.matching.book.order_book import BookSide, Order
+from ordinal.exchange.matching.order_book import BookSide, Order
 from ordinal.exchange.records.trading.order_entry import SelfTradeMode
 
 FILL_OR_KILL_LEVELS = 1_000

@@ -7,13 +7,12 @@ import msgspec
 from msgspec import structs
 
 from ordinal.exchange.decoding.snapshot import Part
-from ordinal.exchange.matching.auction_price import AuctionPrice
-from ordinal.exchange.matching.book.instrument import Auction, Instrument, Starter
-from ordinal.exchange.matching.book.order_book import Order
 from ordinal.exchange.matching.budgets import Budget, Budgets
 from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
 from ordinal.exchange.matching.connection_tracker import ConnectionTracker
+from ordinal.exchange.matching.instrument import Auction, AuctionPrice, Instrument, Starter
 from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.quotas import Quotas
 from ordinal.exchange.matching.trade_history import TradeHistorySnapshot
 from ordinal.exchange.matching.trading_day import TradingDay
@@ -21,9 +20,9 @@ from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.ledger.amounts import Amount, pack_amount
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Route
-from ordinal.exchange.records.trading.phases import Schedule
+from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reference_data import ParticipantLimitsSet, Units
-from ordinal.exchange.records.trading.trade_tape import Notional, TradingPhase, pack_notional
+from ordinal.exchange.records.trading.trade_tape import Notional, pack_notional
 from ordinal.exchange.reference.phase_schedule import Period
 
 _STATE = "state"

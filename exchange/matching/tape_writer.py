@@ -1,25 +1,22 @@
-"""Builds the tape records of one input record and numbers them."""
+"""Builds the tape records of one input record and numbers them. Counts orders and trades for monitoring."""
 
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
+from decimal import Decimal
 
 import msgspec
 from msgspec import structs
 
 from ordinal.exchange.decoding.trade_window import TradeWindow
-from ordinal.exchange.matching.activity import Activity
-from ordinal.exchange.matching.auction_price import AuctionPrice
-from ordinal.exchange.matching.book.instrument import Instrument
-from ordinal.exchange.matching.book.order_book import MakerFill, Order
-from ordinal.exchange.matching.book.waiting_orders import OrderQueue
+from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder
 from ordinal.exchange.matching.connection_tracker import ConnectionState
+from ordinal.exchange.matching.instrument import AuctionPrice, Instrument
 from ordinal.exchange.matching.market import OrderSource
-from ordinal.exchange.matching.order_lookup import ResolvedOrder
-from ordinal.exchange.matching.rejects import Reject
+from ordinal.exchange.matching.order_book import MakerFill, Order, OrderQueue
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.credit import BUDGETS, BudgetReport
-from ordinal.exchange.records.record import Destination
+from ordinal.exchange.records.positions import Destination
 from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
@@ -38,9 +35,10 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
 )
 from ordinal.exchange.records.trading.reference_data import Units
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 from ordinal.exchange.records.trading.trade_tape import (
     AuctionIndicated,
+    CancelReason,
     CancelRejected,
     CommandRejected,
     ConnectionStateReported,
@@ -75,6 +73,24 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 
 _encode_into = msgspec.msgpack.Encoder().encode_into
+
+
+class Activity:
+    """Counts by symbol since the matcher was created or restored. They affect neither its output nor its snapshot."""
+
+    def __init__(self) -> None:
+        self.orders: defaultdict[str, int] = defaultdict(int)
+        """Accepted new orders."""
+        self.trades: defaultdict[str, int] = defaultdict(int)
+        self.lots: defaultdict[tuple[str, Units], int] = defaultdict(int)
+        """Traded lots, by symbol and by the units at the time of the trade."""
+
+    def sum_volumes(self) -> dict[str, Decimal]:
+        """Return the traded quantity by symbol, in the unit of OrderQty(38)."""
+        volumes: dict[str, Decimal] = {}
+        for (symbol, (_, _, mantissa, decimals)), lots in self.lots.items():
+            volumes[symbol] = volumes.get(symbol, 0) + Decimal(lots * mantissa).scaleb(-decimals)
+        return volumes
 
 
 class TapeWriter:

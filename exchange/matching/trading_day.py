@@ -2,8 +2,8 @@
 
 import msgspec
 
+from ordinal.exchange.records.trading.phases import UTC, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet
-from ordinal.exchange.records.trading.zone_offsets import UTC, ZoneOffsets
 from ordinal.exchange.reference.trading_calendar import DayRule, to_date_number
 
 

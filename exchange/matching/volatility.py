@@ -1,9 +1,9 @@
 """Volatility auctions: an order that could trade outside the price band starts an auction instead (decision 95)."""
 
-from ordinal.exchange.matching.book.instrument import Auction, Instrument, Starter
-from ordinal.exchange.matching.book.order_book import BookSide, Order
+from ordinal.exchange.matching.instrument import Auction, Instrument, Starter
 from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.order_rules import OVERNIGHT
+from ordinal.exchange.matching.order_book import BookSide, Order
+from ordinal.exchange.matching.order_types import OVERNIGHT
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.phases import TradingPhase

@@ -11,7 +11,7 @@ from ordinal.exchange.decoding.snapshot import Part
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from ordinal.exchange.records.ledger.amounts import pack_amount
 from ordinal.exchange.records.ledger.credit import BUDGETS, decode_budget_report
-from ordinal.exchange.records.ledger.streams import trades_stream
+from ordinal.exchange.records.ledger.names import trades_stream
 from ordinal.exchange.records.ledger.trades import (
     InstrumentListed,
     MarketRecord,
@@ -23,7 +23,7 @@ from ordinal.exchange.records.ledger.trades import (
     decode_market_record,
 )
 from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.record import Outputs
+from ordinal.exchange.records.positions import Outputs
 from ordinal.exchange.records.trading import reference_data, trade_tape
 from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, Side
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded, decode_reference_data

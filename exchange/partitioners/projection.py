@@ -23,7 +23,7 @@ from ordinal.exchange.records.platform.projection import (
     projection_stream,
     scope_projection_of,
 )
-from ordinal.exchange.records.record import Destination, Outputs
+from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.registry import SCHEMAS, decode_record
 from ordinal.exchange.records.trading import clock, market_data, user_feed
 from ordinal.exchange.records.trading.order_entry import (

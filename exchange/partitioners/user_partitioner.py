@@ -10,7 +10,7 @@ import msgspec
 
 from ordinal.exchange.decoding.snapshot import Part
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
-from ordinal.exchange.records.record import Destination, Outputs
+from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import heartbeat, reference_data, trade_tape
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.reference_data import ParticipantAdded, decode_reference_data

@@ -1,6 +1,6 @@
 """Payload bytes: msgpack arrays of ints, strings, bytes, bools, None and nested arrays (architecture, rule 8).
 
-The first field is the kind.
+The first field is the kind. Records have no floats: a decimal number is a scaled integer, which `decimal_text` formats.
 """
 
 from collections.abc import Callable, Sequence
@@ -20,6 +20,9 @@ The largest payloads list the accounts of a drop-copy scope, which may number th
 """
 
 _Record = TypeVar("_Record")
+
+DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+"""The exceptions that a typed decoder raises for a malformed payload."""
 
 
 class Payload(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
@@ -44,10 +47,6 @@ class Options(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, forbid_
     """
 
 
-DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
-"""The exceptions that a typed decoder raises for a malformed payload."""
-
-
 def try_decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record | None:
     """Decode an untrusted payload. Return None if it is malformed or exceeds MAX_PAYLOAD_BYTES."""
     if len(payload) > MAX_PAYLOAD_BYTES:
@@ -60,3 +59,11 @@ def try_decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record |
 
 encode: Callable[[Payload | Sequence[object]], bytes] = msgspec.msgpack.Encoder().encode
 """Encode a record as canonical bytes. There is no wrapper function, because this runs for every record."""
+
+
+def decimal_text(value: int, decimals: int) -> bytes:
+    """Format value / 10**decimals, keeping trailing zeros: (1005, 2) is 10.05 and (1000, 2) is 10.00."""
+    if not decimals:
+        return b"%d" % value
+    whole, fraction = divmod(abs(value), 10**decimals)
+    return b"%b%d.%0*d" % (b"-" if value < 0 else b"", whole, decimals, fraction)

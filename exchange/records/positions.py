@@ -1,10 +1,11 @@
-"""Distinct integer types, so that mypy rejects one used in place of another.
+"""Positions in the log, and the record at a position (architecture, vocabulary).
 
-A position identifies one record and counts from 0. An end is a count: one more than the last position.
+A position identifies one record and counts from 0. An end is a count: one more than the last position. Each has its own
+integer type, so that mypy rejects one used in place of another.
 """
 
-from collections.abc import Iterable
-from typing import NewType
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple, NewType
 
 Position = NewType("Position", int)
 """A record's index in its partition: from 0, assigned once, and dense except for lost ranges."""
@@ -39,6 +40,15 @@ MsgSeqNum = NewType("MsgSeqNum", int)
 SequenceIndex = NewType("SequenceIndex", int)
 """Increases each time a FIX session's sequence numbers are reset. With a MsgSeqNum, it identifies a message."""
 
+Destination = tuple[str, str]
+"""A partition and a stream in it."""
+
+Outputs = Sequence[tuple[Destination, bytes]]
+"""The (destination, payload) pairs that a decoder derives from one record.
+
+An output's stream position is the number of earlier outputs to that stream (architecture, rule 2).
+"""
+
 
 def skip_lost(lost_ranges: Iterable[tuple[int, int]], position: int) -> Position:
     """Return `position`, or the end of the half-open range that contains it.
@@ -46,3 +56,14 @@ def skip_lost(lost_ranges: Iterable[tuple[int, int]], position: int) -> Position
     A lost range holds the positions that a partition skipped after an accepted loss. It has no records (decision 85).
     """
     return Position(next((end for first, end in lost_ranges if first <= position < end), position))
+
+
+class Record(NamedTuple):
+    """One sequenced message. The stream name identifies the writer; the payload carries everything else."""
+
+    position: Position
+    stream: str
+    stream_position: StreamPosition
+    event_time: Nanoseconds
+    sequencing_time: Nanoseconds
+    payload: bytes

@@ -21,12 +21,11 @@ from ordinal.exchange.records.platform.epochs import EpochRecord
 from ordinal.exchange.records.platform.passwords import PasswordSet
 from ordinal.exchange.records.platform.projection import Projected
 from ordinal.exchange.records.platform.session_journal import JournalRecord
-from ordinal.exchange.records.trading.connection_state import GatewayAlive
 from ordinal.exchange.records.trading.heartbeat import MatcherHeartbeat
 from ordinal.exchange.records.trading.market_data import MarketDataRecord
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import OperatorCommand
-from ordinal.exchange.records.trading.order_stream import OrderStreamPayload
+from ordinal.exchange.records.trading.order_entry import GatewayAlive, OrderStreamPayload
 from ordinal.exchange.records.trading.reference_data import RefdataRecord
 from ordinal.exchange.records.trading.trade_tape import TapePayload
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload

@@ -7,8 +7,8 @@ of its last second.
 from bisect import bisect_right
 from typing import NamedTuple
 
+from ordinal.exchange.records.trading.phases import UTC, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet
-from ordinal.exchange.records.trading.zone_offsets import UTC, ZoneOffsets
 
 _SECOND = 1_000_000_000
 _DAY_S = 86_400

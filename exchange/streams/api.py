@@ -15,8 +15,16 @@ from typing import NamedTuple, Protocol, TypeVar
 
 import msgspec
 
-from ordinal.exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition, skip_lost
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import (
+    End,
+    Epoch,
+    Nanoseconds,
+    Position,
+    Record,
+    StreamEnd,
+    StreamPosition,
+    skip_lost,
+)
 
 NEXT_TOKEN = 0
 """Passed to `StreamClient.claim` instead of a fencing token, to have the engine issue the next one."""

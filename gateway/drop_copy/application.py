@@ -10,8 +10,14 @@ from msgspec import structs
 from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import Nanoseconds
-from ordinal.exchange.records.trading.order_entry import MassRequest, MassStatusRequest, StatusRequest, order_stream
-from ordinal.exchange.records.trading.order_stream import decode_order_stream, unwrap
+from ordinal.exchange.records.trading.order_entry import (
+    MassRequest,
+    MassStatusRequest,
+    StatusRequest,
+    decode_order_stream,
+    order_stream,
+    unwrap,
+)
 from ordinal.exchange.streams.api import ClaimRejectedError, ExclusivePublication, LogError, StreamClient
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.encoder import (

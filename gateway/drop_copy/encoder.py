@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from ordinal.exchange.records.trading.order_entry import (
     MassScope,
     MassStatusRequest,
+    OrderStreamPayload,
     ScopedStatusRequest,
     StatusRequest,
 )
-from ordinal.exchange.records.trading.order_stream import OrderStreamPayload
 from ordinal.exchange.records.trading.trade_tape import MassCanceled, Report
 from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.gateway.fix.codec.fields import Fields

@@ -14,10 +14,9 @@ from typing import Any, get_args
 import msgspec
 
 from ordinal.exchange.hosting.process_config import TokenEntry
-from ordinal.exchange.ledger.functions.errors import InvalidFunctionError
-from ordinal.exchange.ledger.functions.validation import validate_function
-from ordinal.exchange.records.decimal_text import decimal_text
-from ordinal.exchange.records.ledger import functions
+from ordinal.exchange.ledger.functions.host import InvalidFunctionError
+from ordinal.exchange.ledger.functions.registry import validate_function
+from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger import operations as records
 from ordinal.exchange.records.ledger.amounts import MAX_AMOUNT, Amount, pack_amount
 from ordinal.exchange.records.ledger.names import is_valid_name
@@ -65,7 +64,7 @@ async def _compile_function(operation: api.RegisterFunction) -> records.Operatio
     except InvalidFunctionError as error:
         raise ApiError("invalid_function", str(error)) from error
     _check_name("name", operation.name)
-    return functions.RegisterFunction(operation.name, binary)
+    return records.RegisterFunction(operation.name, binary)
 
 
 def _convert_operation(operation: api.Operation, scales: Scales) -> records.Operation:

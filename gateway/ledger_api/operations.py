@@ -10,9 +10,8 @@ from msgspec import Meta
 
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.ledger.amounts import Scale
-from ordinal.exchange.records.ledger.functions import MAX_ARGUMENTS
 from ordinal.exchange.records.ledger.names import MAX_TEXT_LENGTH, NAME_PATTERN
-from ordinal.exchange.records.ledger.operations import MAX_CHAIN_LENGTH, MAX_HOLD_TIMEOUT_S
+from ordinal.exchange.records.ledger.operations import MAX_ARGUMENTS, MAX_CHAIN_LENGTH, MAX_HOLD_TIMEOUT_S
 from ordinal.gateway.http.schemas import Request
 
 AMOUNT_PATTERN = r"(0|[1-9][0-9]{0,38})(?:\.([0-9]{1,38}))?"

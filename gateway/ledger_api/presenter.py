@@ -8,14 +8,12 @@ from enum import Enum
 import msgspec
 
 from ordinal.exchange.hosting.process_config import TokenEntry
-from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.amounts import EXACT_DECIMALS, Amount
 from ordinal.exchange.records.ledger.credit import BudgetChanged
-from ordinal.exchange.records.ledger.functions import CallFunction, RegisterFunction, ValueSet
-from ordinal.exchange.records.ledger.operations import Chain, Reversal
-from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.operations import CallFunction, Chain, RegisterFunction, Reversal
 from ordinal.exchange.records.ledger.trades import Remainder, TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Entry, Hold, Transaction
+from ordinal.exchange.records.ledger.transactions import Entry, Hold, Status, Transaction, ValueSet
 from ordinal.gateway.ledger_api import responses
 from ordinal.gateway.ledger_api.operations import format_type
 

@@ -1,24 +1,122 @@
-"""The ledger process: `python -m ordinal.gateway.ledger_api.run_ledger CONFIG.json`."""
+"""The ledger process: `python -m ordinal.gateway.ledger_api.run_ledger CONFIG.json`.
+
+It serves the ledger API over TCP, on the operator's Unix socket and, in a cluster, over NATS.
+"""
 
 import asyncio
 import time
+from collections.abc import Iterable
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 from pathlib import Path
 
+import msgspec
+from aiohttp import web
 from msgspec.structs import replace
 
 from ordinal.exchange.hosting.limits import SupervisionLimits
 from ordinal.exchange.hosting.process import Stop, run_process, sequencer_status, serve, stream_clients
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.relay import open_relay
+from ordinal.exchange.hosting.process_config import ProcessConfig, TokenEntry
+from ordinal.exchange.hosting.relay import Relay, open_relay
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits, LedgerServiceLimits
 from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, STATE
+from ordinal.exchange.streams.tls import TlsEntry, server_context
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import LedgerStatus
-from ordinal.gateway.ledger_api.server import ApiServer
+from ordinal.gateway.http.application import TokenGuard, add_routes, create_application, to_api_error
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.limits import ListenerLimits, RequestLimits
+from ordinal.gateway.http.listener import HttpListener, bind_tcp, bind_unix
+from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.tokens import OPERATOR_TOKEN, authenticate
+from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedReply
+from ordinal.gateway.ledger_api.responses import Error
+from ordinal.gateway.ledger_api.routes import ROUTES, Context, answer_call, build_document, convert_ledger_errors
+from ordinal.gateway.ledger_api.statement_job import StatementBuilder
+
+_HEADER_BYTES = 2048
+_TOKEN = web.RequestKey("token", TokenEntry)
 
 log = logger()
+
+
+class ApiServer:
+    """Serves the API of one ledger service. `config_path` is its process config, which locates the log."""
+
+    def __init__(self, service: LedgerService, config_path: Path, limits: LedgerApiLimits) -> None:
+        self._service = service
+        self._statements = StatementBuilder(config_path)
+        timeout_ms = limits.ledger_client_timeout_ms
+        self._limits = ListenerLimits(limits.ledger_connections, timeout_ms, _HEADER_BYTES)
+        request_limits = RequestLimits(limits.ledger_request_bytes, limits.ledger_token_bytes, timeout_ms)
+        self._guard = TokenGuard(self._create_context, request_limits)
+        self._tokens: dict[str, TokenEntry] = {}
+        self._listeners: list[HttpListener] = []
+
+    def set_tokens(self, tokens: Iterable[TokenEntry]) -> None:
+        """Replace the valid tokens. The change applies to the next request, also on open connections."""
+        self._tokens = {token.sha256: token for token in tokens}
+
+    def listen_tcp(self, host: str, port: int, tls: TlsEntry | None = None) -> int:
+        """Serve clients that have a token, and return the port. Raise OSError if it cannot be bound."""
+        listening = bind_tcp(host, port, self._limits)
+        application = self._create_application(None)
+        application.on_response_prepare.append(_close_if_anonymous)
+        context = None if tls is None else server_context(tls)
+        self._listeners.append(HttpListener(listening, application, self._limits, context))
+        return int(listening.getsockname()[1])
+
+    def listen_unix(self, path: Path) -> None:
+        """Serve the operator, without a token, on a socket with mode 0600."""
+        self._listeners.append(HttpListener(bind_unix(path), self._create_application(OPERATOR_TOKEN), self._limits))
+
+    def listen_relay(self, relay: Relay, name: str) -> None:
+        """Serve the operator, without a token, over NATS. The server's permissions restrict who may ask."""
+        for method in ("GET", "POST"):
+            relay.serve(relay.subjects.ledger(name, method), partial(self._answer, method))
+
+    async def close(self) -> None:
+        """Close all sockets."""
+        await asyncio.gather(*(listener.close() for listener in self._listeners))
+
+    def _create_application(self, identity: TokenEntry | None) -> web.Application:
+        """Return an application whose clients are all `identity` or, if that is None, need a token."""
+        application = create_application(
+            "/openapi.json", partial(build_document, self._service.page_size), self._limits.timeout_ms
+        )
+        add_routes(application, ROUTES, partial(self._serve, identity), allow_head=False)
+        return application
+
+    async def _serve(self, identity: TokenEntry | None, route: Route, request: web.Request) -> web.StreamResponse:
+        token = identity or authenticate(self._tokens, request.headers.get("Authorization", ""))
+        request[_TOKEN] = token
+        with convert_ledger_errors():
+            return await self._guard.serve(route, request, token)
+
+    def _create_context(self, token: TokenEntry, request: web.Request) -> Context:
+        if "Idempotency-Key" in request.headers:
+            raise ApiError("invalid_request", "the header Idempotency-Key is not supported; use the field `reference`")
+        return Context(token, self._service.queries, self._service, self._statements)
+
+    async def _answer(self, method: str, message: bytes) -> bytes:
+        try:
+            call = msgspec.msgpack.decode(message, type=LedgerCall)
+            self._guard.check_size(len(call.body))
+            with convert_ledger_errors():
+                context = Context(OPERATOR_TOKEN, self._service.queries, self._service)
+            reply = RelayedReply(await answer_call(context, method, call))
+        except Exception as error:
+            failure = to_api_error(error, "")
+            reply = RelayedReply(error=Error(failure.code, failure.message, failure.outcome))
+        return msgspec.msgpack.encode(reply)
+
+
+async def _close_if_anonymous(request: web.Request, response: web.StreamResponse) -> None:
+    """Let only a client with a token keep one of the connections."""
+    if _TOKEN not in request:
+        response.force_close()
+        response.headers["Connection"] = "close"
 
 
 async def run_ledger(config: ProcessConfig, stop: Stop) -> int:

@@ -9,7 +9,7 @@ from typing import Final
 
 from ordinal.exchange.market_data.state import InstrumentState
 from ordinal.exchange.market_data.updates import InstrumentUpdate
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.gateway.fix.codec.fields import Fields, encode_fields, printable_value
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message, encode_reply_routing
 from ordinal.gateway.fix.dictionary.tags import (

@@ -12,10 +12,10 @@ A body is built as text and encoded as Latin-1, which restores the bytes that th
 
 from typing import Final
 
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.order_entry import SIDE_CODES, OrderAttributes
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS
 from ordinal.exchange.records.trading.trade_tape import (
+    CancelReason,
     CancelRejected,
     OrderAccepted,
     OrderCanceled,

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType
 from ordinal.exchange.records.trading.reference_data import CalendarSet, Units
 from ordinal.exchange.records.trading.trade_tape import Notional

@@ -8,7 +8,7 @@ from collections.abc import Collection
 from enum import Enum, auto
 
 from ordinal.exchange.hosting.process_config import SessionEntry
-from ordinal.exchange.records.trading.order_stream import OrderStreamPayload
+from ordinal.exchange.records.trading.order_entry import OrderStreamPayload
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message, encode_reply_routing
 from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST

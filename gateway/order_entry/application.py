@@ -6,8 +6,7 @@ from weakref import WeakKeyDictionary
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import Nanoseconds
-from ordinal.exchange.records.trading.order_entry import MassCancel, MassStatusRequest
-from ordinal.exchange.records.trading.order_stream import OrderStreamPayload
+from ordinal.exchange.records.trading.order_entry import MassCancel, MassStatusRequest, OrderStreamPayload
 from ordinal.exchange.streams.api import ClaimRejectedError, StreamClient
 from ordinal.exchange.telemetry.histogram import Histogram
 from ordinal.exchange.telemetry.log import logger

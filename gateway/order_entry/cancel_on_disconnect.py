@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.clock import BASE_TICKS_PER_SECOND
-from ordinal.exchange.records.trading.connection_state import GatewayAlive, gateway_stream
+from ordinal.exchange.records.trading.order_entry import GatewayAlive, gateway_stream
 from ordinal.exchange.streams.api import ExclusivePublication, StreamClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.fix.codec.fields import Fields

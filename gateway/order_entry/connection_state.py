@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
+from ordinal.exchange.records.trading.order_entry import DisconnectCompleted, SessionConnected, SessionDisconnected
 from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.sessions.handler import ConnectionEnd

@@ -10,7 +10,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from ordinal.exchange.records.trading.listings import Listings
 from ordinal.exchange.records.trading.order_entry import (
     NO_ORDER,
     SIDE_CODES,
@@ -31,7 +30,7 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.reference_data import InstrumentAdded
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded, Listings
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, RejectReason
 from ordinal.gateway.fix.codec.fields import (
     DECIMAL_DIGITS,

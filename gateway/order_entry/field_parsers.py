@@ -12,8 +12,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.codec import MAX_INT, decimal_text
 from ordinal.exchange.records.trading.order_entry import OrderOptions, SelfTradeMode
 from ordinal.exchange.records.trading.reference_data import SessionOptions, Units
 from ordinal.exchange.records.trading.reject_reasons import RejectReason

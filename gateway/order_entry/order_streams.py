@@ -7,8 +7,15 @@ import msgspec
 
 from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.order_entry import MassCancel, MassStatusRequest, SessionRecord, order_stream
-from ordinal.exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
+from ordinal.exchange.records.trading.order_entry import (
+    MassCancel,
+    MassStatusRequest,
+    SessionRecord,
+    decode_order_stream,
+    is_request,
+    order_stream,
+    unwrap,
+)
 from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported
 from ordinal.exchange.streams.api import ExclusivePublication, HistoryRemovedError, StreamClient
 from ordinal.gateway.clock import instant

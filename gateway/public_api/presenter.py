@@ -10,10 +10,10 @@ from ordinal.exchange.market_data.state import InstrumentState, Level, MarketSta
 from ordinal.exchange.market_data.summary import Candle
 from ordinal.exchange.market_data.updates import InstrumentUpdate, LevelChange, UpdateAction
 from ordinal.exchange.record_text import price_text, quantity_text, time_text
-from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.market_data import PublicTrade
 from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.public_api import messages
 

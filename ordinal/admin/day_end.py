@@ -5,13 +5,13 @@ from collections.abc import Iterable, Sequence
 from ordinal.config.tables import time_of_day_text
 from ordinal.config.time_zones import resolve_offsets
 from ordinal.config.venue import Venue
+from ordinal.exchange.records.trading.phases import UTC, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import (
     CONFIG,
     CalendarSet,
     InstrumentAdded,
     RefdataRecord,
 )
-from ordinal.exchange.records.trading.zone_offsets import UTC, ZoneOffsets
 
 _DAY_S = 86_400
 _PUBLISHED_S = 20 * 365 * _DAY_S

@@ -13,7 +13,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import UnreachableError
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.trading import operator_commands
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.history.audit.matcher_replay import replay_matcher
 from ordinal.history.venue_log import observer_config, read_log
 

@@ -13,8 +13,8 @@ from ordinal.config.venue import Venue
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
 from ordinal.exchange.records.trading import moved_orders
-from ordinal.exchange.records.trading.listings import Listings
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
+from ordinal.exchange.records.trading.reference_data import Listings
 
 _RECORD_BYTES = MAX_PAYLOAD_BYTES // 2
 """The size of the ClOrdIDs in one record. The rest of a payload is left for the names and the last ClOrdID."""

@@ -18,7 +18,7 @@ from ordinal.exchange.hosting.status_client import StatusClient, open_status_cli
 from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.trade_tape import CancelReason
 from ordinal.exchange.streams.api import ForeignRecordsError, Publication, ReadRun, StreamClient, StreamClientError
 from ordinal.exchange.streams.levels import SETTLED
 from ordinal.exchange.telemetry.reasons import reason_of

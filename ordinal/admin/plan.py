@@ -19,7 +19,7 @@ from ordinal.config.tables import InstrumentTable, SessionTable, format_quantity
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigErrors
 from ordinal.exchange.record_text import price_text, quantity_text
-from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.clock import BASE_TICK_MS
 from ordinal.exchange.records.trading.reference_data import (
     CONFIG,

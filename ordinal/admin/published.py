@@ -6,7 +6,6 @@ from typing import TypeVar
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError
-from ordinal.exchange.records.trading.listings import Listings
 from ordinal.exchange.records.trading.reference_data import (
     CONFIG,
     STREAM,
@@ -14,6 +13,7 @@ from ordinal.exchange.records.trading.reference_data import (
     InstrumentDelisted,
     InstrumentRelisted,
     Listing,
+    Listings,
     RefdataRecord,
     SessionAdded,
     SessionConfigured,

@@ -20,8 +20,7 @@ from ordinal.exchange.record_text import payload_text
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform.decoder_commands import STREAM, PositionQuarantined, decode_decision
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import End, Position, Record
 from ordinal.history.audit.replay import published_input_end
 from ordinal.history.venue_log import observer_config, read_log, read_settled_log
 

@@ -51,8 +51,7 @@ from ordinal.config.venue import BOTS, Venue
 from ordinal.errors import NotProvedError, UsageError
 from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.record_text import record_to_json, record_to_line
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import End, Record
 from ordinal.exchange.telemetry.log import set_up_logging
 from ordinal.fix_tools.bots import launch
 from ordinal.gateway.sessions.credentials import hashed_password

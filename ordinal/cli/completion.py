@@ -10,7 +10,7 @@ from ordinal.config.process_plan import OPERATOR
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError
 from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
-from ordinal.exchange.records.ledger.streams import TRANSACTIONS, trades_stream
+from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.trading import clock, heartbeat, operator_commands, reference_data, trade_tape
 from ordinal.exchange.records.trading.order_entry import order_stream

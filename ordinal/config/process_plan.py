@@ -20,7 +20,7 @@ from ordinal.exchange.hosting.process_config import (
     Role,
     SessionEntry,
 )
-from ordinal.exchange.records.ledger.streams import TRANSACTIONS, TRANSACTOR, operations_stream
+from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, operations_stream
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE
 from ordinal.exchange.records.platform import damage, decoder_commands, passwords, venue_time
 from ordinal.exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream

@@ -3,7 +3,7 @@
 from bisect import bisect_left
 from datetime import datetime
 
-from ordinal.exchange.records.trading.zone_offsets import UTC, ZoneOffsets
+from ordinal.exchange.records.trading.phases import UTC, ZoneOffsets
 from ordinal.gateway.sessions.reset_schedule import load_zone
 
 _DAY_S = 86_400

@@ -9,7 +9,7 @@ from ordinal.exchange.decoding.spec import DecoderSpec
 from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.hosting.limits import LimitTable
 from ordinal.exchange.hosting.process_config import Role, TokenEntry
-from ordinal.exchange.ledger.risk.decoder import RiskDecoder
+from ordinal.exchange.ledger.risk import RiskDecoder
 from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.records.partitions import CLEARING, PartitionKind
 from ordinal.exchange.records.trading import market_data

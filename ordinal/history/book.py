@@ -10,11 +10,11 @@ from msgspec import Struct
 from rich.console import Console
 
 from ordinal.errors import UsageError
-from ordinal.exchange.matching.book.order_book import BookSide, Order
+from ordinal.exchange.matching.order_book import BookSide, Order
 from ordinal.exchange.record_text import price_text, quantity_text
 from ordinal.exchange.records.positions import End
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import Units
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
 from ordinal.exchange.streams.api import History
 from ordinal.history.audit.matcher_replay import replay_matcher
 from ordinal.history.audit.workers import Progress

@@ -14,8 +14,7 @@ from ordinal.exchange.records.platform.session_journal import (
     SessionState,
     decode_journal_record,
 )
-from ordinal.exchange.records.positions import End, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import End, Record, StreamPosition
 from ordinal.exchange.streams.api import History, HistoryRemovedError
 from ordinal.exchange.streams.time_search import find_by_time
 from ordinal.history.order_search import encode_needle

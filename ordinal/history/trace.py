@@ -18,12 +18,11 @@ from ordinal.errors import CheckFailedError
 from ordinal.exchange.partitioners.user_partitioner import split_tape_record
 from ordinal.exchange.record_text import RecordJson, price_text, quantity_text, record_to_json, time_text, value_text
 from ordinal.exchange.records.codec import Payload, try_decode
-from ordinal.exchange.records.ledger.streams import TRANSACTIONS, trades_stream
+from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.ledger.transactions import decode_transaction
 from ordinal.exchange.records.partitions import CLEARING, SESSION
-from ordinal.exchange.records.positions import End, Position, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading import operator_commands, trade_tape
 from ordinal.exchange.records.trading.order_entry import (

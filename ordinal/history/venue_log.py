@@ -16,9 +16,8 @@ from ordinal.exchange.hosting.status_client import StatusClient, open_status_cli
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.records.trading import reference_data
-from ordinal.exchange.records.trading.listings import Listings
 from ordinal.exchange.records.trading.order_entry import NO_ORDER
-from ordinal.exchange.records.trading.reference_data import Listing, decode_reference_data
+from ordinal.exchange.records.trading.reference_data import Listing, Listings, decode_reference_data
 from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import PartitionStatus

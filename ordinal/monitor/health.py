@@ -16,7 +16,7 @@ from ordinal.exchange.hosting.decoders import DECODERS
 from ordinal.exchange.hosting.limits import SupervisionLimits
 from ordinal.exchange.hosting.process_config import ProcessConfig, Role
 from ordinal.exchange.hosting.status_client import name_supervisor
-from ordinal.exchange.records.ledger.streams import TRANSACTOR
+from ordinal.exchange.records.ledger.names import TRANSACTOR
 from ordinal.exchange.records.partitions import CLEARING, PartitionKind, Ticks, select_by_ticks
 from ordinal.exchange.records.positions import Nanoseconds
 from ordinal.exchange.streams.venue_clock import TOLERANCE_NS, VenueClock

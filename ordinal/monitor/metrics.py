@@ -13,7 +13,7 @@ from ordinal.exchange.decoding.spec import DecoderSpec
 from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.records.trading.operator_commands import KillScope
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.telemetry.health import DEGRADED, FAILED, OK, Health
 from ordinal.exchange.telemetry.histogram import BOUNDS_NS, Histogram

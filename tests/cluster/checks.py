@@ -5,10 +5,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
 
 from ordinal.client.ledger import connect
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
+from ordinal.exchange.records.trading.order_entry import Side, decode_order_stream, is_request, unwrap
 from tests.cluster.members import FailoverClient
 from tests.kit.cluster import wait_for
 from tests.kit.members import ReportBody

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from ordinal.exchange.hosting.history import open_history
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Record
 from tests.cluster import checks
 from tests.cluster.members import FailoverClient, OrderFlow
 from tests.cluster.stale_connection import SESSION, STALE_ORDER, StaleConnection

@@ -7,8 +7,7 @@ from ordinal.exchange.record_text import payload_text, record_to_json, record_to
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.session_journal import AdministrativeRun, MessagesSent, StoredRun
-from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Nanoseconds, Position, Record, StreamPosition
 from ordinal.exchange.records.registry import AnyRecord
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
 from ordinal.exchange.records.trading.order_entry import (

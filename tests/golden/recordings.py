@@ -11,14 +11,14 @@ import msgpack
 
 from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.hosting.decoders import DECODERS
-from ordinal.exchange.ledger.risk.decoder import RiskDecoder
+from ordinal.exchange.ledger.risk import RiskDecoder
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
 from ordinal.exchange.partitioners.projection import make_projection
 from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Record
 from tests.laws.programs import DESK
 
 DIRECTORY = Path(__file__).parent

@@ -18,7 +18,7 @@ from ordinal.exchange.records.ledger.operations import (
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading.reference_data import LimitSet
 
 SECOND = 1_000_000_000

@@ -5,8 +5,7 @@ from typing import NamedTuple
 
 from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.decoding.runner import DecoderCrashedError
-from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.records.record import Destination, Record
+from ordinal.exchange.records.positions import Destination, Position, Record, StreamPosition
 
 
 class Derived(NamedTuple):

@@ -33,7 +33,7 @@ from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import SESSION, VENUE_PARTITIONS
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading import reference_data
 from ordinal.exchange.records.trading.reference_data import (
     CONFIG,

@@ -8,8 +8,8 @@ from ordinal.exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,
 )
+from ordinal.exchange.records.trading.phases import UTC
 from ordinal.exchange.records.trading.reference_data import CalendarSet, Units
-from ordinal.exchange.records.trading.zone_offsets import UTC
 
 UNITS: Units = (1, 2, 1, 0)
 """A tick of 0.01 and a lot of 1."""

@@ -13,13 +13,13 @@ from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.trading import clock, moved_orders, operator_commands, reference_data
-from ordinal.exchange.records.trading.listings import Listings
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from ordinal.exchange.records.trading.reference_data import (
     InstrumentAdded,
     InstrumentDelisted,
     InstrumentOptions,
     InstrumentRelisted,
+    Listings,
     ParticipantAdded,
     Units,
     decode_reference_data,

@@ -4,10 +4,10 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from ordinal.exchange.matching.book.order_book import Order
 from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.record import Outputs, Record
+from ordinal.exchange.records.positions import Outputs, Record
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,

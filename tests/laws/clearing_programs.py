@@ -20,7 +20,7 @@ from ordinal.exchange.records.ledger.operations import (
     Withdrawal,
 )
 from ordinal.exchange.records.ledger.trades import InstrumentListed, ParticipantListed, TradeNotCleared
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Record
 from tests.kit.clearing_partition import OPERATIONS, TRADE, TRADES, funded
 
 ACCOUNTS = ("ACME", "BOLT") * 4 + ("CRUX", "@fees", "@external")

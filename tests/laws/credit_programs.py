@@ -3,7 +3,7 @@
 import random
 from functools import cache
 
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Record
 from tests.exchange.ledger.risk.credit_venue import CreditVenue, put_random_input
 
 

@@ -11,7 +11,7 @@ from unittest.mock import patch
 from msgspec import structs
 
 from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.ledger.risk.decoder import RiskDecoder
+from ordinal.exchange.ledger.risk import RiskDecoder
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.matching import cl_ord_ids
@@ -22,15 +22,8 @@ from ordinal.exchange.partitioners.projection_entry import SCOPE, ProjectionEntr
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.platform.epochs import EpochBegan
-from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
-from ordinal.exchange.records.record import Outputs, Record
+from ordinal.exchange.records.positions import Nanoseconds, Outputs, Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.connection_state import (
-    DisconnectCompleted,
-    GatewayAlive,
-    SessionConnected,
-    SessionDisconnected,
-)
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import (
     AmendTrade,
@@ -43,6 +36,8 @@ from ordinal.exchange.records.trading.operator_commands import (
 )
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
+    DisconnectCompleted,
+    GatewayAlive,
     InvalidCancel,
     InvalidOrder,
     InvalidReplace,
@@ -55,9 +50,11 @@ from ordinal.exchange.records.trading.order_entry import (
     ReplaceOrder,
     Request,
     SelfTradeMode,
+    SessionConnected,
+    SessionDisconnected,
     StatusRequest,
 )
-from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
+from ordinal.exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import (
     CalendarSet,
     InstrumentAdded,
@@ -73,7 +70,6 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import OrderAccepted, Trade, decode_tape
-from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
 from ordinal.exchange.reference.drop_copy_scope import Scope
 from tests.kit.clearing_partition import TRADES, funded
 from tests.kit.records import UNITS, amend, day_end_at

@@ -19,8 +19,7 @@ from msgspec.structs import replace
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import encode, try_decode
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Nanoseconds, Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
 from ordinal.exchange.records.trading.trade_tape import MassResponse, decode_tape

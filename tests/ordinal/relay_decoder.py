@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 
 from ordinal.exchange.decoding.snapshot import Part
-from ordinal.exchange.records.record import Destination, Outputs
+from ordinal.exchange.records.positions import Destination, Outputs
 
 
 class Relay:

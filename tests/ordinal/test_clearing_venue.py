@@ -14,8 +14,7 @@ from ordinal.admin.activation import check_input_retained
 from ordinal.client.ledger import connect
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.hosting.history import open_local_history
-from ordinal.exchange.records.ledger.statuses import AlertReason
-from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
+from ordinal.exchange.records.ledger.transactions import AlertReason, Transaction, decode_transaction
 from ordinal.exchange.streams.retention import REMOVE
 from ordinal.gateway.ledger_api.operations import CallFunction, Chain, RegisterFunction
 from tests.exchange.ledger.functions.modules import OK, build_module, call

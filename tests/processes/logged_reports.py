@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading.trade_tape import MassResponse
 from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.exchange.streams.local.storage.log_reader import open_log

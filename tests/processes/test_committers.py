@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ordinal.exchange.records.platform import epochs
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Record
 from ordinal.exchange.streams.local.storage.log_reader import open_log
 from tests.kit.fix_client import FixClient, values
 from tests.kit.load.client import LoadClient

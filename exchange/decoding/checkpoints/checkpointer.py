@@ -32,8 +32,7 @@ from ordinal.exchange.records.platform.checkpoints import (
     checkpoint_stream,
     snapshot_stream,
 )
-from ordinal.exchange.records.positions import End, StreamEnd
-from ordinal.exchange.records.record import Destination
+from ordinal.exchange.records.positions import Destination, End, StreamEnd
 from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of

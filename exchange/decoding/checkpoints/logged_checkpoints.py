@@ -16,8 +16,7 @@ from ordinal.exchange.records.platform.checkpoints import (
     decode_checkpoint,
     snapshot_stream,
 )
-from ordinal.exchange.records.positions import End, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import End, Record, StreamPosition
 from ordinal.exchange.streams.api import History, LogError
 
 

@@ -2,15 +2,23 @@
 
 wasmtime's C API cannot disable floats, and its stack limit is in bytes, which differ between CPUs. So this module
 reads the binary (WebAssembly Core Specification, chapter 5) and accepts only the sections and instructions it lists.
+The limits decide outcomes, so a change needs a new transactor version (docs/reference/limits.md).
 """
 
 import graphlib
 from typing import NamedTuple
 
-from ordinal.exchange.ledger.functions import limits
-from ordinal.exchange.ledger.functions.errors import InvalidFunctionError
-from ordinal.exchange.ledger.functions.host import IMPORT_MODULE, IMPORTS, Signature
-from ordinal.exchange.records.ledger.functions import MAX_ARGUMENTS
+from ordinal.exchange.ledger.functions.host import IMPORT_MODULE, IMPORTS, InvalidFunctionError, Signature
+from ordinal.exchange.records.ledger.operations import MAX_ARGUMENTS
+
+MAX_MEMORY_PAGES = 32
+
+# These bound the compile time and the native stack. Without them, a 4 KiB module can take many seconds to compile.
+MAX_DEFINITIONS = 128
+MAX_INSTRUCTIONS = 4096
+MAX_BRANCHES = 256
+MAX_LOOPS = 16
+MAX_LOCALS = 64
 
 ENTRY_POINT = "execute"
 WIDE_ENTRY_POINT = "execute_128"
@@ -75,9 +83,9 @@ class _ModuleReader:
     def read(self) -> ModuleSummary:
         while self._offset < len(self._binary):
             self._read_section()
-        _check_limit("blocks and branches", self._branches, limits.MAX_BRANCHES)
-        _check_limit("instructions", len(self._opcodes), limits.MAX_INSTRUCTIONS)
-        _check_limit("loops", self._opcodes.count(_LOOP), limits.MAX_LOOPS)
+        _check_limit("blocks and branches", self._branches, MAX_BRANCHES)
+        _check_limit("instructions", len(self._opcodes), MAX_INSTRUCTIONS)
+        _check_limit("loops", self._opcodes.count(_LOOP), MAX_LOOPS)
         try:
             graphlib.TopologicalSorter(dict(enumerate(self._callees))).prepare()
         except graphlib.CycleError:
@@ -108,7 +116,7 @@ class _ModuleReader:
         end = self._offset + size
         if section in readers:
             count = self._read_integer()
-            _check_limit(f"definitions in section {section}", count, limits.MAX_DEFINITIONS)
+            _check_limit(f"definitions in section {section}", count, MAX_DEFINITIONS)
             for _ in range(count):
                 readers[section]()
         elif section == _CUSTOM and (name := self._read_bytes().decode()) in _OBSOLETE_SECTIONS:
@@ -144,7 +152,7 @@ class _ModuleReader:
         _check_limit("table elements", self._read_initial_size(), 1)
 
     def _read_memory(self) -> None:
-        _check_limit("memory pages", self._read_initial_size(), limits.MAX_MEMORY_PAGES)
+        _check_limit("memory pages", self._read_initial_size(), MAX_MEMORY_PAGES)
 
     def _read_global(self) -> None:
         self._read_value_type()
@@ -162,7 +170,7 @@ class _ModuleReader:
         for _ in range(self._read_integer()):
             count += self._read_integer()
             self._read_value_type()
-        _check_limit("locals and parameters in one function", count, limits.MAX_LOCALS)
+        _check_limit("locals and parameters in one function", count, MAX_LOCALS)
         self._callees.append(self._read_expression())
 
     def _read_data(self) -> None:

@@ -1,13 +1,16 @@
-"""The host functions that a module can import, and the changes that one call collects through them.
+"""The host functions that a module can import, the changes that one call collects through them, and how a call fails.
 
-Only integers cross the boundary: the host never reads or writes guest memory.
+Only integers cross the boundary: the host never reads or writes guest memory. The limits decide outcomes, so a change
+needs a new transactor version (docs/reference/limits.md).
 """
 
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
-from ordinal.exchange.ledger.functions.errors import TrapError
-from ordinal.exchange.ledger.functions.limits import MAX_WRITES
+FUEL = 100_000
+MAX_HOST_CALLS = 128
+MAX_WRITES = 32
+"""Keeps a trade and its fee within MAX_TRANSACTION_BYTES, even with the longest names."""
 
 StateKey = tuple[str, str, str, int]
 """Function, account, asset and key. The account or asset is empty if the value does not belong to one."""
@@ -15,6 +18,20 @@ StateKey = tuple[str, str, str, int]
 _SIGN_BIT = 1 << 63
 _LOW_BITS = (1 << 64) - 1
 _NONE = -1
+
+IMPORT_MODULE = "ledger"
+
+
+class InvalidFunctionError(ValueError):
+    """A module cannot be registered. The message gives the reason and the remedy."""
+
+
+class TrapError(Exception):
+    """A call was aborted. The message is stored in the transaction, so it never quotes wasmtime."""
+
+
+class OutOfFuelError(Exception):
+    """A call used all its fuel."""
 
 
 class LedgerReader(Protocol):
@@ -109,7 +126,6 @@ class Signature(NamedTuple):
         return f"(param {self.parameters})" + (f" (result {self.result})" if self.result else "")
 
 
-IMPORT_MODULE = "ledger"
 IMPORTS = {
     "credit": Signature("i32 i32 i64"),
     "debit": Signature("i32 i32 i64"),

@@ -1,4 +1,4 @@
-"""The binaries of the registered functions. Their versions and digests are in LedgerState."""
+"""Validates functions, and holds the binaries of the registered ones. Their versions and digests are in LedgerState."""
 
 from collections.abc import Iterator, Mapping
 from functools import partial
@@ -6,10 +6,17 @@ from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from ordinal.exchange.decoding.snapshot import Part
-from ordinal.exchange.records.ledger.functions import FunctionChanged
+from ordinal.exchange.ledger.functions.host import InvalidFunctionError
+from ordinal.exchange.records.ledger.transactions import FunctionChanged
 
 if TYPE_CHECKING:
     from ordinal.exchange.ledger.functions.sandbox import Sandbox
+
+
+MAX_SOURCE_BYTES = 1024 * 1024
+
+_MAGIC = b"\0asm"
+_DIAGNOSTIC_CHARACTERS = 300
 
 
 class FunctionRegistry:
@@ -60,3 +67,24 @@ def compile_module(binary: bytes) -> "Sandbox":
 
 def _format_part_name(version: FunctionChanged) -> str:
     return f"function/{version.name}/{version.version}"
+
+
+def validate_function(source: bytes) -> bytes:
+    """Check and compile a module in WAT or binary format, and return its binary.
+
+    Raises InvalidFunctionError with a message for the author. Compilation blocks, so a server should use a thread.
+    """
+    from ordinal.exchange.ledger.functions.sandbox import Sandbox, assemble
+
+    if len(source) > MAX_SOURCE_BYTES:
+        raise InvalidFunctionError(f"the source has {len(source)} bytes; use at most {MAX_SOURCE_BYTES}")
+    try:
+        binary = source if source.startswith(_MAGIC) else assemble(source)
+        Sandbox(binary)
+    except InvalidFunctionError as error:
+        if error.__cause__ is None:
+            raise
+        # wasmtime's diagnostic depends on the environment, so only this copy of the message includes it.
+        diagnostic = " ".join(str(error.__cause__).partition("Stack backtrace:")[0].split())
+        raise InvalidFunctionError(f"{error}: {diagnostic[:_DIAGNOSTIC_CHARACTERS]}") from None
+    return binary

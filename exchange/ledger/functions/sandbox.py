@@ -6,11 +6,17 @@ from collections.abc import Sequence
 import wasmtime
 
 from ordinal.exchange.ledger.functions.analysis import WIDE_ENTRY_POINT, ModuleSummary, analyse_module
-from ordinal.exchange.ledger.functions.errors import InvalidFunctionError, OutOfFuelError, TrapError
-from ordinal.exchange.ledger.functions.host import HostCall, narrow, split
-from ordinal.exchange.ledger.functions.limits import FUEL
+from ordinal.exchange.ledger.functions.host import (
+    FUEL,
+    HostCall,
+    InvalidFunctionError,
+    OutOfFuelError,
+    TrapError,
+    narrow,
+    split,
+)
 from ordinal.exchange.ledger.functions.unchecked import HostBridge
-from ordinal.exchange.records.ledger.functions import MAX_BINARY_BYTES
+from ordinal.exchange.records.ledger.operations import MAX_BINARY_BYTES
 
 _STACK_BYTES = 1024 * 1024
 _INSTANTIATION_FUEL = 1 << 32

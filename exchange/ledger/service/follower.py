@@ -1,13 +1,45 @@
 """Follows the `transactions` stream at the live edge and at the settled level, and tracks the pipeline's indexes."""
 
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Sequence
 
-from ordinal.exchange.ledger.service.activity import Activity
 from ordinal.exchange.ledger.service.pipeline import Pipeline
 from ordinal.exchange.ledger.service.view import LedgerView
-from ordinal.exchange.records.ledger.streams import TRANSACTIONS
+from ordinal.exchange.records.ledger.names import TRANSACTIONS
+from ordinal.exchange.records.ledger.transactions import Alert, AlertReason, Status, Transaction
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.streams.api import ReadGapError, ReadRun
+from ordinal.exchange.telemetry.log import logger
+
+_ALERT_INTERVAL_NS = 60 * 1_000_000_000
+"""The minimum sequencing time between two log events for one kind of alert. Every trade may raise one."""
+log = logger()
+
+
+class Activity:
+    """The transactions that one process has seen."""
+
+    def __init__(self) -> None:
+        self.statuses: Counter[Status] = Counter()
+        self._suppressed: Counter[AlertReason] = Counter()
+        self._quiet_until: dict[AlertReason, int] = {}
+
+    def observe(self, transactions: Sequence[Transaction]) -> None:
+        """Record newly committed transactions."""
+        self.statuses.update([transaction.status for transaction in transactions])
+        for transaction in transactions:
+            for alert in transaction.details.alerts:
+                self._log_alert(transaction, alert)
+
+    def _log_alert(self, transaction: Transaction, alert: Alert) -> None:
+        if transaction.time < self._quiet_until.get(alert.reason, 0):
+            self._suppressed[alert.reason] += 1
+            return
+        self._quiet_until[alert.reason] = transaction.time + _ALERT_INTERVAL_NS
+        log.warning(
+            "clearing alert", kind=alert.reason.name.lower(), transaction=transaction.id, account=alert.account,
+            asset=alert.asset, reason=alert.text, suppressed=self._suppressed.pop(alert.reason, 0),
+        )  # fmt: skip
 
 
 class ComputeFollower:

@@ -5,6 +5,8 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from ordinal.exchange.ledger.service.errors import (
     InvalidRequestError,
     LedgerError,
@@ -16,16 +18,12 @@ from ordinal.exchange.ledger.service.errors import (
 from ordinal.exchange.ledger.service.follower import CommitFollower, ComputeFollower
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.pipeline import Pipeline, WaitLevel
-from ordinal.exchange.ledger.service.queries import LedgerQueries
-from ordinal.exchange.ledger.service.reader import BackwardCursor, PacedReader
-from ordinal.exchange.ledger.service.recovery import restore_view
-from ordinal.exchange.ledger.service.reversals import find_original_ids, replace_reversals
-from ordinal.exchange.ledger.service.view import LedgerView
+from ordinal.exchange.ledger.service.queries import BackwardCursor, LedgerQueries, PacedReader
+from ordinal.exchange.ledger.service.view import LedgerView, restore_view
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
+from ordinal.exchange.records.ledger.names import TRANSACTIONS, operations_stream
 from ordinal.exchange.records.ledger.operations import Chain, Reversal, Submission
-from ordinal.exchange.records.ledger.statuses import Status
-from ordinal.exchange.records.ledger.streams import TRANSACTIONS, operations_stream
-from ordinal.exchange.records.ledger.transactions import Transaction
+from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.streams.api import StreamClient, Subscription, retry_until_connected
 from ordinal.exchange.streams.levels import SEQUENCED, SETTLED
@@ -238,3 +236,26 @@ def _encode_submissions(submissions: Sequence[Submission]) -> list[bytes]:
             f"operations[{payloads.index(largest)}]: {len(largest)} bytes; allowed: {MAX_PAYLOAD_BYTES}"
         )
     return payloads
+
+
+def find_original_ids(submissions: Sequence[Submission]) -> list[int]:
+    """Return the ids of the transactions that the submissions reverse, also within chains."""
+    ids = []
+    for submission in submissions:
+        operation = submission.operation
+        if type(operation) is Reversal:
+            ids.append(operation.transaction)
+        elif type(operation) is Chain:
+            ids.extend(chained.transaction for chained in operation.operations if isinstance(chained, Reversal))
+    return ids
+
+
+def replace_reversals(submission: Submission, reversals: Mapping[int, Reversal]) -> Submission:
+    """Take each reversal from `reversals`. Legs from a caller are discarded, because the transactor trusts them."""
+    match submission.operation:
+        case Reversal(transaction=original):
+            return replace(submission, operation=reversals[original])
+        case Chain(operations=operations):
+            chained = (reversals[each.transaction] if isinstance(each, Reversal) else each for each in operations)
+            return replace(submission, operation=Chain(tuple(chained)))
+    return submission

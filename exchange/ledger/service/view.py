@@ -1,11 +1,15 @@
-"""The state that queries read: a transactor's checkpoint plus the committed transactions after it. Sans-I/O."""
+"""The state that queries read: a transactor's checkpoint plus the committed transactions after it."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
-from ordinal.exchange.ledger.state import LedgerState, restore_state
-from ordinal.exchange.records.ledger.streams import TRANSACTIONS, TRANSACTOR
+from ordinal.exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
+from ordinal.exchange.decoding.checkpoints.snapshot_reader import restore_latest_part
+from ordinal.exchange.ledger.state import STATE_PART, LedgerState, restore_state
+from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction, next_transaction_id
-from ordinal.exchange.streams.api import ReadGapError
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
+from ordinal.exchange.streams.api import History, ReadGapError, StreamClient
 
 
 class LedgerView:
@@ -33,3 +37,26 @@ class LedgerView:
                 raise ReadGapError(f"{TRANSACTIONS}: got id {transaction.id}, expected {expected}")
             state.apply(transaction)
         return transactions
+
+
+async def restore_view(view: LedgerView, clients: Mapping[str, StreamClient]) -> Position:
+    """Load the latest usable checkpoint of either replica, and return the position from which to subscribe.
+
+    That position is the checkpoint's input end. It misses no transaction, because each follows its input.
+    Raises ConnectionError if a sequencer is unreachable.
+    """
+    _, cut = await restore_latest_part(
+        clients, TRANSACTOR, CLEARING, STATE_PART, lambda part: view.restore({STATE_PART: part})
+    )
+    return Position(cut.end)
+
+
+def clearing_end(history: History) -> End:
+    """Return the end of the clearing partition, or 0 if the venue has never run with one."""
+    return history.partitions[CLEARING].end if CLEARING in history.partitions else End(0)
+
+
+def restore_stored_view(history: History, end: End) -> tuple[LedgerView, Iterator[Record]]:
+    """Return a view at the last checkpoint at or below the input `end`, and the transaction records that follow."""
+    view, _ = restore_nearest(history, LedgerView, CLEARING, end)
+    return view, history.stream_records(CLEARING, TRANSACTIONS, StreamPosition(view.state.count))

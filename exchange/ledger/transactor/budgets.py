@@ -15,7 +15,7 @@ from ordinal.exchange.records.ledger.credit import (
     SetAside,
     SetAsideChanged,
 )
-from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.transactions import Status
 
 
 def allocate_budget(builder: TransactionBuilder, operation: AllocateBudget) -> None:

@@ -13,7 +13,7 @@ import msgspec
 from ordinal.exchange.decoding.snapshot import Part
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.operations import Chain, Operation, Reversal
-from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.transactions import Status
 
 PAGE_TRANSACTIONS = 8_192
 

@@ -3,24 +3,34 @@
 from collections.abc import Mapping, Sequence
 from hashlib import sha256
 
-from ordinal.exchange.ledger.functions.errors import InvalidFunctionError, OutOfFuelError, TrapError
-from ordinal.exchange.ledger.functions.host import HostCall, StateKey
-from ordinal.exchange.ledger.functions.limits import FUEL
+from ordinal.exchange.ledger.functions.host import (
+    FUEL,
+    HostCall,
+    InvalidFunctionError,
+    OutOfFuelError,
+    StateKey,
+    TrapError,
+)
 from ordinal.exchange.ledger.functions.registry import compile_module
-from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
-from ordinal.exchange.ledger.transactor.validation import check_capacity, check_name, check_not_reserved
+from ordinal.exchange.ledger.transactor.builder import (
+    RejectedError,
+    TransactionBuilder,
+    check_capacity,
+    check_name,
+    check_not_reserved,
+)
 from ordinal.exchange.records.ledger.amounts import pack_amount, round_up, to_exact
-from ordinal.exchange.records.ledger.functions import (
-    CallFunction,
+from ordinal.exchange.records.ledger.names import FEES
+from ordinal.exchange.records.ledger.operations import CallFunction, RegisterFunction
+from ordinal.exchange.records.ledger.trades import TradeExecuted
+from ordinal.exchange.records.ledger.transactions import (
+    Alert,
+    AlertReason,
     FunctionChanged,
     FunctionRun,
-    RegisterFunction,
+    Status,
     ValueSet,
 )
-from ordinal.exchange.records.ledger.names import FEES
-from ordinal.exchange.records.ledger.statuses import AlertReason, Status
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Alert
 
 TRADE_FEE = "trade_fee"
 _FEE_ARGUMENTS = ("cash", "quantity", "maker_bought")

@@ -1,27 +1,176 @@
 """The transactor's whole state: the tables that it shares with the view, and those that only it needs."""
 
+from bisect import bisect_left, insort
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from heapq import heappop, heappush
 
 import msgspec
 
 from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.trade_window import TradeKey, TradeWindow, WindowSnapshot
 from ordinal.exchange.ledger.functions.registry import FunctionRegistry
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.ledger.state import LedgerState, restore_state
-from ordinal.exchange.ledger.transactor.booked_trades import BookedTrades
 from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
-from ordinal.exchange.ledger.transactor.expiry import ExpiryQueue
-from ordinal.exchange.ledger.transactor.reversed_ids import ReversedIds
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.functions import FunctionChanged, RegisterFunction
+from ordinal.exchange.records.ledger.amounts import Amount, pack_amount
+from ordinal.exchange.records.ledger.operations import RegisterFunction
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Hold, HoldClosed, Transaction, TransactionReversed
+from ordinal.exchange.records.ledger.transactions import (
+    FunctionChanged,
+    Hold,
+    HoldClosed,
+    Transaction,
+    TransactionReversed,
+)
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES
+
+_PART = "booked-trades"
 
 _RULES_PART = "rules"
 _TRADE_SCHEMAS = frozenset((TradeExecuted, TradeBusted, TradeCorrected))
 """A lookup here is faster than `isinstance`, which every transfer would pay for."""
+
+
+class ExpiryQueue:
+    """An index of the open `holds` by expiry time, then name. It is derived from them, so snapshots omit it."""
+
+    def __init__(self, holds: Mapping[str, Hold]) -> None:
+        self._holds = holds
+        self.rebuild()
+
+    def add(self, hold: Hold) -> None:
+        """Index a hold that was just placed."""
+        if hold.expires_at:
+            heappush(self._heap, (hold.expires_at, hold.name))
+            # A hold that closes early stays in the heap until its expiry time, which may be years away.
+            if len(self._heap) > 2 * len(self._holds):
+                self.rebuild()
+
+    def pop_due(self, now: int) -> Hold | None:
+        """Remove and return the first open hold that has expired at `now` (nanoseconds UTC), if any."""
+        while self._heap and self._heap[0][0] <= now:
+            expires_at, name = heappop(self._heap)
+            hold = self._holds.get(name)
+            if hold is not None and hold.expires_at == expires_at:
+                return hold
+        return None
+
+    def rebuild(self) -> None:
+        """Index the open holds again, as is necessary after their expiry times have changed."""
+        self._heap = sorted((hold.expires_at, hold.name) for hold in self._holds.values() if hold.expires_at)
+
+
+class ReversedIds(msgspec.Struct, array_like=True):
+    """The highest reversed ids in ascending order. Nothing is known about the ids up to `forgotten_through`."""
+
+    ids: list[int] = []
+    forgotten_through: int = 0
+
+    def __contains__(self, transaction_id: int) -> bool:
+        index = bisect_left(self.ids, transaction_id)
+        return self.ids[index : index + 1] == [transaction_id]
+
+    def add(self, transaction_id: int, limit: int) -> None:
+        """Add an id, and drop the lowest ones beyond `limit`."""
+        insort(self.ids, transaction_id)
+        if len(self.ids) > limit:
+            self.forgotten_through = max(self.forgotten_through, self.ids[-limit - 1])
+            del self.ids[:-limit]
+
+
+class BookedTrade(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """What stands of a trade. Each fee is an account, an asset and the amount added; see TradeExecuted for the rest."""
+
+    base: str
+    quote: str
+    price: Amount
+    price_decimals: int
+    quantity: Amount
+    quantity_decimals: int
+    fees: list[tuple[str, str, Amount]]
+
+    def negate(self, amendment: TradeExecuted) -> TradeExecuted:
+        """Return the trade that offsets this one, between the parties of its bust or correction."""
+        return msgspec.structs.replace(
+            amendment,
+            price=self.price,
+            price_decimals=self.price_decimals,
+            quantity=pack_amount(-int(self.quantity)),
+            quantity_decimals=self.quantity_decimals,
+        )
+
+
+_decode_trade = msgspec.msgpack.Decoder(tuple[TradeKey, BookedTrade]).decode
+_decode_state = msgspec.msgpack.Decoder(
+    tuple[int, dict[str, WindowSnapshot], list[tuple[tuple[str, TradeKey], BookedTrade | None]]]
+).decode
+
+
+class BookedTrades:
+    """One window per `trades` stream, of the same size as the matcher's. Nothing is kept until a limit is set."""
+
+    def __init__(self) -> None:
+        self._limit = 0
+        self._windows: dict[str, TradeWindow] = {}
+        self._amended: dict[tuple[str, TradeKey], BookedTrade | None] = {}
+        """What stands after a correction, or None after a bust, by stream and trade."""
+
+    def set_limit(self, limit: int) -> None:
+        """Set `remembered_trades`."""
+        self._limit = limit
+        for window in self._windows.values():
+            window.set_limit(limit)
+
+    def find(self, stream: str, trade: TradeExecuted) -> BookedTrade | None:
+        """Return what stands of a trade, or None if it is unknown, too old or busted."""
+        key = trade.cause, trade.number
+        payload = self._windows[stream].find(key) if stream in self._windows else None
+        return None if payload is None else self._amended.get((stream, key), _decode_trade(payload)[1])
+
+    def apply(self, transaction: Transaction) -> None:
+        """Remember the transaction that has booked a trade, bust or correction."""
+        trade = transaction.operation
+        assert isinstance(trade, TradeExecuted)
+        stream, key = transaction.source, (trade.cause, trade.number)
+        terms = trade.price, trade.price_decimals, trade.quantity, trade.quantity_decimals
+        fees = [(it.account, it.asset, it.amount) for n, it in enumerate(transaction.entries) if transaction.is_fee(n)]
+        if type(trade) is not TradeBusted and type(trade) is not TradeCorrected:
+            if self._limit:
+                window = self._windows.get(stream) or self._open_window(stream)
+                window.add(trade.symbol, encode((key, BookedTrade(trade.base, trade.quote, *terms, fees))))
+            return
+        previous = self.find(stream, trade)
+        assert previous is not None
+        corrected = BookedTrade(previous.base, previous.quote, *terms, fees[len(previous.fees) :])
+        self._amended[stream, key] = None if type(trade) is TradeBusted else corrected
+        forgotten = self._windows[stream].last_forgotten
+        if forgotten is not None:
+            for old in [each for each in self._amended if each[0] == stream and each[1] <= forgotten]:
+                del self._amended[old]
+
+    def snapshot(self) -> Iterator[Part]:
+        """Yield the parts of a snapshot."""
+        yield Part(_PART, False, self._encode_state)
+        for window in self._windows.values():
+            yield from window.parts()
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        """Restore from a snapshot. Raises ValueError if it has another format."""
+        self._limit, windows, amended = _decode_state(parts.get(_PART, b""))
+        self._amended = dict(amended)
+        for stream, state in windows.items():
+            self._open_window(stream).restore(state, parts)
+
+    def _encode_state(self) -> bytes:
+        windows = {stream: window.state() for stream, window in self._windows.items()}
+        return encode((self._limit, windows, list(self._amended.items())))
+
+    def _open_window(self, stream: str) -> TradeWindow:
+        window = self._windows[stream] = TradeWindow(stream, lambda payload: _decode_trade(payload)[0])
+        window.set_limit(self._limit)
+        return window
 
 
 class Ledger:

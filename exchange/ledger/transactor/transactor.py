@@ -9,30 +9,34 @@ from ordinal.exchange.decoding.snapshot import Part
 from ordinal.exchange.ledger.transactor.budgets import allocate_budget
 from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
 from ordinal.exchange.ledger.transactor.deduplication import FirstUse
-from ordinal.exchange.ledger.transactor.holds import close_hold
 from ordinal.exchange.ledger.transactor.ledger import Ledger
-from ordinal.exchange.ledger.transactor.operations import execute_operation, execute_refdata
-from ordinal.exchange.ledger.transactor.plain_transfer import build_plain_transfer
+from ordinal.exchange.ledger.transactor.operations import (
+    build_plain_transfer,
+    close_hold,
+    execute_operation,
+    execute_refdata,
+)
 from ordinal.exchange.ledger.transactor.trades import book_market_record
 from ordinal.exchange.records.codec import encode, try_decode
 from ordinal.exchange.records.ledger.credit import RISK, decode_allocation
+from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS, TRANSACTOR
 from ordinal.exchange.records.ledger.operations import Transfer, decode_ledger_refdata, decode_submission
-from ordinal.exchange.records.ledger.statuses import AlertReason, Status
-from ordinal.exchange.records.ledger.streams import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS, TRANSACTOR
 from ordinal.exchange.records.ledger.trades import decode_market_record
 from ordinal.exchange.records.ledger.transactions import (
     MAX_TRANSACTION_BYTES,
     NO_DETAILS,
     Alert,
+    AlertReason,
     AnyOperation,
     Details,
     Entry,
     ExpireHold,
+    Status,
     Transaction,
     next_transaction_id,
 )
 from ordinal.exchange.records.platform import epochs, venue_time
-from ordinal.exchange.records.record import Destination, Outputs
+from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import clock, reference_data
 
 VERSION = 5

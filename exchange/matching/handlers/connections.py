@@ -5,10 +5,10 @@ from collections.abc import Sequence
 from ordinal.exchange.matching.connection_tracker import Disconnect
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.market import Market, OrderSource
-from ordinal.exchange.matching.order_rules import OVERNIGHT
+from ordinal.exchange.matching.order_types import OVERNIGHT
 from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
-from ordinal.exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
+from ordinal.exchange.records.trading.order_entry import DisconnectCompleted, SessionConnected, SessionDisconnected
+from ordinal.exchange.records.trading.trade_tape import CancelReason
 
 
 class ConnectionStateHandler:

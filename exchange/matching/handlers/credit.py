@@ -1,14 +1,11 @@
 """Checks orders against budgets, and handles the instructions of the `credit` stream (docs/internals/credit.md)."""
 
-from ordinal.exchange.matching.book.instrument import Instrument
-from ordinal.exchange.matching.book.order_book import Order
 from ordinal.exchange.matching.budgets import Budget
+from ordinal.exchange.matching.instrument import Instrument, find_price_bound
 from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.price_protection import find_price_bound
-from ordinal.exchange.matching.rejects import Reject
+from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.codec import decimal_text, try_decode
 from ordinal.exchange.records.ledger.amounts import MAX_AMOUNT, pack_amount
 from ordinal.exchange.records.ledger.credit import (
     CREDIT,
@@ -21,7 +18,7 @@ from ordinal.exchange.records.ledger.credit import (
 )
 from ordinal.exchange.records.trading.order_entry import OrderAttributes
 from ordinal.exchange.records.trading.reference_data import Listing, ParticipantAdded, RefdataRecord
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 
 
 class CreditHandler:

@@ -1,14 +1,14 @@
 """Handles the records that change, delist or move an instrument (docs/decisions/0078, 0079)."""
 
-from ordinal.exchange.matching.book.instrument import Instrument
 from ordinal.exchange.matching.cl_ord_ids import MOVED_ORDER
 from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.instrument import Instrument
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.trading import moved_orders
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.order_entry import NO_ORDER
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
     InstrumentAdded,
     InstrumentChanged,
@@ -16,11 +16,11 @@ from ordinal.exchange.records.trading.reference_data import (
     Listing,
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.trade_tape import CancelReason
 
 
 class ListingHandler:
-    """Applies listings by the rules of ordinal.exchange.records.trading.listings.
+    """Applies listings by the rules of ordinal.exchange.records.trading.reference_data.
 
     Every record except an InstrumentAdded has a response on the tape, after the cancels that it causes. Decoders that
     read the tape therefore see each order and trade before the change of its units.

@@ -1,13 +1,11 @@
 """Handles mass cancels and mass status requests."""
 
-from ordinal.exchange.matching.book.order_book import Order
 from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.handlers.status import OrdersInScope
+from ordinal.exchange.matching.handlers.orders import OrdersInScope
 from ordinal.exchange.matching.market import Market, OrderSource
+from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.quotas import VISITS_PER_RECORD, Work
-from ordinal.exchange.matching.rejects import Reject
 from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.order_entry import (
     BOOK_SIDES,
     MassCancel,
@@ -15,8 +13,8 @@ from ordinal.exchange.records.trading.order_entry import (
     MassScope,
     MassStatusRequest,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import Requester
+from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
 
 _MASS_CANCEL = CancelReason.MASS_CANCEL
 

@@ -1,45 +1,48 @@
-"""Handles new orders, cancels and replaces.
+"""Handles the requests about one order: new orders, cancels, replaces and status requests.
 
 Checks follow the declaration order of `RejectReason`: if several fail, the first is reported (architecture, rule 10).
 """
 
+from typing import NamedTuple
+
 from msgspec import structs
 
-from ordinal.exchange.matching.book.instrument import Instrument
-from ordinal.exchange.matching.book.order_book import Order
+from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, is_moved_order, resolve_order
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.credit import CreditHandler
+from ordinal.exchange.matching.instrument import Instrument
 from ordinal.exchange.matching.market import MILLISECOND, Market, OrderSource
-from ordinal.exchange.matching.order_lookup import ResolvedOrder, resolve_order
-from ordinal.exchange.matching.order_rules import (
+from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.matching.order_types import (
     DAY,
     FILL_OR_KILL,
     GOOD_TILL_CANCEL,
+    GOOD_TILL_DATE,
     IMMEDIATE_OR_CANCEL,
     LIMIT,
     LIMIT_TYPES,
     MARKET,
     MARKET_TO_LIMIT,
     STOP,
+    STOP_LIMIT,
     STOP_TYPES,
+)
+from ordinal.exchange.matching.order_validation import (
+    NO_OPTIONS,
+    build_reject,
+    can_stay_open,
+    check_min_notional,
+    check_notional,
+    validate_entry,
     validate_listing,
     validate_market_state,
     validate_order_attributes,
     validate_replace_attributes,
-)
-from ordinal.exchange.matching.order_terms import (
-    NO_OPTIONS,
-    drop_repeats,
-    merge_options,
-    validate_entry,
     validate_terms,
 )
-from ordinal.exchange.matching.participant_limits import can_stay_open, check_min_notional, check_notional
 from ordinal.exchange.matching.quotas import ORDER_RECORDS, Work
-from ordinal.exchange.matching.rejects import Reject, build_reject
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     ChangeRequest,
@@ -49,15 +52,20 @@ from ordinal.exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,
     OrderOptions,
+    PossDupRequest,
     ReplaceOrder,
+    StatusRequest,
 )
-from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, RejectReason
-from ordinal.exchange.records.trading.trade_tape import Requester, TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, Reject, RejectReason
+from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
 
 _ORDERS = Work.ORDERS
 _CONTINUOUS = TradingPhase.CONTINUOUS
 _DELISTED = TradingPhase.DELISTED
 _PLAIN_TIMES_IN_FORCE = frozenset({DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL})
+
+_TYPES_BEFORE_TRIGGER = {MARKET: STOP, LIMIT: STOP_LIMIT}
 
 
 class OrderHandler:
@@ -269,7 +277,7 @@ class OrderHandler:
 
 
 def _is_plain(attributes: OrderAttributes, instrument: Instrument) -> bool:
-    """Return whether an order can skip the checks of ordinal.exchange.matching.order_terms. This only saves time."""
+    """Return whether an order can skip the checks of order_validation.py for options. This only saves time."""
     return (
         attributes.options is None
         and attributes.order_type == LIMIT
@@ -321,3 +329,117 @@ def _accept_change(source: OrderSource, request: ChangeRequest, order: Order) ->
     if source.session == order.session:
         order.route = request.route
     return Requester(source.session, request.sequence_index, request.msg_seq_num, request.cl_ord_id)
+
+
+def drop_repeats(request: ReplaceOrder, current: OrderAttributes) -> ReplaceOrder:
+    """Return a replace without the values that the order already has, and with the order's type for a synonym.
+
+    Clients resend the whole order to change one field, and the other fields must not be checked as new instructions.
+    """
+    order_type, named, kept = request.order_type, request.options, current.options or NO_OPTIONS
+    is_original_type = kept.stop_price and order_type == _TYPES_BEFORE_TRIGGER.get(current.order_type)
+    if is_original_type or (order_type, current.order_type) == (LIMIT, MARKET_TO_LIMIT):
+        order_type = current.order_type
+    if named is not None:
+        changes = {field: value for field, value in structs.asdict(named).items() if value != getattr(kept, field)}
+        named = OrderOptions(**changes)
+    return structs.replace(
+        request,
+        order_type=order_type,
+        time_in_force=None if request.time_in_force == current.time_in_force else request.time_in_force,
+        quantity=None if request.quantity == current.quantity else request.quantity,
+        options=named,
+    )
+
+
+def merge_options(current: OrderOptions | None, named: OrderOptions | None, time_in_force: int) -> OrderOptions | None:
+    """Return the options after a replace. It keeps those that it omits, except an expiry that no longer applies."""
+    if current is None:
+        return None if named == NO_OPTIONS else named
+    changes = {field: value for field, value in structs.asdict(named or NO_OPTIONS).items() if value}
+    if time_in_force != GOOD_TILL_DATE or "expire_time" in changes or "expire_date" in changes:
+        current = structs.replace(current, expire_time=0, expire_date=0)
+    merged = structs.replace(current, **changes)
+    return None if merged == NO_OPTIONS else merged
+
+
+class OrdersInScope(NamedTuple):
+    """The orders visible to a drop-copy session: those with one of these accounts or from one of these sessions."""
+
+    accounts: frozenset[str]
+    sessions: frozenset[str]
+
+    def includes(self, order: Order) -> bool:
+        """Return whether the order is in scope."""
+        return order.session in self.sessions or order.attributes.account in self.accounts
+
+
+class StatusHandler:
+    """Reports an order's status. No state changes and no ClOrdID is consumed."""
+
+    def __init__(self, market: Market, tape: TapeWriter) -> None:
+        self._market = market
+        self._tape = tape
+
+    def on_request(self, source: OrderSource, request: StatusRequest, scope: OrdersInScope | None = None) -> None:
+        """Respond to a status request. An order outside `scope` is reported as unknown."""
+        target = resolve_order(source.ids, request.cl_ord_id, request.order_position)
+        by_order_id = request.order_position is not None  # OrderID is sufficient: symbol and side are ignored
+        if source.ids is None:
+            self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_PARTICIPANT)
+        elif not by_order_id and request.symbol not in self._market.instruments:
+            self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_SYMBOL)
+        elif target is None and not by_order_id and scope is None and is_moved_order(source.ids, request.cl_ord_id):
+            self._tape.write_status_unknown(source, request, RejectReason.ORDER_MOVED)
+        elif target is None or (scope is not None and not scope.includes(target.order)):
+            self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_ORDER)
+        elif not by_order_id and not target.matches(request.symbol, request.side):
+            self._tape.write_status_unknown(source, request, RejectReason.ORDER_MISMATCH)
+        else:
+            self._tape.write_status(source, request, target)
+
+
+class PossDupHandler:
+    """Executes a possible duplicate at most once, and only if it is not stale."""
+
+    def __init__(self, market: Market, orders: OrderHandler, status: StatusHandler) -> None:
+        self._market = market
+        self._orders = orders
+        self._status = status
+
+    def on_request(self, source: OrderSource, poss_dup: PossDupRequest, now: int, delay: int) -> None:
+        """Pass the wrapped request to its handler. `now` is the sequencing time; see OrderHandler for `delay`."""
+        stale = is_stale(poss_dup, now, self._market.connections.canceled_at(source.participant, source.session))
+        match request := poss_dup.request:
+            case NewOrder() | InvalidOrder() if poss_dup.poss_resend and resolve_order(
+                source.ids, request.cl_ord_id, None
+            ):
+                # PossResend(97)=Y on a known order gets its status, not a second order (FIX 4.4 vol. 2, PossResend).
+                self._status.on_request(source, _build_status_request(request))
+            case NewOrder():
+                self._orders.on_new_order(source, request, delay, stale)
+            case ReplaceOrder():
+                self._orders.on_replace(source, request, delay, stale)
+            case _:
+                self._orders.on_invalid(source, request, stale)
+
+
+def _build_status_request(order: NewOrder | InvalidOrder) -> StatusRequest:
+    echoed = order.attributes if isinstance(order, NewOrder) else order
+    return StatusRequest(
+        order.sequence_index, order.msg_seq_num, order.route, None, order.cl_ord_id, None, echoed.symbol, echoed.side
+    )
+
+
+def is_stale(poss_dup: PossDupRequest, now: int, canceled_at: int) -> bool:
+    """Return whether a request was first sent too long ago, or before a cancel on disconnect.
+
+    `canceled_at` is the time of the session's last cancel on disconnect, or 0. `now` is the sequencing time, used to
+    correct for a member clock that runs ahead of the venue's.
+    """
+    if poss_dup.orig_sending_time is None:
+        return False
+    if 0 < poss_dup.stale_after < poss_dup.sending_time - poss_dup.orig_sending_time:
+        return True
+    clock_lead = max(0, poss_dup.sending_time - now)
+    return canceled_at > 0 and poss_dup.orig_sending_time - clock_lead <= canceled_at

@@ -4,10 +4,10 @@ It also applies the other deadlines, the expiry of orders, because their order m
 """
 
 from ordinal.exchange.matching.auctions import cancel_collected, uncross
-from ordinal.exchange.matching.book.instrument import Instrument
 from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.instrument import Instrument
 from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.order_rules import AT_THE_CLOSE, AT_THE_OPENING
+from ordinal.exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.matching.volatility import SECOND
 from ordinal.exchange.records.trading.operator_commands import PhaseSet

@@ -1,4 +1,4 @@
-"""Names in the ledger: accounts, assets, holds and functions."""
+"""Names in the ledger: accounts, assets, holds, functions, and the streams of the clearing partition."""
 
 import re
 from typing import Annotated
@@ -32,7 +32,23 @@ NAME_PATTERN = "[A-Za-z0-9][A-Za-z0-9_.:-]{0,63}"
 
 _NAME = re.compile(NAME_PATTERN)
 
+OPERATIONS_PREFIX = "operations/"
+TRADES_PREFIX = "trades/"
+TRANSACTIONS = "transactions"
+TRANSACTOR = "transactor"
+"""The kind of the decoder that writes TRANSACTIONS, which is part of the names of its checkpoint streams."""
+
 
 def is_valid_name(name: str) -> bool:
     """Return whether a submitter may give this name to an account, asset, hold or function."""
     return _NAME.fullmatch(name) is not None
+
+
+def operations_stream(process: str) -> str:
+    """Return the stream to which a ledger service writes its submissions."""
+    return OPERATIONS_PREFIX + process
+
+
+def trades_stream(symbol_partition: str) -> str:
+    """Return the stream to which a symbol partition's clearing partitioners write."""
+    return TRADES_PREFIX + symbol_partition

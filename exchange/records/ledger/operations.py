@@ -12,12 +12,38 @@ from ordinal.exchange.records.codec import MAX_INT, Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.ledger.amounts import InputAmount, Scale
 from ordinal.exchange.records.ledger.credit import SetAside
-from ordinal.exchange.records.ledger.functions import CallFunction, RegisterFunction, RemoveFunction
 from ordinal.exchange.records.ledger.names import Text
 from ordinal.exchange.records.trading.reference_data import LimitSet
 
+MAX_BINARY_BYTES = 60 * 1024
+"""Leaves room for the rest of a Submission within MAX_PAYLOAD_BYTES."""
+
+MAX_ARGUMENTS = 16
+
 MAX_CHAIN_LENGTH = 64
 MAX_HOLD_TIMEOUT_S = 10 * 366 * 86_400
+
+
+class RegisterFunction(Payload, frozen=True, tag=Kind.REGISTER_FUNCTION.value):
+    """Registers a WebAssembly binary as the next version of a function."""
+
+    name: Text
+    binary: Annotated[bytes, msgspec.Meta(max_length=MAX_BINARY_BYTES)]
+
+
+class RemoveFunction(Payload, frozen=True, tag=Kind.REMOVE_FUNCTION.value):
+    """Removes a function. The removal takes the next version number."""
+
+    name: Text
+
+
+class CallFunction(Payload, frozen=True, tag=Kind.CALL_FUNCTION.value):
+    """Calls the current version of a function, which refers to `accounts` and `assets` by index."""
+
+    name: Text
+    accounts: Annotated[tuple[Text, ...], msgspec.Meta(max_length=MAX_ARGUMENTS)] = ()
+    assets: Annotated[tuple[Text, ...], msgspec.Meta(max_length=MAX_ARGUMENTS)] = ()
+    arguments: Annotated[tuple[InputAmount, ...], msgspec.Meta(max_length=MAX_ARGUMENTS)] = ()
 
 
 class DefineAsset(Payload, frozen=True, tag=Kind.DEFINE_ASSET.value):

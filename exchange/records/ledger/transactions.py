@@ -4,6 +4,7 @@ Every input record except a clock tick yields exactly one Transaction. A tick yi
 """
 
 from collections.abc import Callable
+from enum import IntEnum
 from typing import NamedTuple
 
 import msgspec
@@ -12,11 +13,8 @@ from ordinal.exchange.records.codec import Options, Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.ledger.amounts import Amount
 from ordinal.exchange.records.ledger.credit import AllocateBudget, BudgetChanged, SetAsideChanged
-from ordinal.exchange.records.ledger.functions import FunctionChanged, FunctionRun, ValueSet
-from ordinal.exchange.records.ledger.names import ROUNDING
+from ordinal.exchange.records.ledger.names import ROUNDING, TRADES_PREFIX
 from ordinal.exchange.records.ledger.operations import LedgerRefdata, Leg, Operation, Reversal
-from ordinal.exchange.records.ledger.statuses import AlertReason, Status
-from ordinal.exchange.records.ledger.streams import TRADES_PREFIX
 from ordinal.exchange.records.ledger.trades import MarketRecord, Remainder, TradeCorrected, TradeExecuted
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
@@ -25,6 +23,113 @@ ENTRIES_BEFORE_FEES = 4
 MAX_ENTRIES = 256
 MAX_TRANSACTION_BYTES = 128 * 1024
 """A venue with clearing must have a `record_bytes` of at least this size."""
+
+
+class Status(IntEnum):
+    """Whether a transaction took effect and, if not, why.
+
+    If several statuses apply to a built-in operation, the first in this class is reported. A chain has the status of
+    its first rejected operation. A function call has the status of the first failure that occurs.
+    """
+
+    OK = 0
+
+    MALFORMED = 1
+    """The input record cannot be decoded, or does not belong in its stream."""
+    DUPLICATE = 2
+    """The reference was used for the same operation. The first outcome stands."""
+    REFERENCE_CONFLICT = 3
+    """The reference was used for a different operation."""
+    QUARANTINED = 4
+    """The operator quarantined the input record."""
+
+    INVALID_NAME = 10
+    """The name of a new account, asset, hold or function is not allowed, or a limit is unknown."""
+    INVALID_AMOUNT = 11
+    """The amount is not between 1 and 2**127 - 1 minor units."""
+    RESERVED = 12
+    """The operation names `@external` or `@rounding`, or calls `trade_fee`."""
+    SAME_ACCOUNT = 13
+    UNKNOWN_ACCOUNT = 14
+    UNKNOWN_ASSET = 15
+    ACCOUNT_EXISTS = 16
+    ASSET_EXISTS = 17
+    """The asset is already defined with another scale."""
+    UNKNOWN_BUDGET = 18
+    """The account is not a credit-checked participant, or no instrument uses the asset."""
+
+    HOLD_EXISTS = 20
+    """An open or recently closed hold has this name."""
+    UNKNOWN_HOLD = 21
+    HOLD_POSTED = 22
+    HOLD_RELEASED = 23
+    HOLD_EXPIRED = 24
+    ASSET_MISMATCH = 25
+    """The hold is in another asset."""
+    EXCEEDS_HOLD = 26
+
+    UNKNOWN_TRANSACTION = 30
+    NOT_REVERSIBLE = 31
+    """The transaction moved nothing, or is a trade."""
+    TOO_OLD_TO_REVERSE = 32
+    """The ledger no longer remembers whether the transaction was reversed."""
+    ALREADY_REVERSED = 33
+
+    UNKNOWN_FUNCTION = 40
+    INVALID_FUNCTION = 41
+    FUNCTION_TRAPPED = 42
+    OUT_OF_FUEL = 43
+    FUNCTION_REJECTED = 44
+    """The function returned a non-zero status."""
+
+    LIMIT_EXCEEDED = 50
+    """A table of the ledger is full, or the transaction is too large. Its size is checked last."""
+    UNBALANCED = 51
+    """The entries do not sum to zero in every asset."""
+    INSUFFICIENT_FUNDS = 52
+    """The operation would reduce an available balance to less than zero."""
+    OVERFLOW = 53
+    """An amount or a balance would leave the 128-bit range."""
+
+
+class AlertReason(IntEnum):
+    """Why a trade needs the operator's attention."""
+
+    OVERDRAFT = 1
+    """The trade reduced an available balance to less than zero."""
+    OUT_OF_RANGE = 2
+    """An amount or a balance is outside the 128-bit range. It is still exact."""
+    FEE_FAILED = 4
+    """The fee function failed, so the trade was booked without fees."""
+    NOT_BOOKED = 5
+    """A record that may be a trade was malformed or quarantined."""
+
+
+class FunctionChanged(Payload, frozen=True, tag=Kind.FUNCTION_CHANGED.value):
+    """A function has a new version, counted from 1. `digest` is the binary's SHA-256, or None after a removal."""
+
+    name: str
+    version: int
+    digest: bytes | None
+
+
+class ValueSet(Payload, frozen=True, tag=Kind.VALUE_SET.value):
+    """A function changed its key-value state. `account` and `asset` may be empty. The value 0 deletes the key."""
+
+    function: str
+    account: str
+    asset: str
+    key: int
+    value: Amount
+
+
+class FunctionRun(NamedTuple):
+    """A binary that ran in a transaction. `code` is the status that it returned, or 0 if it did not return."""
+
+    name: str
+    version: int
+    digest: bytes
+    code: int
 
 
 class Entry(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):

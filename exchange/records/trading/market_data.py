@@ -11,8 +11,9 @@ import msgspec
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import Units
-from ordinal.exchange.records.trading.trade_tape import Notional, TradingPhase
+from ordinal.exchange.records.trading.trade_tape import Notional
 
 STREAM = "market-data"
 DECODER = "marketdata"

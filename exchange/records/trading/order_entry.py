@@ -1,10 +1,13 @@
-"""Records of the `orders/<participant>/<session>` streams: member requests.
+"""Records of the `orders/<participant>/<session>` streams: member requests, and the state of the session's connection.
 
-The stream name identifies the participant and session. Each record carries the sequence index and MsgSeqNum of its FIX
+The stream name identifies the participant and session. Each request carries the sequence index and MsgSeqNum of its FIX
 message, which together identify the message permanently (architecture, sessions).
+
+Connection state records let matchers cancel on disconnect (docs/members/rules.md). They carry the client's last
+MsgSeqNum and never advance it. A gateway's heartbeats go to a separate stream and cover all its sessions.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from enum import IntEnum
 from typing import Annotated
 
@@ -27,6 +30,15 @@ A message sent by a desk or through a hub names its originator in the header, an
 vol. 1, third-party routing).
 """
 
+SIDE_CODES: Mapping[int, bytes] = dict(enumerate(b"1 2 3 4 5 6 7 8 9 A B C D E F G".split(), 1))
+"""Every Side(54) of FIX 4.4, keyed by the integer stored in records. Rejects echo unsupported sides too."""
+
+GATEWAY_STREAMS = "gateways/"
+"""The name prefix of gateway heartbeat streams."""
+
+GATEWAY_TIMEOUT_TICKS = 30
+"""Base ticks without a GatewayAlive (3 seconds) after which a gateway's sessions count as disconnected."""
+
 
 class Side(IntEnum):
     """FIX Side(54)."""
@@ -39,9 +51,6 @@ class Side(IntEnum):
 
 BOOK_SIDES: Mapping[int, int] = {int(side): int(Side.BUY if side is Side.BUY else Side.SELL) for side in Side}
 """Maps each supported Side to BUY or SELL. A short sale matches as a sell and keeps its own value in reports."""
-
-SIDE_CODES: Mapping[int, bytes] = dict(enumerate(b"1 2 3 4 5 6 7 8 9 A B C D E F G".split(), 1))
-"""Every Side(54) of FIX 4.4, keyed by the integer stored in records. Rejects echo unsupported sides too."""
 
 
 class OrdStatus(IntEnum):
@@ -306,3 +315,86 @@ class PossDupRequest(Payload, frozen=True, tag=Kind.POSS_DUP_REQUEST.value):
 def order_stream(participant: str, session: str) -> str:
     """Return the name of a FIX session's order stream."""
     return f"orders/{participant}/{session}"
+
+
+class SessionConnected(SessionRecord, frozen=True, tag=Kind.SESSION_CONNECTED.value):
+    """A session logged on at `gateway`. This voids any pending cancel on disconnect for an earlier connection.
+
+    `fencing_token` starts at 1 and increases with each connection of the session. `instance_id` increases with each
+    start of the gateway. If `cancels` is set, the session's orders are canceled `grace_ticks` base ticks after the
+    connection ends, unless a SessionDisconnected says to keep them. GTC orders are included only with
+    `good_till_cancel`.
+    """
+
+    fencing_token: Unsigned
+    gateway: str
+    instance_id: Unsigned
+    cancels: bool
+    grace_ticks: Unsigned
+    good_till_cancel: bool
+
+
+class SessionDisconnected(SessionRecord, frozen=True, tag=Kind.SESSION_DISCONNECTED.value):
+    """The connection with `fencing_token` ended. If `cancels` is False, it ended cleanly and its orders stay live."""
+
+    fencing_token: Unsigned
+    cancels: bool
+
+
+class GatewayAlive(Payload, frozen=True, tag=Kind.GATEWAY_ALIVE.value):
+    """A gateway heartbeat. A higher `instance_id` means a restart, which disconnected the gateway's sessions."""
+
+    instance_id: Unsigned
+
+
+class DisconnectCompleted(SessionRecord, frozen=True, tag=Kind.DISCONNECT_COMPLETED.value):
+    """Cancel on disconnect is due now for the connection with `fencing_token`.
+
+    Either another partition has run it, or the session has no grace period. Orders that the session entered on later
+    connections are not affected.
+    """
+
+    fencing_token: Unsigned
+    good_till_cancel: bool
+
+
+decode_gateway_alive: Callable[[bytes], GatewayAlive] = msgspec.msgpack.Decoder(GatewayAlive).decode
+"""Decode and validate a gateway heartbeat. Raises one of DECODE_ERRORS if it is malformed."""
+
+
+def gateway_stream(gateway: str) -> str:
+    """Return the name of a gateway's heartbeat stream."""
+    return f"{GATEWAY_STREAMS}{gateway}"
+
+
+OrderStreamPayload = (
+    NewOrder
+    | CancelOrder
+    | ReplaceOrder
+    | StatusRequest
+    | InvalidOrder
+    | InvalidCancel
+    | InvalidReplace
+    | MassCancel
+    | MassStatusRequest
+    | ScopedStatusRequest
+    | PossDupRequest
+    | SessionConnected
+    | SessionDisconnected
+    | DisconnectCompleted
+)
+
+decode_order_stream: Callable[[bytes], OrderStreamPayload] = msgspec.msgpack.Decoder(OrderStreamPayload).decode
+"""Decode and validate a record of an order stream. Raises one of DECODE_ERRORS if it is malformed."""
+
+
+def unwrap(record: OrderStreamPayload) -> SessionRecord:
+    """Return the request inside a PossDupRequest or ScopedStatusRequest, and any other record unchanged."""
+    return record if isinstance(record, SessionRecord) else record.request
+
+
+def is_request(record: SessionRecord) -> bool:
+    """Return whether an unwrapped record came from a member's message rather than from the gateway itself."""
+    if isinstance(record, MassStatusRequest):
+        return record.scope != MassScope.AT_LOGON
+    return isinstance(record, Request)

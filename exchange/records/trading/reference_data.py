@@ -5,15 +5,14 @@ operator's name (`who`) and a reason (`why`); its sequencing time is the timesta
 malformed or adds an existing entry.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Annotated, NamedTuple
 
 import msgspec
 
 from ordinal.exchange.records.codec import MAX_INT, Options, Payload, try_decode
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.phases import Schedule
-from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
+from ordinal.exchange.records.trading.phases import Schedule, ZoneOffsets
 
 STREAM = "refdata"
 
@@ -333,7 +332,7 @@ class ResetScheduleSet(Payload, frozen=True, tag=Kind.RESET_SCHEDULE_SET.value):
 
 
 ListingUpdate = InstrumentRelisted | InstrumentChanged | InstrumentDelisted
-"""Records that supersede an instrument's listing; see ordinal.exchange.records.trading.listings."""
+"""Records that supersede an instrument's listing; see ordinal.exchange.records.trading.reference_data."""
 
 _SessionUpdate = SessionConfigured | SessionRemoved | SessionDisabled | SessionEnabled
 
@@ -359,3 +358,31 @@ _decode: Callable[[bytes], RefdataRecord] = msgspec.msgpack.Decoder(RefdataRecor
 def decode_reference_data(payload: bytes) -> RefdataRecord | None:
     """Decode a `refdata` record. Return None if the payload is malformed."""
     return try_decode(_decode, payload)
+
+
+class Listings:
+    """The instruments of one symbol partition after `records`. A symbol is in `listed` or `delisted`, never both."""
+
+    def __init__(self, records: Iterable[RefdataRecord | None] = ()) -> None:
+        self.listed: dict[str, Listing] = {}
+        """The current settings of each listed instrument, by symbol."""
+        self.delisted: dict[str, InstrumentDelisted] = {}
+        self.latest: dict[str, Listing] = {}
+        """The latest settings of each listed or delisted instrument."""
+        for record in records:
+            self.apply(record)
+
+    def apply(self, record: RefdataRecord | None) -> bool:
+        """Apply the next record of the stream. Return whether it listed, changed or delisted an instrument."""
+        match record:
+            case InstrumentAdded() | InstrumentRelisted() if record.symbol not in self.listed:
+                self.listed[record.symbol] = self.latest[record.symbol] = record
+                self.delisted.pop(record.symbol, None)
+            case InstrumentChanged() if record.symbol in self.listed:
+                self.listed[record.symbol] = self.latest[record.symbol] = record
+            case InstrumentDelisted() if record.symbol in self.listed:
+                del self.listed[record.symbol]
+                self.delisted[record.symbol] = record
+            case _:
+                return False
+        return True

@@ -5,6 +5,8 @@ They are listed in order of precedence: if several apply, the first is reported.
 
 from enum import IntEnum
 
+import msgspec
+
 
 class RejectReason(IntEnum):
     """A reject code. Values are persisted and never change meaning. Declaration order is the precedence."""
@@ -123,3 +125,15 @@ UNIT_REJECTS = frozenset(
     )
 )
 """Rejects by the gateway that depend on an instrument's tick size or lot size, which can change."""
+
+
+class Reject(msgspec.Struct, frozen=True):
+    """The result of a failed validation."""
+
+    reason: RejectReason
+    detail: str = ""
+
+    @property
+    def consumes_cl_ord_id(self) -> bool:
+        """Whether the rejected request's ClOrdID is added to the participant's history."""
+        return self.reason not in ADMISSION_REJECTS and self.reason is not RejectReason.DUPLICATE_CL_ORD_ID

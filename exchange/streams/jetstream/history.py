@@ -5,8 +5,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 
 from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.positions import End, Position, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import LogNotFoundError, ReadRun, StoredPartition
 from ordinal.exchange.streams.jetstream.fold import EPOCH, PartitionFold, slice_run

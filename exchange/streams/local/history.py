@@ -4,8 +4,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
-from ordinal.exchange.records.positions import End, Nanoseconds, Position, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import End, Nanoseconds, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import LogError, ReadRun, StoredPartition
 from ordinal.exchange.streams.local.protocol.block import BlockHeader, select_runs
 from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more, records_of

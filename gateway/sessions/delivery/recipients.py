@@ -2,8 +2,8 @@
 
 import msgspec
 
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.trade_tape import (
+    CancelReason,
     CancelRejected,
     ConnectionStateReported,
     MassCanceled,

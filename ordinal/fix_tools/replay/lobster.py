@@ -3,7 +3,7 @@
 import re
 from dataclasses import dataclass
 
-from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.codec import decimal_text
 from ordinal.fix_tools.replay.events import (
     CancelEvent,
     Event,

@@ -8,8 +8,13 @@ from collections import Counter
 
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.records.codec import DECODE_ERRORS
-from ordinal.exchange.records.ledger.statuses import Status
-from ordinal.exchange.records.ledger.transactions import Entry, Transaction, decode_transaction, next_transaction_id
+from ordinal.exchange.records.ledger.transactions import (
+    Entry,
+    Status,
+    Transaction,
+    decode_transaction,
+    next_transaction_id,
+)
 
 
 class BookkeepingError(Exception):

@@ -31,13 +31,12 @@ from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.decoding.quarantine import under_quarantine
 from ordinal.exchange.decoding.runner import DecoderCrashedError
 from ordinal.exchange.decoding.spec import DecoderSpec
-from ordinal.exchange.ledger.service.recovery import restore_stored_view
+from ordinal.exchange.ledger.service.view import restore_stored_view
 from ordinal.exchange.record_text import RecordJson, describe_payload, payload_text, record_to_json
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.streams import TRANSACTIONS
+from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.partitions import CLEARING, COMMAND
-from ordinal.exchange.records.positions import End, Position, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import History, LogError, ReadRun
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from ordinal.history.audit.workers import Progress, map_partitions

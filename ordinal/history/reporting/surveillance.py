@@ -15,11 +15,11 @@ from rich.text import Text
 
 from ordinal.exchange.partitioners.user_partitioner import split_amendment, split_trade
 from ordinal.exchange.record_text import printable, quantity_text, time_text
-from ordinal.exchange.records.decimal_text import decimal_text
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.order_entry import TimeInForce
 from ordinal.exchange.records.trading.reference_data import Units
 from ordinal.exchange.records.trading.trade_tape import (
+    CancelReason,
     OrderAccepted,
     OrderCanceled,
     OrderExpired,

@@ -11,8 +11,7 @@ from ordinal.errors import CheckFailedError
 from ordinal.exchange.decoding.checkpoints.logged_checkpoints import checkpoints_from
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.positions import End, Position, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.records.trading import clock, trade_tape
 from ordinal.exchange.records.trading.trade_tape import TapePayload, decode_tape, find_request
 from ordinal.exchange.streams.api import History, HistoryRemovedError

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from ordinal.exchange.decoding.snapshot import Part
-from ordinal.exchange.records.record import Destination
+from ordinal.exchange.records.positions import Destination
 
 
 class Echo:

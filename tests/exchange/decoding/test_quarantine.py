@@ -7,8 +7,7 @@ import pytest
 from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions, VersionRange, decisions_about
 from ordinal.exchange.decoding.quarantine import under_quarantine
 from ordinal.exchange.records.platform.decoder_commands import DecoderActivated, DecoderSuspended, PositionQuarantined
-from ordinal.exchange.records.positions import End, Nanoseconds, Position, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import End, Nanoseconds, Position, Record, StreamPosition
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import echo_replica, echo_venue
 from tests.kit.decoders import rederive

@@ -3,8 +3,7 @@
 import pytest
 
 from ordinal.exchange.decoding.runner import DecoderCrashedError, Output, Runner
-from ordinal.exchange.records.positions import End, Nanoseconds, Position, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import End, Nanoseconds, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import ReadRun
 from tests.exchange.decoding.echo import Echo
 from tests.kit.decoders import Derived, rederive

@@ -25,7 +25,7 @@ from ordinal.exchange.ledger.service.limits import LedgerApiLimits
 from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus, ProcessStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.exchange.unix_sockets import listen_unix
-from ordinal.gateway.ledger_api.server import ApiServer
+from ordinal.gateway.ledger_api.run_ledger import ApiServer
 from ordinal.polling.status_poller import StatusPoller
 from ordinal.supervisor.nats_server import find_server, write_server_config
 from ordinal.supervisor.node import check_node_stopped

@@ -6,7 +6,7 @@ from ordinal.exchange.market_data.state import InstrumentState, Level
 from ordinal.exchange.market_data.updates import InstrumentUpdate, UpdateAction
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 
 Book = tuple[list[Level], list[Level]]
 """Bids and asks, best first."""

@@ -19,6 +19,7 @@ from ordinal.exchange.records.trading.heartbeat import MatcherHeartbeat
 from ordinal.exchange.records.trading.market_data import PublicTrade
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from ordinal.exchange.records.trading.phases import UTC, TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
     CalendarSet,
     InstrumentAdded,
@@ -27,8 +28,7 @@ from ordinal.exchange.records.trading.reference_data import (
     ParticipantAdded,
     Units,
 )
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended, TradingPhase
-from ordinal.exchange.records.trading.zone_offsets import UTC
+from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.exchange.market_data.test_decoder import STREAM, Market
 from tests.kit.records import amend

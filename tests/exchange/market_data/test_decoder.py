@@ -10,7 +10,7 @@ from ordinal.exchange.market_data.state import MarketState
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle
 from ordinal.exchange.market_data.updates import InstrumentUpdate, apply_records
 from ordinal.exchange.records.codec import MAX_INT, encode
-from ordinal.exchange.records.record import Outputs
+from ordinal.exchange.records.positions import Outputs
 from ordinal.exchange.records.trading.heartbeat import MatcherHeartbeat
 from ordinal.exchange.records.trading.market_data import (
     BookChanged,
@@ -28,6 +28,7 @@ from ordinal.exchange.records.trading.operator_commands import (
     KillSwitchSet,
 )
 from ordinal.exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes, OrderOptions
+from ordinal.exchange.records.trading.phases import TradingPhase, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import (
     CalendarSet,
     InstrumentAdded,
@@ -36,8 +37,6 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantAdded,
 )
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
-from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.exchange.market_data.subscriber import SubscriberBook, book_of
 from tests.exchange.matching.oracle import SECOND, SlowMatcher

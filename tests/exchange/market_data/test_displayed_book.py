@@ -30,13 +30,14 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
     InstrumentAdded,
     InstrumentOptions,
     LimitSet,
     ParticipantAdded,
 )
-from ordinal.exchange.records.trading.trade_tape import Trade, TradingPhase
+from ordinal.exchange.records.trading.trade_tape import Trade
 from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.exchange.market_data.subscriber import book_of
 from tests.exchange.market_data.test_decoder import Market

@@ -17,7 +17,7 @@ from ordinal.exchange.records.trading.market_data import (
     PhaseChanged,
 )
 from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.streams.api import ReadRun
 
 SECOND = 10**9

@@ -5,10 +5,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.order_entry import OrderType, TimeInForce
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.trade_tape import (
     AuctionIndicated,
+    CancelReason,
     CancelRejected,
     InstrumentStateChanged,
     ListingChanged,
@@ -30,7 +31,6 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
     TradeAmended,
     TradeHalf,
-    TradingPhase,
 )
 
 ATTRIBUTES = ("account", "side", "order_type", "time_in_force", "quantity", "price", "options")

@@ -14,8 +14,6 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
-from ordinal.exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import (
     AmendTrade,
@@ -29,6 +27,7 @@ from ordinal.exchange.records.trading.operator_commands import (
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     ChangeRequest,
+    DisconnectCompleted,
     InvalidCancel,
     InvalidOrder,
     InvalidReplace,
@@ -39,8 +38,11 @@ from ordinal.exchange.records.trading.order_entry import (
     PossDupRequest,
     ReplaceOrder,
     ScopedStatusRequest,
+    SessionConnected,
+    SessionDisconnected,
     StatusRequest,
 )
+from ordinal.exchange.records.trading.phases import TradingPhase, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import (
     AccountAdded,
     CalendarSet,
@@ -56,6 +58,7 @@ from ordinal.exchange.records.trading.reference_data import (
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import (
     AuctionIndicated,
+    CancelReason,
     CancelRejected,
     ConnectionStateReported,
     KillSwitchChanged,
@@ -75,9 +78,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     StatusUnknown,
     Trade,
     TradeAmended,
-    TradingPhase,
 )
-from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
 from tests.exchange.matching.oracle_acceptance import (
     find_new_terms,
     validate_combination,

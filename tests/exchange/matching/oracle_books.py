@@ -7,12 +7,12 @@ from unittest.mock import ANY
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions
-from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import InstrumentOptions, Units
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import (
+    CancelReason,
     CommandRejected,
     InstrumentStateChanged,
     OrderCanceled,
@@ -22,7 +22,6 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
     TradeHalf,
 )
-from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
 
 BUY, SELL = 1, 2
 MARKET, LIMIT, STOP, STOP_LIMIT, MARKET_TO_LIMIT = 1, 2, 3, 4, 20

@@ -13,13 +13,6 @@ from msgspec import structs
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.ledger.credit import GrantBudget, RecallBudget
 from ordinal.exchange.records.platform.epochs import EpochBegan
-from ordinal.exchange.records.trading.connection_state import (
-    DisconnectCompleted,
-    GatewayAlive,
-    SessionConnected,
-    SessionDisconnected,
-    gateway_stream,
-)
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
@@ -35,6 +28,8 @@ from ordinal.exchange.records.trading.operator_commands import (
 from ordinal.exchange.records.trading.order_entry import (
     NO_ORDER,
     CancelOrder,
+    DisconnectCompleted,
+    GatewayAlive,
     InvalidCancel,
     InvalidOrder,
     InvalidReplace,
@@ -48,10 +43,13 @@ from ordinal.exchange.records.trading.order_entry import (
     Request,
     ScopedStatusRequest,
     SelfTradeMode,
+    SessionConnected,
+    SessionDisconnected,
     StatusRequest,
+    gateway_stream,
     order_stream,
 )
-from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
+from ordinal.exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import (
     AccountAdded,
     CalendarSet,
@@ -67,7 +65,6 @@ from ordinal.exchange.records.trading.reference_data import (
     ScheduleSet,
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
 from tests.exchange.matching.oracle import SlowMatcher
 from tests.exchange.matching.oracle_books import (
     AT_THE_CLOSE,

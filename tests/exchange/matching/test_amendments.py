@@ -7,6 +7,7 @@ import pytest
 from ordinal.exchange.partitioners.user_partitioner import split_amendment
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, OrderType
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
     InstrumentChanged,
     InstrumentDelisted,
@@ -14,13 +15,7 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantLimitsSet,
 )
-from ordinal.exchange.records.trading.trade_tape import (
-    CommandRejected,
-    OrderAccepted,
-    OrderTriggered,
-    Trade,
-    TradingPhase,
-)
+from ordinal.exchange.records.trading.trade_tape import CommandRejected, OrderAccepted, OrderTriggered, Trade
 from tests.kit.symbol_partition import BUY, DAY, IOC, MARKET, SELL, UNITS, SymbolPartition
 
 

@@ -5,7 +5,6 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed, PhaseSet
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
@@ -16,7 +15,7 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
+from ordinal.exchange.records.trading.phases import UTC, Schedule, TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
     InstrumentAdded,
     InstrumentChanged,
@@ -26,6 +25,7 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.records.trading.trade_tape import (
     AuctionIndicated,
+    CancelReason,
     CommandRejected,
     InstrumentStateChanged,
     OrderCanceled,
@@ -34,7 +34,6 @@ from ordinal.exchange.records.trading.trade_tape import (
     RequestRejected,
     Trade,
 )
-from ordinal.exchange.records.trading.zone_offsets import UTC
 from tests.kit.records import day_end_at
 from tests.kit.symbol_partition import (
     BUY,

@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 from ordinal.exchange.matching import cl_ord_ids
-from ordinal.exchange.matching.book.order_book import Order
 from ordinal.exchange.matching.cl_ord_ids import PAGE, ClOrdIds, Generation, GenerationSnapshot, Page
+from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.order_entry import NO_ORDER
 from tests.kit.symbol_partition import make_order

@@ -8,17 +8,21 @@ from msgspec import structs
 from ordinal.exchange.matching.connection_tracker import MAX_TRACKED_CONNECTIONS
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.epochs import EpochBegan
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
-from ordinal.exchange.records.trading.connection_state import (
+from ordinal.exchange.records.trading.order_entry import (
     GATEWAY_TIMEOUT_TICKS,
     DisconnectCompleted,
     GatewayAlive,
+    OrderAttributes,
     SessionConnected,
     SessionDisconnected,
 )
-from ordinal.exchange.records.trading.order_entry import OrderAttributes
 from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, InputRejected, OrderCanceled
+from ordinal.exchange.records.trading.trade_tape import (
+    CancelReason,
+    ConnectionStateReported,
+    InputRejected,
+    OrderCanceled,
+)
 from tests.kit.symbol_partition import BUY, DAY, GTC, LIMIT, SEQ_INDEX, UNITS, SymbolPartition, time_of
 
 GRACE = 3

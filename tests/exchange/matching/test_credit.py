@@ -14,9 +14,15 @@ from ordinal.exchange.records.ledger.credit import (
     RecallBudget,
 )
 from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.connection_state import SessionConnected, SessionDisconnected
 from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
-from ordinal.exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes, OrderOptions
+from ordinal.exchange.records.trading.order_entry import (
+    MassCancel,
+    NewOrder,
+    OrderAttributes,
+    OrderOptions,
+    SessionConnected,
+    SessionDisconnected,
+)
 from ordinal.exchange.records.trading.reference_data import (
     InstrumentAdded,
     InstrumentOptions,

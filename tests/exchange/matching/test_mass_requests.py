@@ -2,7 +2,6 @@
 
 from typing import Any
 
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.order_entry import (
     InvalidOrder,
     MassCancel,
@@ -12,6 +11,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import (
+    CancelReason,
     MassCanceled,
     MassStatusReported,
     OrderCanceled,

@@ -6,7 +6,6 @@ from msgspec import structs
 
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.operator_commands import SessionReset
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
@@ -15,6 +14,7 @@ from ordinal.exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,
 )
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import (
     AccountAdded,
     InstrumentAdded,
@@ -23,6 +23,7 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import (
+    CancelReason,
     CancelRejected,
     CommandRejected,
     InputRejected,
@@ -39,7 +40,6 @@ from ordinal.exchange.records.trading.trade_tape import (
     StatusUnknown,
     Trade,
     TradeHalf,
-    TradingPhase,
     decode_tape,
 )
 from tests.exchange.decoding.snapshot_bytes import encode_snapshot

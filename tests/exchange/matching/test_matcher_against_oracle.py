@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 
 from ordinal.exchange.matching import connection_tracker, executor, self_trade
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.order_entry import SelfTradeMode
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import CancelReason
 from tests.exchange.matching import oracle, oracle_trading
 from tests.exchange.matching.invariants import ReportChecker, check_book
 from tests.exchange.matching.oracle import SlowMatcher

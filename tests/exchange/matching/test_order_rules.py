@@ -4,13 +4,13 @@ from dataclasses import dataclass
 
 import pytest
 
-from ordinal.exchange.matching.order_rules import (
+from ordinal.exchange.matching.order_validation import (
     validate_market_state,
     validate_order_attributes,
     validate_replace_attributes,
 )
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
 
 
 @dataclass

@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 
 from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.operator_commands import InstrumentResumed, KillScope, KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import (
     NewOrder,
@@ -21,7 +20,7 @@ from ordinal.exchange.records.trading.reference_data import (
     ParticipantLimitsSet,
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import OrderCanceled, OrderTriggered, Trade
+from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderCanceled, OrderTriggered, Trade
 from ordinal.exchange.reference import trading_calendar
 from tests.exchange.matching.test_credit import CreditPartition, shortfall
 from tests.kit.records import day_end_at

@@ -7,14 +7,16 @@ from msgspec import structs
 
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.trading.connection_state import DisconnectCompleted, SessionConnected, SessionDisconnected
 from ordinal.exchange.records.trading.order_entry import (
+    DisconnectCompleted,
     InvalidOrder,
     InvalidReplace,
     NewOrder,
     OrderAttributes,
     PossDupRequest,
     ReplaceOrder,
+    SessionConnected,
+    SessionDisconnected,
 )
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
 from ordinal.exchange.records.trading.trade_tape import OrderRejected, OrderStatus

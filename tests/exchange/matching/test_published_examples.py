@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.operator_commands import PhaseSet
 from ordinal.exchange.records.trading.order_entry import (
     NewOrder,
@@ -18,16 +17,17 @@ from ordinal.exchange.records.trading.order_entry import (
     SelfTradeMode,
     order_stream,
 )
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, ParticipantAdded
 from ordinal.exchange.records.trading.trade_tape import (
     AuctionIndicated,
+    CancelReason,
     OrderAccepted,
     OrderCanceled,
     OrderChange,
     OrderDisplayed,
     OrderReduced,
     Trade,
-    TradingPhase,
 )
 from tests.kit.symbol_partition import BUY, DAY, SELL, SEQ_INDEX, UNITS, EmptyPartition
 

@@ -2,11 +2,10 @@
 
 from decimal import Decimal
 
-from ordinal.exchange.matching.book.instrument import Instrument
+from ordinal.exchange.matching.instrument import Instrument
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.matching.trade_history import TradeHistory
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
-from ordinal.exchange.records.trading.trade_tape import decode_tape
+from ordinal.exchange.records.trading.trade_tape import CancelReason, decode_tape
 from tests.kit.symbol_partition import UNITS, make_order
 
 

@@ -14,14 +14,13 @@ from ordinal.exchange.records.trading.order_entry import (
     SelfTradeMode,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.phases import Schedule
+from ordinal.exchange.records.trading.phases import UTC, Schedule
 from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantAdded,
     ParticipantOptions,
     ScheduleSet,
 )
-from ordinal.exchange.records.trading.zone_offsets import UTC
 from tests.exchange.matching.test_auctions import HOUR, Venue, at, stream_of
 from tests.kit.records import UNITS, day_end_at
 from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, IOC, LIMIT, SELL

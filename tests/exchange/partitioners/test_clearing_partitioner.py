@@ -13,7 +13,7 @@ from ordinal.exchange.records.ledger.trades import (
     TradeNotCleared,
     decode_market_record,
 )
-from ordinal.exchange.records.record import Outputs
+from ordinal.exchange.records.positions import Outputs
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, ParticipantAdded
 from tests.kit.symbol_partition import BUY, SELL, SymbolPartition, time_of

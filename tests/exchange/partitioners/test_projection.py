@@ -10,8 +10,7 @@ from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.projection import Projected
-from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Nanoseconds, Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.order_entry import CancelOrder, OrderAttributes, PossDupRequest, Side
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeHalf, decode_tape

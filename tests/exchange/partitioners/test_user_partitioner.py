@@ -7,7 +7,7 @@ import pytest
 
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.record import Outputs, Record
+from ordinal.exchange.records.positions import Outputs, Record
 from ordinal.exchange.records.trading.heartbeat import MatcherHeartbeat
 from ordinal.exchange.records.trading.order_entry import InvalidOrder, OrderAttributes
 from ordinal.exchange.records.trading.reference_data import ParticipantAdded

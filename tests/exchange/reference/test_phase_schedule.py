@@ -5,8 +5,7 @@ from datetime import datetime
 import pytest
 from msgspec import structs
 
-from ordinal.exchange.records.trading.phases import Schedule
-from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
+from ordinal.exchange.records.trading.phases import Schedule, ZoneOffsets
 from ordinal.exchange.reference.phase_schedule import find_period
 
 HOUR = 3600

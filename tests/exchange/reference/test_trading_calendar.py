@@ -11,8 +11,8 @@ from ordinal.config.time_zones import resolve_offsets
 from ordinal.exchange.matching.trading_day import TradingDay
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.trading.phases import ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet, decode_reference_data
-from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
 from ordinal.exchange.reference.trading_calendar import DAY, TradingCalendar, to_date_number
 
 HOUR = DAY // 24

@@ -10,8 +10,7 @@ from ordinal.exchange.partitioners.projection import ScopeProjection
 from ordinal.exchange.partitioners.projection_entry import SCOPE, ProjectionEntry
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.projection import NotProjected
-from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Nanoseconds, Position, Record, StreamPosition
 from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
 from ordinal.exchange.records.trading.reference_data import CONFIG, DropCopyScopeSet, SessionOptions
 from ordinal.exchange.records.trading.trade_tape import MassCanceled

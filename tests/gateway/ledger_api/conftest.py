@@ -15,7 +15,7 @@ from ordinal.exchange.hosting.process_config import TokenEntry
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits
 from ordinal.exchange.streams.tls import TlsEntry
 from ordinal.gateway.http.tokens import hash_token
-from ordinal.gateway.ledger_api.server import ApiServer
+from ordinal.gateway.ledger_api.run_ledger import ApiServer
 from ordinal.history.venue_log import observer_config
 from ordinal.supervisor.node import write_process_config
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue

@@ -10,7 +10,7 @@ from unittest.mock import ANY
 import pytest
 
 from ordinal.cli.ledger_output import print_balances, print_history, print_transaction
-from ordinal.exchange.ledger.functions.validation import validate_function
+from ordinal.exchange.ledger.functions.registry import validate_function
 from ordinal.exchange.records.ledger import operations as records
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.gateway.http.errors import ApiError

@@ -24,8 +24,8 @@ from ordinal.exchange.records.trading.market_data import (
     TradingDayStarted,
 )
 from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import Units
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
 from ordinal.gateway.fix.codec.fields import FieldViolation
 from ordinal.gateway.fix.codec.framing import FrameEncoder
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message

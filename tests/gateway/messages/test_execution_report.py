@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from msgspec.structs import astuple
 
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Side
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import (
+    CancelReason,
     CancelRejected,
     OrderAccepted,
     OrderCanceled,

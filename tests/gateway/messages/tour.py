@@ -9,8 +9,8 @@ import uvloop
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, CancelOnBehalf, InstrumentHalted, PhaseSet
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import LimitSet, SessionOptions
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
 from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import fields
 from ordinal.gateway.messages.dictionary.wire_format import Dialect

@@ -10,7 +10,7 @@ from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.connection_state import (
+from ordinal.exchange.records.trading.order_entry import (
     DisconnectCompleted,
     GatewayAlive,
     SessionConnected,

@@ -9,19 +9,19 @@ from msgspec.structs import replace
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.listings import Listings
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidCancel,
     InvalidOrder,
     InvalidReplace,
+    OrderStreamPayload,
     PossDupRequest,
     ReplaceOrder,
     Request,
     StatusRequest,
+    decode_order_stream,
 )
-from ordinal.exchange.records.trading.order_stream import OrderStreamPayload, decode_order_stream
-from ordinal.exchange.records.trading.reference_data import InstrumentAdded
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded, Listings
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason

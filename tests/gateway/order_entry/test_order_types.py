@@ -6,8 +6,8 @@ import quickfix
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading import clock, operator_commands, reference_data
 from ordinal.exchange.records.trading.operator_commands import PhaseSet
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import InstrumentChanged, InstrumentOptions, ParticipantLimitsSet
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
 from ordinal.gateway.fix.dictionary.tags import Version
 from tests.gateway.conftest import stock_dictionaries
 from tests.kit.sans_io_venue import SansIoVenue

@@ -5,8 +5,7 @@ import socket
 
 import pytest
 
-from ordinal.exchange.records.trading.order_entry import NewOrder
-from ordinal.exchange.records.trading.order_stream import decode_order_stream
+from ordinal.exchange.records.trading.order_entry import NewOrder, decode_order_stream
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 

@@ -6,7 +6,7 @@ import pytest
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.operator_commands import PhaseSet
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import fields, inbound_messages
 from ordinal.gateway.messages.dictionary.wire_format import Dialect

@@ -17,7 +17,7 @@ from ordinal.exchange.records.trading.market_data import (
     TradingDayStarted,
 )
 from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.gateway.public_api.messages import Status, Subscribe
 from ordinal.gateway.public_api.presenter import Market, present_phase
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_updates

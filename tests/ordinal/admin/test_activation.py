@@ -30,7 +30,7 @@ MATCHER = "exchange/matching/matcher.py"
 RULE = "        if isinstance(record, NewOrder):\n"
 REJECT_QUANTITY_13 = f"""\
         if isinstance(record, NewOrder) and record.attributes.quantity == 13:
-            from ordinal.exchange.matching.rejects import Reject, RejectReason
+            from ordinal.exchange.matching.order_validation import Reject, RejectReason
             self._orders._reject_order(source, record, Reject(RejectReason.QUANTITY_TOO_LARGE))
             return outputs
 {RULE}"""

@@ -6,8 +6,8 @@ from msgspec import structs
 
 from ordinal.admin.day_end import build_calendar_record
 from ordinal.config.loader import load_venue
+from ordinal.exchange.records.trading.phases import UTC, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet, InstrumentAdded
-from ordinal.exchange.records.trading.zone_offsets import UTC, ZoneOffsets
 from tests.kit.configs import DEMO
 from tests.kit.records import day_end_at
 

@@ -11,9 +11,8 @@ from ordinal.admin.reference_data import plan_start
 from ordinal.config.loader import load_venue
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError
-from ordinal.exchange.records.trading.phases import Schedule
+from ordinal.exchange.records.trading.phases import UTC, Schedule
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, RefdataRecord, ScheduleSet
-from ordinal.exchange.records.trading.zone_offsets import UTC
 from tests.kit.configs import write_demo
 
 NOW = 1_704_067_200

@@ -13,7 +13,7 @@ from ordinal.cli.app import run_command
 from ordinal.client.ledger import connect
 from ordinal.config.loader import load_venue
 from ordinal.errors import ConfigError
-from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.transactions import Status
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.routes import ERROR_CODES, ROUTES
 from tests.kit.configs import CONFIGS, DEMO, LEDGER

@@ -19,7 +19,7 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.history.book import BookView, PriceLevel, print_book, view_book
 from ordinal.history.venue_log import observer_config, read_log
 from tests.kit.configs import demo_venue

@@ -19,8 +19,8 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     StatusRequest,
     TimeInForce,
+    decode_order_stream,
 )
-from ordinal.exchange.records.trading.order_stream import decode_order_stream
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, LimitSet, ParticipantAdded
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, RecordsLostError
 from ordinal.exchange.streams.local.history import LocalHistory

@@ -6,9 +6,8 @@ operations. Trades are taken from the tape, not from the clearing partitioner's 
 
 from collections import Counter, deque
 
-from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Transaction
+from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence

@@ -10,7 +10,7 @@ from typing import Any
 
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, BudgetChanged, BudgetReturned, GrantBudget
-from ordinal.exchange.records.ledger.streams import TRANSACTIONS, trades_stream
+from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.registry import decode_record

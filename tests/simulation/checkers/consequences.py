@@ -10,8 +10,13 @@ The derivation checker covers the content of the responses.
 from collections import Counter
 from typing import Any
 
-from ordinal.exchange.records.trading.order_entry import MassScope, MassStatusRequest
-from ordinal.exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
+from ordinal.exchange.records.trading.order_entry import (
+    MassScope,
+    MassStatusRequest,
+    decode_order_stream,
+    is_request,
+    unwrap,
+)
 from ordinal.exchange.records.trading.trade_tape import (
     MassStatusReported,
     OrderCanceled,

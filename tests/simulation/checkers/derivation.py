@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from functools import partial
 
 from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
-from ordinal.exchange.records.ledger.streams import OPERATIONS_PREFIX, TRANSACTIONS
+from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX, TRANSACTIONS
 from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading.connection_state import GATEWAY_STREAMS
 from ordinal.exchange.records.trading.heartbeat import STREAM as HEARTBEAT
 from ordinal.exchange.records.trading.market_data import STREAM as MARKET_DATA
+from ordinal.exchange.records.trading.order_entry import GATEWAY_STREAMS
 from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
 from tests.kit.decoders import rederive
 from tests.simulation.checkers.evidence import Evidence

@@ -7,10 +7,10 @@ from typing import Any
 
 from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.records.ledger.streams import TRANSACTIONS
+from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
 from ordinal.exchange.records.trading.trade_tape import TapePayload, decode_tape
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed

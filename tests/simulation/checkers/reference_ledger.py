@@ -10,7 +10,7 @@ from typing import Any
 
 from ordinal.exchange.records.ledger import credit
 from ordinal.exchange.records.ledger import operations as op
-from ordinal.exchange.records.ledger.functions import CallFunction, RegisterFunction, RemoveFunction
+from ordinal.exchange.records.ledger.operations import CallFunction, RegisterFunction, RemoveFunction
 from ordinal.exchange.records.ledger.trades import ParticipantListed
 from ordinal.exchange.records.ledger.transactions import ExpireHold
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended

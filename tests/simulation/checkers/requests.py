@@ -4,8 +4,13 @@ A mass request appears once in each target partition. Every request in the membe
 member resends it on demand. Requests sent before the store was lost, or answered with a Reject, appear at most once.
 """
 
-from ordinal.exchange.records.trading.order_entry import MassRequest, StatusRequest
-from ordinal.exchange.records.trading.order_stream import decode_order_stream, is_request, unwrap
+from ordinal.exchange.records.trading.order_entry import (
+    MassRequest,
+    StatusRequest,
+    decode_order_stream,
+    is_request,
+    unwrap,
+)
 from tests.simulation.checkers.evidence import Evidence
 
 

@@ -7,9 +7,8 @@ promise that nothing was submitted has no transaction. Provisional answers promi
 from collections import Counter
 
 from ordinal.exchange.records.ledger.operations import Chain, Operation, Reversal, decode_submission
-from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Transaction
+from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.partitions import CLEARING
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.ledger_clients import LedgerUser

@@ -11,8 +11,7 @@ from dataclasses import dataclass
 from itertools import chain, pairwise
 from pathlib import Path
 
-from ordinal.exchange.records.positions import End, Position, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import LogError, RecordsLostError
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, DamagedBlockError, parse_runs
 from ordinal.exchange.streams.local.storage.committer import write_file

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.ledger.functions.errors import OutOfFuelError, TrapError
-from ordinal.exchange.ledger.functions.host import HostCall, StateKey
+from ordinal.exchange.ledger.functions.host import HostCall, OutOfFuelError, StateKey, TrapError
 from ordinal.exchange.ledger.functions.sandbox import Sandbox
 from tests.exchange.ledger.functions.modules import OK, build_module, call, load_example
 

@@ -9,7 +9,7 @@ from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.ledger.credit import SetAside
 from ordinal.exchange.records.ledger.operations import Deposit, Operation, PlaceHold, Submission, Transfer, Withdrawal
-from ordinal.exchange.records.record import Destination, Record
+from ordinal.exchange.records.positions import Destination, Record
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     MassCancel,

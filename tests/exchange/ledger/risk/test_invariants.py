@@ -9,8 +9,7 @@ import pytest
 from ordinal.exchange.decoding.spec import ReadLevel
 from ordinal.exchange.records.ledger.credit import AllocateBudget, BudgetReturned, SetAside
 from ordinal.exchange.records.ledger.operations import Deposit, Withdrawal
-from ordinal.exchange.records.ledger.statuses import Status
-from ordinal.exchange.records.ledger.transactions import decode_transaction
+from ordinal.exchange.records.ledger.transactions import Status, decode_transaction
 from tests.exchange.ledger.risk.credit_venue import (
     ASSETS,
     CHECKED,

@@ -6,10 +6,16 @@ import pytest
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.ledger.credit import AllocateBudget, BudgetReturned, SetAside
-from ordinal.exchange.records.ledger.functions import RegisterFunction
-from ordinal.exchange.records.ledger.operations import Chain, DefineAsset, Deposit, OpenAccount, Operation, Withdrawal
-from ordinal.exchange.records.ledger.statuses import AlertReason, Status
-from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
+from ordinal.exchange.records.ledger.operations import (
+    Chain,
+    DefineAsset,
+    Deposit,
+    OpenAccount,
+    Operation,
+    RegisterFunction,
+    Withdrawal,
+)
+from ordinal.exchange.records.ledger.transactions import AlertReason, Status, Transaction, decode_transaction
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, LimitSet
 from ordinal.exchange.records.trading.trade_tape import OrderRejected, decode_tape

@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 
 from ordinal.exchange.decoding.snapshot import Part
 from ordinal.exchange.hosting.history import open_local_history
-from ordinal.exchange.ledger.service import activity
+from ordinal.exchange.ledger.service import follower
 from ordinal.exchange.ledger.service.errors import (
     HistoryUnavailableError,
     InvalidRequestError,
@@ -17,13 +17,12 @@ from ordinal.exchange.ledger.service.errors import (
 )
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.pipeline import WaitLevel
-from ordinal.exchange.ledger.service.queries import LedgerQueries, Page, open_stored_queries
-from ordinal.exchange.ledger.service.reader import PacedReader
+from ordinal.exchange.ledger.service.queries import LedgerQueries, PacedReader, Page, open_stored_queries
 from ordinal.exchange.ledger.service.view import LedgerView
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.functions import FunctionChanged
 from ordinal.exchange.records.ledger.operations import Deposit, PlaceHold, ReleaseHold, Reversal, Submission
+from ordinal.exchange.records.ledger.transactions import FunctionChanged
 from ordinal.exchange.streams.api import ReadGapError
 from ordinal.exchange.telemetry.log import logger
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue, transfers
@@ -193,8 +192,8 @@ def test_alert_events_are_limited_to_one_a_minute(monkeypatch: pytest.MonkeyPatc
         partition.tick(seconds)
         partition.trade()
     with capture_logs() as events:
-        monkeypatch.setattr(activity, "log", logger())
-        activity.Activity().observe(partition.transactions)
+        monkeypatch.setattr(follower, "log", logger())
+        follower.Activity().observe(partition.transactions)
     assert [(event["kind"], event["transaction"], event["suppressed"]) for event in events] == [
         ("overdraft", 2, 0), ("overdraft", 4, 3),
     ]  # fmt: skip

@@ -8,7 +8,7 @@ from ordinal.exchange.ledger.service.errors import LedgerError, OutcomeUnknownEr
 from ordinal.exchange.ledger.service.pipeline import WaitLevel
 from ordinal.exchange.ledger.service.service import Receipt
 from ordinal.exchange.records.ledger.operations import Chain, Deposit, Leg, OpenAccount, Reversal, Submission
-from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.transactions import Status
 from ordinal.exchange.telemetry.status import LedgerIndexes
 from tests.exchange.ledger.service.harness import LedgerVenue, transfers
 from tests.kit.local_streams import until

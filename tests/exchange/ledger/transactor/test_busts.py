@@ -2,11 +2,11 @@
 
 from msgspec.structs import astuple, replace
 
-from ordinal.exchange.records.ledger.functions import RemoveFunction
-from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.operations import RemoveFunction
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected
-from ordinal.exchange.records.ledger.transactions import Transaction
-from tests.exchange.ledger.transactor.test_functions import amounts, load_example, with_function
+from ordinal.exchange.records.ledger.transactions import Status, Transaction
+from tests.exchange.ledger.functions.modules import load_example
+from tests.exchange.ledger.transactor.test_functions import amounts, with_function
 from tests.exchange.ledger.transactor.test_trades import alerts
 from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, funded
 

@@ -18,8 +18,8 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.exchange.records.ledger.transactions import (
+    Status,
     Transaction,
 )
 from tests.kit.clearing_partition import OPERATIONS, TRADE, TRADES, funded

@@ -7,16 +7,25 @@ from msgspec.structs import replace
 
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.functions import (
+from ordinal.exchange.records.ledger.operations import (
     CallFunction,
-    FunctionChanged,
+    Chain,
+    DefineAsset,
+    Deposit,
+    OpenAccount,
+    PlaceHold,
     RegisterFunction,
     RemoveFunction,
+    Transfer,
+)
+from ordinal.exchange.records.ledger.transactions import (
+    MAX_TRANSACTION_BYTES,
+    AlertReason,
+    FunctionChanged,
+    Status,
+    Transaction,
     ValueSet,
 )
-from ordinal.exchange.records.ledger.operations import Chain, DefineAsset, Deposit, OpenAccount, PlaceHold, Transfer
-from ordinal.exchange.records.ledger.statuses import AlertReason, Status
-from ordinal.exchange.records.ledger.transactions import MAX_TRANSACTION_BYTES, Transaction
 from tests.exchange.ledger.functions.modules import OK, build_module, call, load_example
 from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, funded
 

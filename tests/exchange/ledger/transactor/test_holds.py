@@ -7,10 +7,10 @@ from ordinal.exchange.records.ledger.operations import (
     ReleaseHold,
     Transfer,
 )
-from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.exchange.records.ledger.transactions import (
     Entry,
     ExpireHold,
+    Status,
 )
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from tests.kit.clearing_partition import SECOND, funded

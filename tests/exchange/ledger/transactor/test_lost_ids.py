@@ -9,7 +9,7 @@ from ordinal.exchange.ledger.service.view import LedgerView
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.operations import Deposit, Leg, Reversal
-from ordinal.exchange.records.ledger.statuses import Status
+from ordinal.exchange.records.ledger.transactions import Status
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.history.audit.bookkeeping import BookkeepingAudit
 from tests.kit.clearing_partition import ClearingPartition, funded

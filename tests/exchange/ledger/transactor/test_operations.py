@@ -22,12 +22,12 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.exchange.records.ledger.trades import ParticipantListed
 from ordinal.exchange.records.ledger.transactions import (
     AccountOpened,
     Details,
     Entry,
+    Status,
     Transaction,
 )
 from ordinal.exchange.records.trading.reference_data import LimitSet

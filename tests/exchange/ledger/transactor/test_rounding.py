@@ -12,11 +12,12 @@ from msgspec.structs import astuple, replace
 from ordinal.exchange.hosting.process_config import TokenEntry
 from ordinal.exchange.records.ledger.credit import AllocateBudget, BudgetOpened
 from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, Transfer, Withdrawal
-from ordinal.exchange.records.ledger.statuses import Status
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
+from ordinal.exchange.records.ledger.transactions import Status
 from ordinal.gateway.ledger_api.presenter import Presenter
+from tests.exchange.ledger.functions.modules import load_example
 from tests.exchange.ledger.transactor.test_busts import amend
-from tests.exchange.ledger.transactor.test_functions import amounts, load_example, with_function
+from tests.exchange.ledger.transactor.test_functions import amounts, with_function
 from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, funded
 
 DUST: dict[str, Any] = {"base": "BTC", "price": 90_000_00, "quantity": 5, "quantity_decimals": 8}

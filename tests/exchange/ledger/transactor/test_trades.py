@@ -4,13 +4,14 @@ import pytest
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.ledger.operations import Chain, Deposit, PlaceHold, PostHold, Transfer, Withdrawal
-from ordinal.exchange.records.ledger.statuses import AlertReason, Status
 from ordinal.exchange.records.ledger.trades import InstrumentListed, ParticipantListed, TradeNotCleared
 from ordinal.exchange.records.ledger.transactions import (
     Alert,
+    AlertReason,
     AssetDefined,
     Details,
     Entry,
+    Status,
     Transaction,
 )
 from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, funded

@@ -6,8 +6,7 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
 
-from ordinal.exchange.records.positions import Nanoseconds, StreamPosition
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Nanoseconds, Record, StreamPosition
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import retry_until_connected
 from ordinal.exchange.streams.jetstream.client import JetStreamClient

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from ordinal.exchange.records.decimal_text import decimal_text
+from ordinal.exchange.records.codec import decimal_text
 from ordinal.gateway.fix.codec import fields as fields_module
 from ordinal.gateway.fix.codec import parser
 from ordinal.gateway.fix.codec.fields import (

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 import quickfix
 
-from ordinal.exchange.records.trading.cancel_reasons import CancelReason
+from ordinal.exchange.records.trading.trade_tape import CancelReason
 from ordinal.gateway.fix.codec.framing import FrameEncoder
 from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.translation import translation_to

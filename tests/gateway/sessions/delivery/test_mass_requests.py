@@ -7,8 +7,14 @@ import pytest
 from msgspec.structs import asdict
 
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.order_entry import MassCancel, MassRequest, MassScope, MassStatusRequest
-from ordinal.exchange.records.trading.order_stream import decode_order_stream, is_request
+from ordinal.exchange.records.trading.order_entry import (
+    MassCancel,
+    MassRequest,
+    MassScope,
+    MassStatusRequest,
+    decode_order_stream,
+    is_request,
+)
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import MassCanceled, MassResponse, MassStatusReported
 from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES, MassRequests

@@ -5,8 +5,8 @@ import time
 from datetime import date, datetime, timedelta
 
 from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.phases import ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet, SessionOptions
-from ordinal.exchange.records.trading.zone_offsets import ZoneOffsets
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 

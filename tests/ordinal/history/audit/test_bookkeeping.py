@@ -9,8 +9,7 @@ from ordinal.config.loader import load_venue
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.operations import Deposit
-from ordinal.exchange.records.ledger.statuses import Status
-from ordinal.exchange.records.ledger.transactions import Transaction
+from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from ordinal.history.audit.replay import DifferenceError, audit_venue, format_audit_result
 from tests.exchange.ledger.service.harness import funded_venue

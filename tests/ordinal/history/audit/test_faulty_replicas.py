@@ -20,8 +20,7 @@ from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.record_text import payload_text
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.checkpoints import decode_checkpoint
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.records.record import Outputs
+from ordinal.exchange.records.positions import End, Outputs, Position
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded

@@ -7,8 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.records.record import Record
+from ordinal.exchange.records.positions import Position, Record
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.exchange.streams.levels import COMMITTED_1

@@ -1,10 +1,31 @@
-"""The orders that each trading phase accepts (docs/members/rules.md, accepted orders)."""
+"""The order types and times in force, and which of them each phase accepts (docs/members/rules.md, accepted orders)."""
 
 from collections.abc import Mapping
 
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderType, TimeInForce
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
+from ordinal.exchange.records.trading.order_entry import (
+    OrderType,
+    TimeInForce,
+)
+from ordinal.exchange.records.trading.phases import TradingPhase
+
+# Module globals, because looking up an enum member on its class is slow.
+MARKET = int(OrderType.MARKET)
+LIMIT = int(OrderType.LIMIT)
+STOP = int(OrderType.STOP)
+STOP_LIMIT = int(OrderType.STOP_LIMIT)
+MARKET_TO_LIMIT = int(OrderType.MARKET_TO_LIMIT)
+DAY = int(TimeInForce.DAY)
+GOOD_TILL_CANCEL = int(TimeInForce.GOOD_TILL_CANCEL)
+IMMEDIATE_OR_CANCEL = int(TimeInForce.IMMEDIATE_OR_CANCEL)
+FILL_OR_KILL = int(TimeInForce.FILL_OR_KILL)
+GOOD_TILL_DATE = int(TimeInForce.GOOD_TILL_DATE)
+AT_THE_OPENING = int(TimeInForce.AT_THE_OPENING)
+AT_THE_CLOSE = int(TimeInForce.AT_THE_CLOSE)
+
+LIMIT_TYPES = (LIMIT, STOP_LIMIT)
+STOP_TYPES = (STOP, STOP_LIMIT)
+OVERNIGHT = (GOOD_TILL_CANCEL, GOOD_TILL_DATE)
+"""The times in force that outlast the trading day."""
 
 RESTING = frozenset({TimeInForce.DAY, TimeInForce.GOOD_TILL_CANCEL, TimeInForce.GOOD_TILL_DATE})
 IMMEDIATE = frozenset({TimeInForce.IMMEDIATE_OR_CANCEL, TimeInForce.FILL_OR_KILL})
@@ -45,15 +66,3 @@ TIMES_IN_FORCE: _Row = {
     for order_type in OrderType
 }
 """The times in force that at least one phase accepts, by order type."""
-
-
-def validate_phase(attributes: OrderAttributes, phase: TradingPhase) -> RejectReason | None:
-    """Return why the phase does not accept an otherwise valid order, or None."""
-    if phase not in ACCEPTED:
-        return RejectReason.MARKET_CLOSED if phase is TradingPhase.CLOSED else RejectReason.INSTRUMENT_HALTED
-    if attributes.time_in_force not in ACCEPTED[phase][attributes.order_type]:
-        return RejectReason.WRONG_PHASE
-    options = attributes.options
-    if phase is not TradingPhase.CONTINUOUS and options is not None and (options.min_qty or options.post_only):
-        return RejectReason.WRONG_PHASE
-    return None

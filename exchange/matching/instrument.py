@@ -1,23 +1,31 @@
-"""The matcher's state for one instrument."""
+"""The matcher's state for one instrument, with its price band and price protection (docs/members/rules.md)."""
 
 from collections.abc import Iterator
 from itertools import chain
+from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.matching.auction_price import AuctionPrice
-from ordinal.exchange.matching.book.order_book import Book, Order
-from ordinal.exchange.matching.book.waiting_orders import WaitingOrders
+from ordinal.exchange.matching.order_book import Book, Order, WaitingOrders
+from ordinal.exchange.matching.order_types import AT_THE_CLOSE, STOP
 from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, Side
+from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, Side
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, Listing, Units
-from ordinal.exchange.records.trading.trade_tape import TradingPhase
 
 _BUY = int(Side.BUY)
 _SELL = int(Side.SELL)
 
 BASIS_POINTS = 10_000
 """100%, in basis points."""
+
+
+class AuctionPrice(NamedTuple):
+    """A price in ticks, with the lots that trade there and the lots left over: positive to buy, negative to sell."""
+
+    price: int
+    volume: int
+    surplus: int
 
 
 class Starter(msgspec.Struct, array_like=True, gc=False):
@@ -176,3 +184,24 @@ class Instrument:
         self.band_center, self.band_start = None, position
         self.lowest_price = 1
         self.highest_price = MAX_INT
+
+
+def find_price_bound(attributes: OrderAttributes, instrument: Instrument, is_credit_checked: bool) -> int | None:
+    """Return the bound in ticks of a market or stop order that enters now, or None if it has none."""
+    side = attributes.side
+    if attributes.order_type == STOP:
+        assert attributes.options is not None
+        return _protect(attributes.options.stop_price, side, instrument)
+    if instrument.phase is not TradingPhase.CONTINUOUS or attributes.time_in_force == AT_THE_CLOSE:
+        return None
+    bound = _protect(instrument.sides[side][1].best(), side, instrument)
+    edge = instrument.band_limit(side) if is_credit_checked else None
+    if bound is None or edge is None:
+        return bound or edge
+    return min(bound, edge) if side is Side.BUY else max(bound, edge)
+
+
+def _protect(price: int | None, side: Side, instrument: Instrument) -> int | None:
+    if price is None or instrument.protection is None:
+        return None
+    return min(MAX_INT, price + instrument.protection) if side is Side.BUY else max(1, price - instrument.protection)

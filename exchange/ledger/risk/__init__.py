@@ -1,1 +1,0 @@
-"""The risk decoder, which divides funds among the credit budgets of the symbol partitions."""

@@ -1,1 +1,0 @@
-"""The order book, with price-time priority."""

@@ -1,0 +1,256 @@
+"""Checks an order or a replace against its instrument: its values, its options, the market's state, and its notional.
+
+Checks follow the declaration order of `RejectReason`: if several fail, the first is reported (architecture, rule 10).
+They change no state. The checks of the request and of its sender are in handlers/orders.py, which calls these.
+"""
+
+from ordinal.exchange.matching.instrument import Instrument
+from ordinal.exchange.matching.order_types import (
+    ACCEPTED,
+    AT_THE_CLOSE,
+    AT_THE_OPENING,
+    GOOD_TILL_CANCEL,
+    GOOD_TILL_DATE,
+    IMMEDIATE,
+    LIMIT,
+    LIMIT_TYPES,
+    MARKET,
+    MARKET_TO_LIMIT,
+    RESTING,
+    STOP,
+    STOP_LIMIT,
+    STOP_TYPES,
+    TIMES_IN_FORCE,
+)
+from ordinal.exchange.records.codec import MAX_INT, decimal_text
+from ordinal.exchange.records.ledger.amounts import to_exact
+from ordinal.exchange.records.trading.order_entry import (
+    NewOrder,
+    OrderAttributes,
+    OrderOptions,
+    ReplaceOrder,
+    Side,
+)
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.reference_data import ParticipantLimitsSet
+from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+
+_AUCTION_ONLY = (AT_THE_OPENING, AT_THE_CLOSE)
+_HALTED = TradingPhase.HALTED
+_DELISTED = TradingPhase.DELISTED
+
+NO_OPTIONS = OrderOptions()
+
+
+def validate_listing(request: NewOrder | ReplaceOrder, instrument: Instrument) -> RejectReason | None:
+    """Check that the instrument is listed, with the request's units. Return the reject reason, or None."""
+    if instrument.phase is _DELISTED:
+        return RejectReason.INSTRUMENT_DELISTED
+    return None if request.units == instrument.units else RejectReason.UNITS_CHANGED
+
+
+def validate_order_attributes(
+    order_type: int, time_in_force: int, price: int | None, quantity: int, instrument: Instrument
+) -> RejectReason | None:
+    """Validate a new order for a known instrument. Return the reject reason, or None if it is valid.
+
+    `price` is in ticks and is ignored unless the type is limit or stop-limit. `quantity` is in lots.
+    """
+    if order_type in LIMIT_TYPES:
+        if time_in_force not in TIMES_IN_FORCE[order_type]:
+            return RejectReason.UNSUPPORTED_TIME_IN_FORCE
+        if price is None:
+            return RejectReason.PRICE_MISSING
+        if not 0 < price <= MAX_INT:
+            return RejectReason.PRICE_MALFORMED
+    elif order_type not in TIMES_IN_FORCE:
+        return RejectReason.UNSUPPORTED_ORDER_TYPE
+    elif time_in_force not in TIMES_IN_FORCE[order_type]:
+        return RejectReason.UNSUPPORTED_TIME_IN_FORCE
+    if quantity <= 0:
+        return RejectReason.QUANTITY_MALFORMED
+    if quantity > instrument.max_order_qty:
+        return RejectReason.QUANTITY_TOO_LARGE
+    return None
+
+
+def validate_replace_attributes(
+    order_type: int,
+    time_in_force: int | None,
+    price: int | None,
+    quantity: int | None,
+    instrument: Instrument,
+    current: OrderAttributes | None = None,
+) -> RejectReason | None:
+    """Validate a replace for a known instrument. Return the reject reason, or None if it is valid.
+
+    `time_in_force`, `price` and `quantity` are None if unchanged. `current` holds the attributes of the order that
+    the request identifies, if any.
+    """
+    if current is None:
+        if order_type == MARKET or order_type not in TIMES_IN_FORCE:
+            return RejectReason.UNSUPPORTED_ORDER_TYPE
+        if time_in_force is not None and time_in_force not in RESTING and time_in_force not in _AUCTION_ONLY:
+            return RejectReason.UNSUPPORTED_TIME_IN_FORCE
+    elif order_type != current.order_type:
+        return RejectReason.UNSUPPORTED_ORDER_TYPE
+    elif time_in_force not in (None, current.time_in_force) and (
+        time_in_force not in RESTING or current.time_in_force in _AUCTION_ONLY
+    ):
+        return RejectReason.UNSUPPORTED_TIME_IN_FORCE
+    # A value that the order keeps was validated on entry. One tick and one lot are always valid and stand in for it.
+    price = 1 if price is None else price
+    quantity = 1 if quantity is None else quantity
+    return validate_order_attributes(LIMIT, GOOD_TILL_CANCEL, price, quantity, instrument)
+
+
+def validate_market_state(price: int | None, instrument: Instrument) -> RejectReason | None:
+    """Check the halt and price band. Return the reject reason, or None. The band does not apply to a market order."""
+    if instrument.phase is _HALTED:
+        return RejectReason.INSTRUMENT_HALTED
+    if price is not None and not instrument.lowest_price <= price <= instrument.highest_price:
+        return None if instrument.volatility_auction_s else RejectReason.PRICE_OUTSIDE_BAND
+    return None
+
+
+def validate_phase(attributes: OrderAttributes, phase: TradingPhase) -> RejectReason | None:
+    """Return why the phase does not accept an otherwise valid order, or None."""
+    if phase not in ACCEPTED:
+        return RejectReason.MARKET_CLOSED if phase is TradingPhase.CLOSED else RejectReason.INSTRUMENT_HALTED
+    if attributes.time_in_force not in ACCEPTED[phase][attributes.order_type]:
+        return RejectReason.WRONG_PHASE
+    options = attributes.options
+    if phase is not TradingPhase.CONTINUOUS and options is not None and (options.min_qty or options.post_only):
+        return RejectReason.WRONG_PHASE
+    return None
+
+
+def validate_terms(attributes: OrderAttributes, named: OrderOptions, now: int, today: int) -> RejectReason | None:
+    """Check that an order's options fit its type and time in force. Return the reject reason, or None.
+
+    `named` holds the options in the request. Those that a replace keeps are not checked against the time or the
+    quantity again. `now` is in nanoseconds UTC, and `today` is the trading day as YYYYMMDD.
+    """
+    options = attributes.options or NO_OPTIONS
+    order_type, time_in_force = attributes.order_type, attributes.time_in_force
+    if options.post_only and (order_type != LIMIT or time_in_force not in RESTING):
+        return RejectReason.UNSUPPORTED_TERM
+    if options.min_qty and time_in_force not in RESTING | IMMEDIATE:
+        return RejectReason.UNSUPPORTED_TERM
+    if order_type == STOP_LIMIT and options.min_qty and time_in_force in RESTING:  # an IOC order that was replaced
+        return RejectReason.UNSUPPORTED_TERM
+    if order_type in STOP_TYPES and named.min_qty > attributes.quantity:
+        return RejectReason.UNSUPPORTED_TERM
+    if bool(options.expire_time) + bool(options.expire_date) != (time_in_force == GOOD_TILL_DATE):
+        return RejectReason.INVALID_EXPIRY
+    if 0 < named.expire_time <= now or 0 < named.expire_date < today:
+        return RejectReason.INVALID_EXPIRY
+    if order_type in STOP_TYPES and not options.stop_price:
+        return RejectReason.INVALID_STOP_PRICE
+    if order_type not in STOP_TYPES and named.stop_price:  # a triggered stop keeps its own
+        return RejectReason.INVALID_STOP_PRICE
+    if options.max_floor and (order_type in (MARKET, STOP) or time_in_force in IMMEDIATE):
+        return RejectReason.INVALID_MAX_FLOOR
+    return RejectReason.INVALID_MAX_FLOOR if named.max_floor > attributes.quantity else None
+
+
+def validate_entry(attributes: OrderAttributes, instrument: Instrument) -> RejectReason | None:
+    """Check a valid order against the phase, the band and the book. Return the reject reason, or None."""
+    reason = validate_phase(attributes, instrument.phase)
+    if reason is not None or instrument.phase is not TradingPhase.CONTINUOUS:
+        return reason
+    options, price = attributes.options or NO_OPTIONS, attributes.price
+    sign = 1 if attributes.side is Side.BUY else -1
+    if attributes.order_type in STOP_TYPES:
+        last = instrument.last_trade_price
+        return None if last is None or sign * last < sign * options.stop_price else RejectReason.STOP_PRICE_REACHED
+    if attributes.order_type == MARKET_TO_LIMIT:
+        return RejectReason.NO_OPPOSITE_ORDERS if price is None else None
+    reason = validate_market_state(price, instrument)
+    if reason is None and options.post_only and price is not None:
+        _, opposite = instrument.sides[attributes.side]
+        best = opposite.best()
+        if instrument.volatility_auction_s:  # it cancels the orders through the band instead of trading with them
+            best = opposite.best_from(instrument.lowest_price if sign == 1 else instrument.highest_price)
+        return RejectReason.POST_ONLY_WOULD_TRADE if best is not None and sign * best <= sign * price else None
+    return reason
+
+
+def check_min_notional(attributes: OrderAttributes, instrument: Instrument) -> Reject | None:
+    """Return a reject if the value of the order's total quantity is below the minimum, otherwise None."""
+    if instrument.min_notional is None:
+        return None
+    # The book counts only if the order meets it now: in an auction, one extreme order would block all others.
+    waits = attributes.order_type in STOP_TYPES or attributes.time_in_force == AT_THE_CLOSE
+    best = None
+    if instrument.phase is TradingPhase.CONTINUOUS and not waits:
+        best = instrument.sides[attributes.side][1].best()
+    price = _find_price(attributes, instrument, best)
+    if best is not None and attributes.side is Side.BUY:  # a buy at a very high limit would trade at the offers
+        price = min(price, best)
+    value = _find_value(instrument, price, attributes.quantity)
+    if not price or to_exact(*value) >= to_exact(*instrument.min_notional):
+        return None
+    return Reject(RejectReason.NOTIONAL_TOO_SMALL, _describe(instrument, value, instrument.min_notional))
+
+
+def check_notional(limits: ParticipantLimitsSet, attributes: OrderAttributes, instrument: Instrument) -> Reject | None:
+    """Return a reject if the value of the order's total quantity exceeds the maximum, otherwise None."""
+    if limits.max_notional is None:
+        return None
+    best = instrument.sides[attributes.side][1].best()
+    price = _find_price(attributes, instrument, best)
+    if best is not None and attributes.side is not Side.BUY:  # a sell at a very low limit would trade at the bids
+        price = max(price, best)
+    value = _find_value(instrument, price, attributes.quantity)
+    if to_exact(*value) <= to_exact(*limits.max_notional):
+        return None
+    return Reject(RejectReason.NOTIONAL_TOO_LARGE, _describe(instrument, value, limits.max_notional))
+
+
+def can_stay_open(attributes: OrderAttributes, instrument: Instrument) -> bool:
+    """Return whether a new order can still be live after its entry, and so counts against `max_open_orders`."""
+    if attributes.order_type in STOP_TYPES or attributes.time_in_force == AT_THE_CLOSE:
+        return True
+    is_market_order = attributes.order_type == MARKET and instrument.phase is TradingPhase.CONTINUOUS
+    return not is_market_order and attributes.time_in_force not in IMMEDIATE
+
+
+def _find_price(attributes: OrderAttributes, instrument: Instrument, best_opposite: int | None) -> int:
+    """Return the price in ticks at which an order is valued, or 0 if there is none."""
+    if attributes.order_type == STOP and attributes.options is not None:
+        return attributes.options.stop_price
+    return attributes.price or best_opposite or instrument.last_trade_price or instrument.reference_price or 0
+
+
+def _find_value(instrument: Instrument, price: int, lots: int) -> tuple[int, int]:
+    """Return price times quantity in the quote asset, as (mantissa, decimals)."""
+    tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
+    return price * tick_mantissa * lots * lot_mantissa, tick_decimals + lot_decimals
+
+
+def _describe(instrument: Instrument, value: tuple[int, int], limit: tuple[int, int]) -> str:
+    texts = (f"{decimal_text(*amount).decode()} {instrument.quote_asset}" for amount in (value, limit))
+    return "value {}, limit {}".format(*texts)
+
+
+def build_reject(reason: RejectReason, instrument: Instrument, quantity: int | None, price: int | None) -> Reject:
+    """Return a Reject, with the allowed range if the quantity (lots) or price (ticks) is outside it."""
+    tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
+    if reason is RejectReason.QUANTITY_TOO_LARGE:
+        return Reject(reason, _describe_range(quantity, 1, instrument.max_order_qty, lot_mantissa, lot_decimals))
+    if reason is RejectReason.PRICE_OUTSIDE_BAND:
+        detail = _describe_range(price, instrument.lowest_price, instrument.highest_price, tick_mantissa, tick_decimals)
+        return Reject(reason, detail)
+    if reason is RejectReason.UNITS_CHANGED:
+        tick, lot = decimal_text(tick_mantissa, tick_decimals), decimal_text(lot_mantissa, lot_decimals)
+        return Reject(reason, f"tick size {tick.decode()}, lot size {lot.decode()}")
+    return Reject(reason)
+
+
+def _describe_range(value: int | None, lowest: int, highest: int, mantissa: int, decimals: int) -> str:
+    def format_units(units: int) -> str:
+        return decimal_text(units * mantissa, decimals).decode()
+
+    rejected = "unchanged" if value is None else format_units(value)
+    return f"{rejected}; allowed: {format_units(lowest)} to {format_units(highest)}"
