@@ -1,4 +1,4 @@
-"""The system calls that only Linux has, each with a fallback for other POSIX systems (decision 86).
+"""System calls that differ between platforms. Those that only Linux has fall back to POSIX (decision 86).
 
 `ORDINAL_PORTABLE=1` in the environment forces the fallbacks, so that they can be tested on Linux.
 """
@@ -14,8 +14,9 @@ import struct
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
+import weakref
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -29,6 +30,8 @@ _PIDFD_OPEN = 434
 _PEER_CREDENTIALS = struct.Struct("3i")
 """`struct ucred`: process ID, user ID and group ID."""
 _libc = ctypes.CDLL(None, use_errno=True)
+_MAX_ADDRESS_BYTES = 103
+"""A socket address holds 107 bytes on Linux and 103 on macOS (unix(7))."""
 
 
 # --- files and sockets
@@ -60,6 +63,31 @@ def alias_directory(directory: Path) -> Iterator[str]:
             yield str(link)
         finally:
             link.unlink(missing_ok=True)
+
+
+@contextmanager
+def unix_address(path: Path | str) -> Iterator[str]:
+    """Yield an address for the socket at `path`, valid inside the block. May raise OSError for a missing directory.
+
+    A long path is addressed through an alias of its directory, so the socket file keeps its place and its permissions.
+    """
+    if len(os.fsencode(path)) <= _MAX_ADDRESS_BYTES:
+        yield str(path)
+        return
+    with alias_directory(Path(path).parent) as directory:
+        yield f"{directory}/{Path(path).name}"
+
+
+async def listen_unix(protocol_factory: Callable[[], asyncio.Protocol], path: Path) -> asyncio.Server:
+    """Listen at `path` with mode 0600, replacing any socket file left by an earlier process."""
+    path.unlink(missing_ok=True)
+    with ExitStack() as stack:
+        address = stack.enter_context(unix_address(path))
+        server = await asyncio.get_running_loop().create_unix_server(protocol_factory, address)
+        # Since Python 3.13 a closing server unlinks its address, which must therefore stay valid.
+        weakref.finalize(server, stack.pop_all().close)
+    path.chmod(0o600)
+    return server
 
 
 def is_trusted_peer(connection: socket.socket) -> bool:

@@ -19,8 +19,7 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.exchange.reference.session_directory import SessionDirectory
-from ordinal.exchange.streams.api import ReadGapError, ReadRun, StreamClient
-from ordinal.exchange.streams.levels import SETTLED
+from ordinal.exchange.streams.api import SETTLED, ReadGapError, ReadRun, StreamClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant

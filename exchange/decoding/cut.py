@@ -1,12 +1,23 @@
 """Cuts, which are a decoder's positions at an input boundary, and their schedule. Sans-I/O."""
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from ordinal.exchange.records.platform.checkpoints import Checkpoint
 from ordinal.exchange.records.positions import Destination, End, Nanoseconds, Position
 
 _SECOND_NS = 1_000_000_000
+
+
+@dataclass(frozen=True, slots=True)
+class CheckpointLimits:
+    """Checkpoint intervals. Whichever is reached first applies, which bounds the replay after a restart."""
+
+    checkpoint_records: int = 200_000
+    """Input positions between checkpoints. A higher value means fewer snapshots but longer restarts."""
+    checkpoint_s: int = 600
+    """Seconds of sequencing time between two checkpoints."""
 
 
 class Cut(NamedTuple):

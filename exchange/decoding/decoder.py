@@ -1,10 +1,26 @@
-"""The contract of a decoder (architecture, decoders)."""
+"""The contract of a decoder, and the named parts in which it gives its state (architecture, decoders).
 
-from collections.abc import Iterator, Mapping
-from typing import Protocol
+Much of a state may be append-only. It is split into parts that never change once full, so each is encoded and published
+once and later snapshots refer to it.
+"""
 
-from ordinal.exchange.decoding.snapshot import Part
+from collections.abc import Callable, Iterator, Mapping
+from typing import NamedTuple, Protocol
+
 from ordinal.exchange.records.positions import Outputs
+
+
+class Part(NamedTuple):
+    """One part of a snapshot.
+
+    `name` is unique within the snapshot. An `immutable` part has the same bytes in every snapshot of the same history
+    that contains it, even after a restore. `encode` computes the canonical bytes on demand, and is valid until the
+    decoder applies its next record.
+    """
+
+    name: str
+    immutable: bool
+    encode: Callable[[], bytes]
 
 
 class Decoder(Protocol):

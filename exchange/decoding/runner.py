@@ -2,15 +2,18 @@
 
 asyncio drives it in production, and tests drive it directly. Cold start, restart and recovery share one code path:
 create the decoder, restore the snapshot if there is one, and read forward.
+
+Quarantine makes every reader skip a record that crashes a decoder in the same way. Replicas, auditors and tools must
+all wrap their decoders with `under_quarantine`. Otherwise they would derive different output from the record.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 
 import msgspec
 
 from ordinal.exchange.decoding.cut import Cut
-from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.records.positions import Destination, End, Position, StreamPosition
+from ordinal.exchange.decoding.decoder import Decoder, Part
+from ordinal.exchange.records.positions import Destination, End, Outputs, Position, StreamPosition
 from ordinal.exchange.streams.api import ReadRun
 from ordinal.exchange.telemetry.reasons import kind_and_reason
 
@@ -106,3 +109,43 @@ class Runner:
             outputs.append(Output(key, StreamPosition(first), payloads))
         self._collected = {}
         return outputs
+
+
+def under_quarantine(decoder: Decoder, positions: Collection[int]) -> Decoder:
+    """Wrap a decoder so that the input records at `positions` are rejected instead of applied."""
+    return _QuarantineWrapper(decoder, positions) if positions else decoder
+
+
+class _QuarantineWrapper:
+    """After the last quarantined position, `apply` is rebound to the decoder's own, which removes the overhead."""
+
+    def __init__(self, decoder: Decoder, positions: Collection[int]) -> None:
+        self._decoder = decoder
+        self._positions = frozenset(positions)
+        self._last = max(positions)
+        self.kind = decoder.kind
+        self.version = decoder.version
+        self.apply = self._apply
+
+    def reads(self, stream: str) -> bool:
+        return self._decoder.reads(stream)
+
+    def _apply(
+        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+    ) -> Outputs:
+        if position in self._positions:
+            return self.reject_quarantined(position, stream, stream_position, event_time, sequencing_time, payload)
+        if position > self._last:
+            self.apply = self._decoder.apply
+        return self._decoder.apply(position, stream, stream_position, event_time, sequencing_time, payload)
+
+    def reject_quarantined(
+        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+    ) -> Outputs:
+        return self._decoder.reject_quarantined(position, stream, stream_position, event_time, sequencing_time, payload)
+
+    def snapshot(self) -> Iterator[Part]:
+        return self._decoder.snapshot()
+
+    def restore(self, parts: Mapping[str, bytes]) -> None:
+        self._decoder.restore(parts)

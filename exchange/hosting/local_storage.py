@@ -1,21 +1,38 @@
-"""Operations on the local engine's files: finding logs, and accepting lost or damaged ones."""
+"""Operations on the local engine's files: finding logs, accepting lost or damaged ones, and copying them.
 
-from collections.abc import Sequence
+A backup copies the logs while their sequencers may be running (decision 85).
+"""
+
+import os
+import shutil
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
+from typing import BinaryIO
 
+from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.records.positions import Nanoseconds
-from ordinal.exchange.streams.api import LogError, LogNotFoundError
-from ordinal.exchange.streams.local.replication.accepted_loss import AcceptedLoss, save_accepted_loss
-from ordinal.exchange.streams.local.replication.repair import load_log_state
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError
+from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, load_log_state, save_accepted_loss
 from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
 from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.log_reader import log_directory
-from ordinal.exchange.streams.local.storage.segment import list_segments, load_index
+from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER
+from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, load_log, load_more, log_directory
+from ordinal.exchange.streams.local.storage.segment import (
+    SEGMENT_HEADER_SIZE,
+    Archive,
+    Segment,
+    SegmentBytes,
+    list_segments,
+    load_index,
+    read_blocks,
+)
 
 SEQUENCERS = "sequencers"
 """The subdirectory of the data directory for sequencers that do not host the command partition."""
+_CHUNK_BYTES = 1024 * 1024
 
 
 class NotApplicableError(Exception):
@@ -113,3 +130,141 @@ def find_unaccepted_damage(data_dir: Path, file: Path) -> DamagedSegment:
     raise NotApplicableError(
         f"{file}: not a sealed segment of a sequencer in {data_dir}; other files can only be restored"
     )
+
+
+def copy_logs(data_dir: Path, target: Path, wall_clock: Callable[[], int]) -> None:
+    """Copy a prefix of every log in `data_dir` to the same place in `target`. No record is copied without its cause.
+
+    The copy may end in records that are not settled yet. Raises LogNotFoundError, another LogError, or OSError.
+    """
+    targets = {directory: target / directory.relative_to(data_dir) for directory in find_log_directories(data_dir)}
+    copied: dict[Path, int] = {}
+    # Sealed segments come first. Whatever retention removes from them meanwhile is obsolete at the later cut.
+    for directory, destination in targets.items():
+        if (directory / RESTORING_MARKER).exists():
+            raise LogError(f"{directory}: is still being recovered from a committer; start the venue first")
+        destination.mkdir(parents=True, exist_ok=True, mode=0o700)
+        sealed = list_segments(DISK, directory)[:-1]
+        for segment in sealed:
+            _copy_sealed(segment, destination)
+        copied[directory] = len(sealed)
+    logs = {directory: load_log(directory) for directory in targets}
+    for directory, end in _find_cut(logs, wall_clock).items():
+        segments = [segment for segment in logs[directory].segments[copied[directory] :] if segment.base <= end]
+        for segment, following in pairwise(segments):
+            _copy_prefix(segment, following.base, targets[directory])
+            _copy_side_files(segment, targets[directory])
+        if segments:
+            _copy_prefix(segments[-1], end, targets[directory])
+
+
+def _find_cut(logs: dict[Path, LoadedLog], wall_clock: Callable[[], int]) -> dict[Path, int]:
+    """Return the log offset at which each log's copy ends.
+
+    Several logs are cut at one sequencing time. Their sequencers share this host's clock, and a cause is written before
+    its effect is sequenced, so the cause of every record up to now is already in a file.
+    """
+    ends = {directory: loaded.end for directory, loaded in logs.items()}
+    if len(logs) == 1:
+        return ends
+    now = wall_clock()
+    remedy = "correct the clock or, if it is right, run ordinal admin accept-clock"
+    for directory, loaded in logs.items():
+        if _find_last_time(loaded) > now:
+            raise LogError(f"{directory}: has records that are later than this host's clock; {remedy}")
+    for directory, loaded in logs.items():
+        load_more(directory, loaded)
+        if loaded.end > ends[directory] and _find_last_time(loaded) < now - MAX_CLOCK_STEP_NS:
+            raise LogError(f"{directory}: is being written at a time far behind this host's clock; {remedy}")
+        ends[directory] = next(_find_later_blocks(loaded, ends[directory], now), loaded.end)
+    return ends
+
+
+def _find_last_time(loaded: LoadedLog) -> Nanoseconds:
+    return max((table.sequencing_time for table in loaded.table.partitions.values()), default=Nanoseconds(0))
+
+
+def _find_later_blocks(loaded: LoadedLog, start: int, time_ns: int) -> Iterator[int]:
+    """Yield the log offsets of the blocks from `start` on that were sequenced after `time_ns`."""
+    for segment, stop in _list_extents(loaded):
+        for offset, header, _ in read_blocks(DISK, segment, max(start, segment.base), stop):
+            if header.sequencing_time > time_ns:
+                yield offset
+
+
+def _list_extents(loaded: LoadedLog) -> list[tuple[Segment, int]]:
+    """Return each segment with the log offset at which it ends."""
+    stops = [*(segment.base for segment in loaded.segments[1:]), loaded.end]
+    return list(zip(loaded.segments, stops, strict=False))
+
+
+def _copy_sealed(segment: Segment, destination: Path) -> None:
+    try:
+        copy_file(segment.path, destination / segment.path.name)
+    except FileNotFoundError:  # retention writes the archive before it deletes the segment
+        copy_file(segment.archive_path, destination / segment.archive_path.name)
+    _copy_side_files(segment, destination)
+
+
+def _copy_side_files(segment: Segment, destination: Path) -> None:
+    """Copy a sealed segment's index, which can be rebuilt if it is missing, and its markers of accepted damage."""
+    with suppress(FileNotFoundError):
+        copy_file(segment.index_path, destination / segment.index_path.name)
+    for marker in segment.path.parent.glob(f"{segment.path.stem}.lost-*"):
+        copy_file(marker, destination / marker.name)
+
+
+def _copy_prefix(segment: Segment, end: int, destination: Path) -> None:
+    """Copy a segment up to the log offset `end`. Those bytes no longer change, unlike the zeros after them."""
+    source, offset, size = SegmentBytes(DISK, segment.path), 0, SEGMENT_HEADER_SIZE + end - segment.base
+    with create_file(destination / segment.path.name) as file:
+        while offset < size:
+            try:
+                chunk = source.read(offset, min(_CHUNK_BYTES, size - offset))
+            except HistoryRemovedError:
+                chunk = b""
+            if not chunk:
+                raise LogError(f"{segment.path}: was truncated or removed while it was being copied; try again")
+            offset += file.write(chunk)
+
+
+@contextmanager
+def create_file(path: Path) -> Iterator[BinaryIO]:
+    """Create a file with mode 0600, and sync its contents on exit. Raises FileExistsError or another OSError."""
+    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        yield file
+        file.flush()
+        DISK.sync(file.fileno())
+
+
+def copy_file(source: Path, target: Path) -> None:
+    """Copy a file as by `create_file`."""
+    with source.open("rb") as original, create_file(target) as file:
+        shutil.copyfileobj(original, file, _CHUNK_BYTES)
+
+
+def sync_directories(root: Path) -> None:
+    """Make a directory, its subdirectories and the names of their files durable. Raises OSError."""
+    for directory, _, _ in os.walk(root, topdown=False):
+        DISK.sync_directory(Path(directory))
+    DISK.sync_directory(root.resolve().parent)
+
+
+def verify_logs(data_dir: Path) -> tuple[Nanoseconds, bool]:
+    """Verify the checksum of every block. Raises LogError for damage that has not been accepted.
+
+    Returns the time of the last record, and whether all history is there: none was removed or accepted as lost.
+    """
+    last_time, has_all_history = Nanoseconds(0), True
+    for directory in find_log_directories(data_dir):
+        loaded = load_log(directory)
+        last_time = max(last_time, _find_last_time(loaded))
+        for segment, stop in _list_extents(loaded):
+            if not segment.path.exists() and not Archive(DISK, segment.archive_path).complete:
+                has_all_history = False
+            for found in verify_segment(DISK, segment, segment.base, stop):
+                if isinstance(found, Damage):
+                    if not found.is_accepted(DISK):
+                        raise LogError(str(found))
+                    has_all_history = False
+    return last_time, has_all_history

@@ -16,9 +16,8 @@ import msgspec
 import uvloop
 from msgspec.structs import replace
 
-from ordinal.exchange.hosting.hangup import handle_hangup
-from ordinal.exchange.hosting.parent_death import exit_with_supervisor
 from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
+from ordinal.exchange.hosting.termination import exit_with_supervisor, handle_hangup
 from ordinal.exchange.streams.api import LogError, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.client import LocalClient

@@ -8,19 +8,56 @@ import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Literal
+from typing import Literal, TypeVar
 
 import msgspec
 
-from ordinal.exchange.hosting.limits import LimitTable
 from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.platform import venue_time
+from ordinal.exchange.records.platform.checkpoints import STREAMS
+from ordinal.exchange.records.trading import operator_commands, reference_data
 from ordinal.exchange.records.trading.reference_data import NO_OPTIONS, SessionOptions
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.address import JetStreamAddress, SequencerAddress
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.retention import Retention
 from ordinal.exchange.streams.tls import TlsEntry
 
 CLOCK = "clock"
 """The role kind that publishes clock ticks. It runs as a replica pair beside decoders, but has no input."""
+_Group = TypeVar("_Group")
+
+
+@dataclass(frozen=True, slots=True)
+class LimitTable:
+    """Every `[limits]` key with its value. Read it with `select`.
+
+    Each component declares its limits as a dataclass in its own package. The table has no field per group because
+    this package cannot import the gateway.
+    """
+
+    values: Mapping[str, int]
+
+    def select(self, group: type[_Group]) -> _Group:
+        """Build a group of limits, such as StreamLimits, from the keys that match its fields."""
+        return msgspec.convert(self.values, group)
+
+
+@dataclass(frozen=True, slots=True)
+class SupervisionLimits:
+    """Limits on restarting, stopping and monitoring processes."""
+
+    crashes_per_minute: int = 5
+    """Crashes within a minute after which a process is marked failed and no longer restarted."""
+    hang_timeout_s: int = 15
+    """Time without a status reply after which the supervisor kills and restarts a process."""
+    cluster_wait_s: int = 60
+    """Time for which a starting node waits for its NATS cluster before it exits."""
+    stop_grace_ms: int = 10_000
+    """Time for an orderly shutdown before a process is killed. A decoder may use half for its final checkpoint."""
+    stale_after_ms: int = 2_000
+    """Time for which a log position may stand still or lag before health reports it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,3 +270,14 @@ class ProcessConfig:
 def load_process_config(path: Path) -> ProcessConfig:
     """Load a process config. Raises OSError if the file is unreadable, or ValueError, naming the field, if invalid."""
     return msgspec.json.decode(path.read_bytes(), type=ProcessConfig)
+
+
+def build_retention(config: ProcessConfig) -> Retention:
+    """Build the retention policy. Write access to checkpoint streams identifies the running decoder replicas."""
+    named = (stream for access in config.access if access.partition == COMMAND for stream in access.writes)
+    return Retention(
+        config.history,
+        config.limits.select(StreamLimits).history_s,
+        tuple(stream for stream in named if stream.startswith(STREAMS)),
+        (operator_commands.STREAM, reference_data.STREAM, venue_time.STREAM),
+    )

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from ordinal.exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve
 from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.operating_system import listen_unix
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
@@ -13,7 +14,6 @@ from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from ordinal.exchange.streams.local.storage.scrubber import Scrubber
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.exchange.unix_sockets import listen_unix
 
 log = logger()
 

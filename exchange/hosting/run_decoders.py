@@ -6,14 +6,12 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeGuard, cast
 
 from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child, encode_in_process
-from ordinal.exchange.decoding.decisions import decisions_about
-from ordinal.exchange.decoding.decisions_reader import DecisionsReader
+from ordinal.exchange.decoding.cut import CheckpointLimits
+from ordinal.exchange.decoding.decisions import DecisionsReader, decisions_about
 from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.limits import CheckpointLimits
 from ordinal.exchange.decoding.spec import ReadLevel, SnapshotMode
 from ordinal.exchange.hosting.clock_driver import ClockDriver
 from ordinal.exchange.hosting.decoders import decoder_specs
-from ordinal.exchange.hosting.limits import SupervisionLimits
 from ordinal.exchange.hosting.process import (
     EXIT_RESTART,
     Stop,
@@ -24,13 +22,12 @@ from ordinal.exchange.hosting.process import (
     serve,
     stream_clients,
 )
-from ordinal.exchange.hosting.process_config import CLOCK, ProcessConfig, Role
+from ordinal.exchange.hosting.process_config import CLOCK, ProcessConfig, Role, SupervisionLimits
 from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform.decoder_commands import Decision
 from ordinal.exchange.records.trading import clock, trade_tape, user_feed
-from ordinal.exchange.streams.api import StreamClient
-from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.api import SEQUENCED, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import (

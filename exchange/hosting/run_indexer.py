@@ -3,8 +3,7 @@
 from pathlib import Path
 
 from ordinal.exchange.hosting.process import EXIT_NO_RESTART, Stop, exit_code_for, freeze_memory, run_process, serve
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.retention import build_retention
+from ordinal.exchange.hosting.process_config import ProcessConfig, build_retention
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClientError
 from ordinal.exchange.streams.jetstream.indexer import Indexer
 from ordinal.exchange.streams.limits import StreamLimits

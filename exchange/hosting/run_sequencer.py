@@ -9,16 +9,21 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from ordinal.exchange.hosting.process import Stop, exit_code_for, freeze_memory, run_process, serve
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.retention import build_retention
+from ordinal.exchange.hosting.process_config import ProcessConfig, build_retention
+from ordinal.exchange.operating_system import listen_unix
 from ordinal.exchange.records.partitions import PartitionKind, Ticks, select_by_ticks
 from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.address import SequencerAddress
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.replication.accepted_loss import delete_accepted_loss, load_accepted_loss
 from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
-from ordinal.exchange.streams.local.replication.repair import LogLostError, mark_as_run, repair
+from ordinal.exchange.streams.local.replication.repair import (
+    LogLostError,
+    delete_accepted_loss,
+    load_accepted_loss,
+    mark_as_run,
+    repair,
+)
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.sequencer_peer import HELLO_S, Peer
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
@@ -28,7 +33,6 @@ from ordinal.exchange.streams.local.storage.scrubber import Scrubber
 from ordinal.exchange.streams.tls import streams_context, watch_handshakes
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.exchange.unix_sockets import listen_unix
 
 log = logger()
 

@@ -5,7 +5,7 @@ from typing import assert_never
 
 import msgspec
 
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.records.ledger.amounts import Amount
 from ordinal.exchange.records.ledger.credit import BudgetChanged, SetAsideChanged
 from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS

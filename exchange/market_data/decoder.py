@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.market_data.standing_trades import StandingTrades
 from ordinal.exchange.market_data.state import (
     STATE_PART,

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 
-from ordinal.exchange.decoding.checkpoints.snapshot_reader import restore_latest_part
+from ordinal.exchange.decoding.checkpoints.restore import restore_latest_part
 from ordinal.exchange.market_data.limits import MarketDataLimits
 from ordinal.exchange.market_data.state import STATE_PART, InstrumentState, MarketState, decode_state
 from ordinal.exchange.market_data.updates import InstrumentUpdate, apply_records
@@ -26,8 +26,7 @@ from ordinal.exchange.records.trading.market_data import (
     decode_market_data,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.streams.api import ReadGapError, ReadRun, StreamClient, retry_until_connected
-from ordinal.exchange.streams.levels import SETTLED
+from ordinal.exchange.streams.api import SETTLED, ReadGapError, ReadRun, StreamClient, retry_until_connected
 from ordinal.exchange.telemetry.log import logger
 
 log = logger()

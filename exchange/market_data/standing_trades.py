@@ -8,7 +8,7 @@ from operator import attrgetter, itemgetter
 
 import msgspec
 
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.trade_window import REMEMBERED_TRADES, Page, TradeKey, TradeWindow, WindowSnapshot
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, Candle, TradeSummary, find_period
 from ordinal.exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended, TimeSetBack

@@ -14,7 +14,7 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, NO_ORDER, OrdStatus
 from ordinal.exchange.records.trading.reference_data import Units

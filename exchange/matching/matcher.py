@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import structs
 
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.matching.auctions import indicate
 from ordinal.exchange.matching.budgets import Budgets
 from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, list_cl_ord_ids, resolve_order

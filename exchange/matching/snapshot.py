@@ -6,7 +6,7 @@ from functools import partial
 import msgspec
 from msgspec import structs
 
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.matching.budgets import Budget, Budgets
 from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
 from ordinal.exchange.matching.connection_tracker import ConnectionTracker

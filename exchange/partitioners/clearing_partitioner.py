@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from ordinal.exchange.records.ledger.amounts import pack_amount
 from ordinal.exchange.records.ledger.credit import BUDGETS, decode_budget_report

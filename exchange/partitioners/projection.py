@@ -10,7 +10,7 @@ from hashlib import sha256
 
 import msgspec
 
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.partitioners.projection_entry import SCOPE, ProjectionEntry, kind_of_projection
 from ordinal.exchange.records.codec import DECODE_ERRORS, Payload, encode
 from ordinal.exchange.records.kinds import Kind

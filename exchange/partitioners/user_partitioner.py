@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import heartbeat, reference_data, trade_tape

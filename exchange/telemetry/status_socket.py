@@ -17,9 +17,8 @@ from typing import cast
 
 import msgspec
 
-from ordinal.exchange.operating_system import read_resident_bytes
+from ordinal.exchange.operating_system import listen_unix, read_resident_bytes, unix_address
 from ordinal.exchange.telemetry.status import ProcessStatus, StatusDocument
-from ordinal.exchange.unix_sockets import listen_unix, unix_address
 
 _READ_BYTES = 65_536
 _DECODER: msgspec.json.Decoder[StatusDocument] = msgspec.json.Decoder(StatusDocument)

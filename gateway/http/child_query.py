@@ -14,8 +14,8 @@ from typing import IO, Any
 
 import msgspec
 
-from ordinal.exchange.hosting.parent_death import SUPERVISOR_PID, exit_with_supervisor
 from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
+from ordinal.exchange.hosting.termination import SUPERVISOR_PID, exit_with_supervisor
 from ordinal.exchange.telemetry.log import set_up_logging
 from ordinal.gateway.http.errors import ApiError, Error
 

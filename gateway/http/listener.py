@@ -12,8 +12,7 @@ from pathlib import Path
 
 from aiohttp import web
 
-from ordinal.exchange.operating_system import set_send_timeout
-from ordinal.exchange.unix_sockets import unix_address
+from ordinal.exchange.operating_system import set_send_timeout, unix_address
 from ordinal.gateway.http.application import error_response
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import ListenerLimits

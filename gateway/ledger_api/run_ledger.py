@@ -14,9 +14,8 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from ordinal.exchange.hosting.limits import SupervisionLimits
 from ordinal.exchange.hosting.process import Stop, run_process, sequencer_status, serve, stream_clients
-from ordinal.exchange.hosting.process_config import ProcessConfig, TokenEntry
+from ordinal.exchange.hosting.process_config import ProcessConfig, SupervisionLimits, TokenEntry
 from ordinal.exchange.hosting.relay import Relay, open_relay
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits, LedgerServiceLimits
 from ordinal.exchange.ledger.service.service import LedgerService

@@ -8,7 +8,7 @@ import csv
 from datetime import date
 from typing import NamedTuple, TextIO
 
-from ordinal.exchange.decoding.checkpoints.logged_checkpoints import checkpoints_from
+from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
 from ordinal.exchange.ledger.service.errors import HistoryUnavailableError, NotFoundError
 from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_view
 from ordinal.exchange.ledger.state import LedgerState
@@ -22,7 +22,7 @@ from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.reference.published_calendar import read_calendar
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
-from ordinal.exchange.streams.time_search import Timeline, find_by_time
+from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 
 
 class _Row(NamedTuple):

@@ -15,9 +15,9 @@ from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer
 from ordinal.admin.replicas import RunningReplica, fetch_replica_status, poll_replica_status
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UsageError
+from ordinal.exchange.decoding.checkpoints.checkpointer import SOURCE_DIGEST
 from ordinal.exchange.decoding.decisions import decisions_about, logged_decisions
-from ordinal.exchange.decoding.source_digest import SOURCE_DIGEST
-from ordinal.exchange.hosting.limits import SupervisionLimits
+from ordinal.exchange.hosting.process_config import SupervisionLimits
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
@@ -29,8 +29,7 @@ from ordinal.exchange.records.platform.decoder_commands import (
 )
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.records.trading.reference_data import CONFIG
-from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.exchange.streams.levels import SEQUENCED, level_name
+from ordinal.exchange.streams.api import SEQUENCED, HistoryRemovedError, level_name
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import PartitionStatus
 from ordinal.history.audit.replay import DifferenceError, published_input_end

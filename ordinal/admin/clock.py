@@ -11,7 +11,7 @@ from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.trading.clock import TICK_INTERVALS_MS
-from ordinal.exchange.streams.venue_clock import VenueClock
+from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.history.venue_log import fetch_partitions, name_venue, partitions_changed_error
 from ordinal.monitor.health import read_clock
 

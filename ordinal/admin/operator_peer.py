@@ -19,8 +19,14 @@ from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from ordinal.exchange.records.trading import trade_tape
 from ordinal.exchange.records.trading.trade_tape import CancelReason
-from ordinal.exchange.streams.api import ForeignRecordsError, Publication, ReadRun, StreamClient, StreamClientError
-from ordinal.exchange.streams.levels import SETTLED
+from ordinal.exchange.streams.api import (
+    SETTLED,
+    ForeignRecordsError,
+    Publication,
+    ReadRun,
+    StreamClient,
+    StreamClientError,
+)
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.sessions.passwords import claim_passwords
 from ordinal.history.venue_log import name_venue

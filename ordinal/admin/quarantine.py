@@ -13,7 +13,7 @@ from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer
 from ordinal.admin.replicas import fetch_replica_status, poll_replica_status
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.decoding.checkpoints.logged_checkpoints import checkpoints_from
+from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
 from ordinal.exchange.decoding.decisions import decisions_about
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.record_text import payload_text

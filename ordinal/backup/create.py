@@ -9,8 +9,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import sequencer_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
-from ordinal.exchange.hosting.local_storage import find_log_directories
-from ordinal.exchange.hosting.log_copy import copy_file, copy_logs, create_file, verify_logs
+from ordinal.exchange.hosting.local_storage import copy_file, copy_logs, create_file, find_log_directories, verify_logs
 from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
 from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of

@@ -7,7 +7,7 @@ import msgspec
 
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.hosting.log_copy import create_file, sync_directories
+from ordinal.exchange.hosting.local_storage import create_file, sync_directories
 from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
 from ordinal.supervisor.data_directory import is_backup
 

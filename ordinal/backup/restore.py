@@ -8,8 +8,14 @@ from ordinal.backup.manifest import CONFIG_DIR, Manifest, check_engine, hash_fil
 from ordinal.config.process_plan import sequencer_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, ConfigErrors, UsageError
-from ordinal.exchange.hosting.local_storage import SEQUENCERS, delete_log, has_log, save_accepted_losses
-from ordinal.exchange.hosting.log_copy import copy_file, sync_directories
+from ordinal.exchange.hosting.local_storage import (
+    SEQUENCERS,
+    copy_file,
+    delete_log,
+    has_log,
+    save_accepted_losses,
+    sync_directories,
+)
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.positions import Nanoseconds
 from ordinal.exchange.telemetry.reasons import system_reason_of

@@ -9,9 +9,8 @@ import typer
 
 from ordinal.cli.invocation import invoke_alone
 from ordinal.errors import CheckFailedError, UnreachableError
-from ordinal.exchange.telemetry.health import FAILED, OK, Health
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.exchange.telemetry.status import ChildStatus, ProcessStatus
+from ordinal.exchange.telemetry.status import FAILED, OK, ChildStatus, Health, ProcessStatus
 from ordinal.exchange.telemetry.status_socket import read_status
 
 _TIMEOUT_S = 5.0

@@ -21,8 +21,8 @@ from urllib.parse import quote, urlencode
 import aiohttp
 import msgspec
 
+from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.exchange.unix_sockets import unix_address
 from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
 from ordinal.gateway.ledger_api.calls import LedgerCall
 from ordinal.gateway.ledger_api.operations import Operation, Submission, Wait, add_references, generate_reference

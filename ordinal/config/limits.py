@@ -7,8 +7,8 @@ from dataclasses import asdict
 
 from ordinal.config.tables import format_value
 from ordinal.errors import ConfigErrors
-from ordinal.exchange.decoding.limits import CheckpointLimits
-from ordinal.exchange.hosting.limits import LimitTable, SupervisionLimits
+from ordinal.exchange.decoding.cut import CheckpointLimits
+from ordinal.exchange.hosting.process_config import LimitTable, SupervisionLimits
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits, LedgerServiceLimits
 from ordinal.exchange.market_data.limits import MarketDataLimits

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from ordinal.config.process_plan import OBSERVER, OPERATOR, access_table, join_address, nats_password
 from ordinal.config.venue import AUDITOR, INDEXER, Venue
-from ordinal.exchange.hosting.nats_users import SubjectPermissions, Subjects, subject_permissions
+from ordinal.exchange.streams.jetstream.subjects import SubjectPermissions, Subjects, subject_permissions
 
 _ROUTE_USER = "ROUTE"
 """The user as which servers connect to each other. No process can have this name, or derive its password."""

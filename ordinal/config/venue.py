@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING
 
 from ordinal.exchange.decoding.spec import DecoderSpec
 from ordinal.exchange.hosting.decoders import decoder_specs
-from ordinal.exchange.hosting.limits import LimitTable
-from ordinal.exchange.hosting.process_config import Role, TokenEntry
+from ordinal.exchange.hosting.process_config import LimitTable, Role, TokenEntry
 from ordinal.exchange.ledger.risk import RiskDecoder
 from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.records.partitions import CLEARING, PartitionKind

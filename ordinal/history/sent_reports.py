@@ -16,7 +16,7 @@ from ordinal.exchange.records.platform.session_journal import (
 )
 from ordinal.exchange.records.positions import End, Record, StreamPosition
 from ordinal.exchange.streams.api import History, HistoryRemovedError
-from ordinal.exchange.streams.time_search import find_by_time
+from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.history.order_search import encode_needle
 
 Location = tuple[str, int]

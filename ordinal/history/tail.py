@@ -10,8 +10,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.hosting.process import stream_clients
 from ordinal.exchange.records.positions import End, Position, Record, StreamEnd, StreamPosition
-from ordinal.exchange.streams.api import History, ReadRun, StreamClientError
-from ordinal.exchange.streams.levels import SEQUENCED, level_name, parse_level
+from ordinal.exchange.streams.api import SEQUENCED, History, ReadRun, StreamClientError, level_name, parse_level
 from ordinal.history.venue_log import (
     check_partition,
     fetch_partitions,

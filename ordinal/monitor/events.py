@@ -12,8 +12,7 @@ from msgspec import Struct
 
 from ordinal.exchange.hosting.process_config import ProcessConfig, Role
 from ordinal.exchange.hosting.status_client import NODE, name_supervisor
-from ordinal.exchange.telemetry.health import FAILED, OK, Health
-from ordinal.exchange.telemetry.status import NodeStatus, ProcessState
+from ordinal.exchange.telemetry.status import FAILED, OK, Health, NodeStatus, ProcessState
 from ordinal.polling.status_poller import NOT_POLLED, PollResult
 
 KEPT_EVENTS = 50

@@ -13,19 +13,22 @@ from msgspec.structs import replace
 
 from ordinal.config.venue import AUDITOR
 from ordinal.exchange.hosting.decoders import DECODERS
-from ordinal.exchange.hosting.limits import SupervisionLimits
-from ordinal.exchange.hosting.process_config import ProcessConfig, Role
+from ordinal.exchange.hosting.process_config import ProcessConfig, Role, SupervisionLimits
 from ordinal.exchange.hosting.status_client import name_supervisor
 from ordinal.exchange.records.ledger.names import TRANSACTOR
 from ordinal.exchange.records.partitions import CLEARING, PartitionKind, Ticks, select_by_ticks
 from ordinal.exchange.records.positions import Nanoseconds
-from ordinal.exchange.streams.venue_clock import TOLERANCE_NS, VenueClock
-from ordinal.exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
+from ordinal.exchange.streams.venue_time import TOLERANCE_NS, VenueClock
 from ordinal.exchange.telemetry.status import (
+    DEGRADED,
+    FAILED,
+    OK,
+    Check,
     CommitterStatus,
     DecoderHostStatus,
     DecoderStatus,
     GatewayStatus,
+    Health,
     IndexerStatus,
     LedgerStatus,
     NodeStatus,

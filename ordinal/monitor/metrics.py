@@ -15,11 +15,14 @@ from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.records.trading.operator_commands import KillScope
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.streams.address import JETSTREAM
-from ordinal.exchange.telemetry.health import DEGRADED, FAILED, OK, Health
 from ordinal.exchange.telemetry.histogram import BOUNDS_NS, Histogram
 from ordinal.exchange.telemetry.status import (
+    DEGRADED,
+    FAILED,
+    OK,
     DecoderHostStatus,
     GatewayStatus,
+    Health,
     IndexerStatus,
     LedgerStatus,
     NodeStatus,

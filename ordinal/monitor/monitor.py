@@ -12,9 +12,8 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import StatusClient
-from ordinal.exchange.telemetry.health import OK, Health
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import MonitorStatus, NodeStatus
+from ordinal.exchange.telemetry.status import OK, Health, MonitorStatus, NodeStatus
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import Pipeline, PipelineObserver

@@ -14,8 +14,14 @@ from msgspec.structs import replace
 from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.hosting.process_config import CLOCK, ProcessConfig, Role
 from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.telemetry.health import Health
-from ordinal.exchange.telemetry.status import GatewayStatus, IndexerStatus, LedgerStatus, ProcessStatus, SequencerStatus
+from ordinal.exchange.telemetry.status import (
+    GatewayStatus,
+    Health,
+    IndexerStatus,
+    LedgerStatus,
+    ProcessStatus,
+    SequencerStatus,
+)
 from ordinal.monitor.events import Event, EventLog, ProcessRow
 from ordinal.monitor.health import find_decoder_status
 from ordinal.polling.cluster import NodeRow, list_indexers, list_nodes, select_indexer

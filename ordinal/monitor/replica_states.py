@@ -6,8 +6,7 @@ Both replicas take cuts at the same positions, so different digests at one posit
 from collections.abc import Mapping
 
 from ordinal.exchange.hosting.process_config import Role
-from ordinal.exchange.telemetry.health import StateDifference
-from ordinal.exchange.telemetry.status import DecoderStatus
+from ordinal.exchange.telemetry.status import DecoderStatus, StateDifference
 
 
 class ReplicaStates:

@@ -17,13 +17,17 @@ from ordinal.exchange.hosting.status_client import name_supervisor
 from ordinal.exchange.record_text import printable, time_text
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.streams.api import History
-from ordinal.exchange.telemetry.health import DEGRADED, FAILED, OK, Check, Health
 from ordinal.exchange.telemetry.status import (
+    DEGRADED,
+    FAILED,
+    OK,
+    Check,
     ChildStatus,
     DecoderHostStatus,
     DecoderStatus,
     GatewayStatus,
     HaltedInstrument,
+    Health,
     IndexerStatus,
     KillSwitchStatus,
     LedgerIndexes,

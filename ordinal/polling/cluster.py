@@ -6,8 +6,7 @@ from msgspec import Struct
 
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import name_supervisor
-from ordinal.exchange.telemetry.health import Check
-from ordinal.exchange.telemetry.status import IndexerStatus, LogDamage, StoreStatus
+from ordinal.exchange.telemetry.status import Check, IndexerStatus, LogDamage, StoreStatus
 from ordinal.polling.status_poller import NOT_POLLED, PollResult, select_statuses
 
 NO_LEADER = "cannot reach a leader: an election is in progress, or a quorum of NATS servers is out of reach"

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from ordinal.exchange.hosting.parent_death import SUPERVISOR_PID
+from ordinal.exchange.hosting.termination import SUPERVISOR_PID
 from ordinal.exchange.operating_system import wait_for_exit
 
 

@@ -11,9 +11,9 @@ from ordinal.config.checks import is_loopback
 from ordinal.config.process_plan import run_dir
 from ordinal.config.venue import BOTS, Venue
 from ordinal.errors import CheckFailedError, ConfigErrors, UsageError
-from ordinal.exchange.hosting.hangup import handle_hangup
-from ordinal.exchange.hosting.limits import SupervisionLimits
+from ordinal.exchange.hosting.process_config import SupervisionLimits
 from ordinal.exchange.hosting.status_client import NODE
+from ordinal.exchange.hosting.termination import handle_hangup
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import NodeStatus
 from ordinal.exchange.telemetry.status_socket import fetch_status

@@ -25,10 +25,9 @@ from ordinal.config.process_plan import (
 )
 from ordinal.config.venue import BOTS, INDEXER, Venue
 from ordinal.errors import CheckFailedError, ConfigErrors, UnreachableError, UsageError
-from ordinal.exchange.hosting.hangup import handle_hangup
-from ordinal.exchange.hosting.limits import SupervisionLimits
-from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
+from ordinal.exchange.hosting.process_config import ProcessConfig, SupervisionLimits, load_process_config
 from ordinal.exchange.hosting.status_client import NODE, name_supervisor, open_status_client, relay_statuses
+from ordinal.exchange.hosting.termination import handle_hangup
 from ordinal.exchange.streams.api import ForeignRecordsError
 from ordinal.exchange.telemetry.log import hide_routine_events, logger
 from ordinal.exchange.telemetry.reasons import system_reason_of

@@ -17,7 +17,7 @@ from typing import Any, Self, TypeVar
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import PURPOSES
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.hosting.parent_death import SUPERVISOR_PID
+from ordinal.exchange.hosting.termination import SUPERVISOR_PID
 from ordinal.exchange.operating_system import USES_LINUX_CALLS
 from ordinal.fix_tools.fix_terminal import LogonSettings
 from ordinal.fix_tools.requests import NewOrder, Side, TimeInForce, read_text

@@ -22,10 +22,9 @@ import argon2
 import uvloop
 
 from ordinal.config.limits import DEFAULTS
+from ordinal.exchange.decoding.cut import CheckpointLimits
 from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.limits import CheckpointLimits
-from ordinal.exchange.hosting.limits import LimitTable
-from ordinal.exchange.hosting.process_config import GatewayEntry, PartitionHome, ProcessConfig, SessionEntry
+from ordinal.exchange.hosting.process_config import GatewayEntry, LimitTable, PartitionHome, ProcessConfig, SessionEntry
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.projection import make_projection
@@ -44,8 +43,7 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.streams.access import Access, AccessTable
 from ordinal.exchange.streams.address import SequencerAddress
-from ordinal.exchange.streams.api import StreamClient
-from ordinal.exchange.streams.levels import COMMITTED_1, SEQUENCED
+from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.replication.repair import open_own_log

@@ -13,10 +13,9 @@ from ordinal.exchange.streams.address import SequencerAddress
 from ordinal.exchange.streams.api import ReadRun, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.client import LocalClient
-from ordinal.exchange.streams.local.replication.accepted_loss import AcceptedLoss
 from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
 from ordinal.exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
-from ordinal.exchange.streams.local.replication.repair import mark_as_run, repair
+from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, mark_as_run, repair
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.sequencer_peer import Peer
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.log_config import build_log_config
+from ordinal.exchange.streams.jetstream.log_admin import build_log_config
 from ordinal.exchange.streams.jetstream.log_reader import LogReader
 from ordinal.supervisor.nats_server import find_server
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import Collection
 from typing import NamedTuple
 
-from ordinal.exchange.decoding.quarantine import under_quarantine
+from ordinal.exchange.decoding.runner import under_quarantine
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import Payload, encode

@@ -14,7 +14,7 @@ from ordinal.exchange.matching.handlers.credit import CreditHandler
 from ordinal.exchange.partitioners import clearing_partitioner
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
 from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.api import SEQUENCED
 from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
 

@@ -28,12 +28,11 @@ from ordinal.config.venue import Process, Venue
 from ordinal.exchange.decoding import driver
 from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.snapshot import Part
 from ordinal.exchange.hosting import clock_driver, process, run_committer, run_decoders, run_sequencer
-from ordinal.exchange.hosting.limits import LimitTable
 from ordinal.exchange.hosting.process import Stop
-from ordinal.exchange.hosting.process_config import ProcessConfig, Role
+from ordinal.exchange.hosting.process_config import LimitTable, ProcessConfig, Role
 from ordinal.exchange.ledger.functions import sandbox
 from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.ledger.transactor import deduplication

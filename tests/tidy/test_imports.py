@@ -18,7 +18,6 @@ SANS_IO_MODULES = (
     "ordinal.exchange.decoding.runner",
     "ordinal.exchange.streams.positional_rule",
     "ordinal.exchange.streams.local.protocol.block",
-    "ordinal.exchange.streams.local.protocol.block_reader",
     "ordinal.exchange.streams.local.stream_writer",
     "ordinal.exchange.streams.local.appender",
     "ordinal.gateway.fix",

@@ -8,10 +8,13 @@ time; a cut that falls due meanwhile is skipped.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
+from hashlib import sha256
+from pathlib import Path
 from typing import NamedTuple
 
+from ordinal import exchange
 from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
-from ordinal.exchange.decoding.checkpoints.snapshot_reader import SnapshotReader, read_recent_checkpoints
+from ordinal.exchange.decoding.checkpoints.restore import SnapshotReader, read_recent_checkpoints
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
     EncodedPart,
     StoredPart,
@@ -20,9 +23,7 @@ from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
     split_into_records,
 )
 from ordinal.exchange.decoding.cut import Cut, cut_of
-from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.decoding.snapshot import Part
-from ordinal.exchange.decoding.source_digest import SOURCE_DIGEST
+from ordinal.exchange.decoding.decoder import Decoder, Part
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND, STATE
 from ordinal.exchange.records.platform.checkpoints import (
@@ -46,6 +47,23 @@ _MAX_REUSE = 64
 _DIGESTS_KEPT = 16
 
 Encode = Callable[[Iterable[Part], Container[str]], Awaitable[Sequence[EncodedPart]]]
+
+
+def digest_sources(root: Path) -> str:
+    """Return the SHA-256, in hex, of the relative paths and contents of all Python files under `root`."""
+    digest = sha256()
+    for path in sorted(root.rglob("[!.]*.py")):  # editors leave hidden lock files that cannot be read
+        source = path.read_bytes()
+        digest.update(f"{path.relative_to(root).as_posix()} {len(source)}\n".encode())
+        digest.update(source)
+    return digest.hexdigest()
+
+
+SOURCE_DIGEST = digest_sources(Path(exchange.__file__).parent)
+"""The digest of the installed source code, recorded in activations and checkpoints as provenance only.
+
+It is computed on import, because an upgrade may replace the files while the process runs.
+"""
 
 
 class ResumePoint(NamedTuple):

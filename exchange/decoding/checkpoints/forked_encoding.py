@@ -11,7 +11,7 @@ from collections.abc import Container, Iterable
 import msgpack
 
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 
 _READ_BYTES = 256 * 1024
 _NICENESS = 3

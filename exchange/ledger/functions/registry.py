@@ -5,7 +5,7 @@ from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.ledger.functions.host import InvalidFunctionError
 from ordinal.exchange.records.ledger.transactions import FunctionChanged
 

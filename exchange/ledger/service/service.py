@@ -25,8 +25,7 @@ from ordinal.exchange.records.ledger.names import TRANSACTIONS, operations_strea
 from ordinal.exchange.records.ledger.operations import Chain, Reversal, Submission
 from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.streams.api import StreamClient, Subscription, retry_until_connected
-from ordinal.exchange.streams.levels import SEQUENCED, SETTLED
+from ordinal.exchange.streams.api import SEQUENCED, SETTLED, StreamClient, Subscription, retry_until_connected
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import LedgerIndexes, LedgerStatus
 

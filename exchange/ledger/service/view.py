@@ -2,8 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from ordinal.exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
-from ordinal.exchange.decoding.checkpoints.snapshot_reader import restore_latest_part
+from ordinal.exchange.decoding.checkpoints.restore import restore_latest_part, restore_nearest
 from ordinal.exchange.ledger.state import STATE_PART, LedgerState, restore_state
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction, next_transaction_id

@@ -10,7 +10,7 @@ from zlib import crc32
 
 import msgspec
 
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.operations import Chain, Operation, Reversal
 from ordinal.exchange.records.ledger.transactions import Status

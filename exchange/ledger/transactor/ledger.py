@@ -7,7 +7,7 @@ from heapq import heappop, heappush
 
 import msgspec
 
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.trade_window import TradeKey, TradeWindow, WindowSnapshot
 from ordinal.exchange.ledger.functions.registry import FunctionRegistry
 from ordinal.exchange.ledger.limits import LedgerLimits

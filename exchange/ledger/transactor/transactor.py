@@ -5,7 +5,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.ledger.transactor.budgets import allocate_budget
 from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
 from ordinal.exchange.ledger.transactor.deduplication import FirstUse

@@ -26,8 +26,7 @@ from ordinal.exchange.streams.jetstream.outbox import RESEND_S, Outbox
 from ordinal.exchange.streams.jetstream.ownership import Ownership
 from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
 from ordinal.exchange.streams.jetstream.stream_reader import StreamReader
-from ordinal.exchange.streams.jetstream.subscription import JetStreamSubscription
-from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
+from ordinal.exchange.streams.jetstream.tailer import RETRY_S, JetStreamSubscription, LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of

@@ -15,7 +15,7 @@ from ordinal.exchange.streams.api import ReadRun
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, LogEntry, Release, Share
 from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 from ordinal.exchange.streams.positional_rule import absorbed_count
-from ordinal.exchange.streams.venue_clock import VenueClock
+from ordinal.exchange.streams.venue_time import VenueClock
 
 EPOCH = Epoch(1)
 """The only epoch. Readers see only committed messages, so a leader election never removes a record."""

@@ -7,20 +7,18 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress
-from ordinal.exchange.streams.api import ReadRun
+from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, ReadRun, level_name
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import EPOCH, encode_index_entry
 from ordinal.exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, SuspectedLogError, check_server, prepare_logs
 from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
 from ordinal.exchange.streams.jetstream.messages import Append, Difference, LogEntry
 from ordinal.exchange.streams.jetstream.retainer import Retainer
-from ordinal.exchange.streams.jetstream.scrubber import Scrubber
-from ordinal.exchange.streams.jetstream.store_watcher import StoreWatcher
+from ordinal.exchange.streams.jetstream.store_checks import Scrubber, StoreWatcher
 from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
-from ordinal.exchange.streams.levels import COMMITTED_1, SEQUENCED, level_name
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.retention import Retention
-from ordinal.exchange.streams.venue_clock import TOLERANCE_NS
+from ordinal.exchange.streams.venue_time import TOLERANCE_NS
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import (

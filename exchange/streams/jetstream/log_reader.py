@@ -1,4 +1,7 @@
-"""Reads a partition's log with direct gets, which any server that stores it can answer (decision 70)."""
+"""Reads a partition's log with direct gets, which any server that stores it can answer (decision 70).
+
+A log's floor is the record of what retention removes, published before it removes anything (decision 72).
+"""
 
 import asyncio
 import copy
@@ -8,17 +11,24 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache, partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
+import zstandard
 
 from ordinal.exchange.records.positions import Nanoseconds, Position
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, ReadRun
 from ordinal.exchange.streams.jetstream.connection import Connection, status_of
-from ordinal.exchange.streams.jetstream.floor import Floor, decode_floor
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, Placement, decode_index_entry, place_records
+from ordinal.exchange.streams.jetstream.fold import (
+    PartitionFold,
+    Placement,
+    StreamFold,
+    decode_index_entry,
+    place_records,
+)
 from ordinal.exchange.streams.jetstream.messages import FORMAT, Append, LogEntry, decode_attempt
 from ordinal.exchange.streams.jetstream.nats_library import Msg
+from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 
@@ -111,6 +121,44 @@ class LogInfo(msgspec.Struct):
 def log_metadata(venue: str, partition: str) -> dict[str, str]:
     """Return the metadata that identifies a JetStream stream as the log of a partition."""
     return {"ordinal.venue": venue, "ordinal.partition": partition, "ordinal.format": FORMAT}
+
+
+class StreamCursor(NamedTuple):
+    """The state of a stream after the message at `sequence`."""
+
+    sequence: int
+    state: StreamFold
+
+
+class Floor(msgspec.Struct, array_like=True, frozen=True):
+    """The log is complete from message `fold.sequence` on. The streams in `tails` are complete after their cursors."""
+
+    fold: PartitionFold
+    tails: dict[str, StreamCursor] = {}
+
+    def cursor_of(self, stream: str) -> StreamCursor:
+        """Return the earliest point from which a stream can be read."""
+        if stream in PERMANENT_STREAMS:
+            return StreamCursor(0, StreamFold())
+        return self.tails.get(stream) or cursor_in(self.fold, stream)
+
+
+def cursor_in(fold: PartitionFold, stream: str) -> StreamCursor:
+    """Return a stream's part of a partition's state."""
+    return StreamCursor(fold.sequence, fold.streams.get(stream, StreamFold()))
+
+
+def encode_floor(floor: Floor) -> bytes:
+    """Encode a floor as a message."""
+    return zstandard.ZstdCompressor(write_checksum=True).compress(msgspec.msgpack.encode(floor))
+
+
+def decode_floor(data: bytes) -> Floor | None:
+    """Decode a floor, or return None if it is malformed."""
+    try:
+        return msgspec.msgpack.decode(zstandard.decompress(data), type=Floor)
+    except (zstandard.ZstdError, msgspec.DecodeError):
+        return None
 
 
 class LogReader:

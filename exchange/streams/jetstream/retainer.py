@@ -12,10 +12,9 @@ from ordinal.exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
 from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.floor import Floor, StreamCursor, encode_floor
 from ordinal.exchange.streams.jetstream.fold import PartitionFold
 from ordinal.exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, call_api
-from ordinal.exchange.streams.jetstream.log_reader import LogReader, decode_api_error
+from ordinal.exchange.streams.jetstream.log_reader import Floor, LogReader, StreamCursor, decode_api_error, encode_floor
 from ordinal.exchange.streams.jetstream.stream_reader import StreamReader
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.streams.retention import (

@@ -7,9 +7,14 @@ from msgspec.structs import replace
 
 from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.exchange.streams.jetstream.floor import StreamCursor, cursor_in
 from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
-from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogReader, NothingFoundError
+from ordinal.exchange.streams.jetstream.log_reader import (
+    BATCH_MESSAGES,
+    LogReader,
+    NothingFoundError,
+    StreamCursor,
+    cursor_in,
+)
 from ordinal.exchange.streams.jetstream.messages import Append, LogEntry
 
 _CACHED_STREAMS, _CURSORS_PER_STREAM = 1024, 8

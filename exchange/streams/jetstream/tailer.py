@@ -1,4 +1,4 @@
-"""Keeps the fold of one partition up to date.
+"""Keeps the fold of one partition up to date, and delivers its records to subscriptions.
 
 The leader republishes each committed message on a core NATS subject, which guarantees no delivery. The tailer detects
 a loss from the sequence numbers, or by probing the leader after a silence, and fetches what it lacks (decision 70).
@@ -7,14 +7,17 @@ a loss from the sequence numbers, or by probing the leader after a silence, and 
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Protocol
 
-from ordinal.exchange.streams.api import ReadRun
+from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.streams.api import ReadRun, StreamClientError, SubscriptionHandler, retry_until_connected
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.fold import PartitionFold
+from ordinal.exchange.streams.jetstream.fold import PartitionFold, slice_run
 from ordinal.exchange.streams.jetstream.log_reader import LogInfo, LogReader
 from ordinal.exchange.streams.jetstream.messages import LogEntry
 from ordinal.exchange.streams.jetstream.nats_library import Msg
+from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 
@@ -23,6 +26,11 @@ _SILENCE_S = 1.25
 RETRY_S = 0.1
 _EARLY_BYTES, _ENTRY_BYTES = 8 * 1024 * 1024, 512
 """The limit on live messages that wait for earlier ones, and the overhead counted for each. The oldest are dropped."""
+_PENDING_BYTES = 4 * 1024 * 1024
+"""The limit on the messages that wait for delivery, each counted with the same overhead.
+
+At the limit, a delivery interval ends early, and a subscription with a backlog reads these messages from the log too.
+"""
 log = logger()
 
 
@@ -211,3 +219,109 @@ class LogTailer:
         except Exception as error:
             self._connection.fail(error)
         self.wake_waiters()
+
+
+class JetStreamSubscription:
+    """The JetStream engine's `Subscription`. The arguments are those of `StreamClient.subscribe`."""
+
+    def __init__(
+        self,
+        tailer: LogTailer,
+        handler: SubscriptionHandler,
+        first: Position | None,
+        streams: tuple[str, ...] | None,
+        wants: Callable[[str], bool] | None,
+        interval_ms: int,
+    ) -> None:
+        self.end = End(first or 0)
+        self.is_confirmed = False
+        self._tailer = tailer
+        self._handler = handler
+        self._first = first
+        self._streams = streams
+        self._wants = wants
+        self._interval_s = interval_ms / 1000
+        self._has_backlog = True
+        self._pending: list[ReadRun] = []
+        self._pending_bytes = 0
+        self._pending_from = 0, End(0)
+        """The sequence number and the partition's end that the pending runs follow."""
+        self._is_due = asyncio.Event()
+
+    async def run(self) -> None:
+        """Deliver the backlog and, if there is a delivery interval, each later batch."""
+        await retry_until_connected(self._tailer.sync)
+        fold = self._tailer.fold
+        if self._first is None:
+            self.end = fold.end
+        elif self._first > fold.end:
+            raise StreamClientError(f"{fold.partition} ends at {fold.end}, before the requested position {self._first}")
+        self._discard_pending()
+        self.is_confirmed = True
+        names = fold.streams.keys() if self._streams is None else fold.streams.keys() & set(self._streams)
+        self._handler.on_subscribed({name: fold.end_of(name) for name in names})
+        if self._streams is not None and PERMANENT_STREAMS.issuperset(self._streams):
+            await self._read_permanent_backlog()
+        else:
+            await self._read_backlog()
+        self._has_backlog = False
+        self._deliver_pending()
+        while self._interval_s:
+            await self._is_due.wait()
+            await asyncio.sleep(self._interval_s)
+            self._deliver_pending()
+
+    async def _read_backlog(self) -> None:
+        if self.end == self._pending_from[1]:
+            return
+        log = self._tailer.log
+        fold = await retry_until_connected(partial(log.find_fold, lambda fold: fold.end <= self.end))
+        while fold.sequence < self._pending_from[0]:
+            entries = await retry_until_connected(partial(log.fetch_next, fold.sequence, self._pending_from[0]))
+            runs = [run for entry in entries for run in fold.apply(entry)]
+            if fold.end > self.end:
+                self._deliver(runs, fold.end)
+
+    async def _read_permanent_backlog(self) -> None:
+        while self._streams and self.end < (end := self._pending_from[1]):
+            read = partial(self._tailer.log.read_permanent, self._tailer.fold.placements, Position(self.end))
+            runs = [run for run in await retry_until_connected(read) if run.position < end]
+            self._deliver(runs, End(runs[-1].position + len(runs[-1].payloads)) if runs else end)
+
+    def on_appended(self, runs: Sequence[ReadRun], size: int) -> None:
+        """Queue the records of a message of `size` bytes that the tailer has applied."""
+        if self.is_confirmed and (self._streams is None or runs[0].stream in self._streams):
+            self._pending += runs
+            self._pending_bytes += size + _ENTRY_BYTES
+
+    def on_batch_end(self) -> None:
+        """Deliver the queued records, unless they must wait for the backlog or the delivery interval."""
+        is_full = self._pending_bytes > _PENDING_BYTES
+        if self._has_backlog:
+            if is_full:
+                self._discard_pending()
+        elif self._tailer.fold.end > self.end:
+            if is_full or not self._interval_s:
+                self._deliver_pending()
+            else:
+                self._is_due.set()
+
+    def _discard_pending(self) -> None:
+        fold = self._tailer.fold
+        self._pending, self._pending_bytes, self._pending_from = [], 0, (fold.sequence, fold.end)
+
+    def _deliver_pending(self) -> None:
+        runs, self._pending, self._pending_bytes = self._pending, [], 0
+        self._is_due.clear()
+        self._deliver(runs, self._tailer.fold.end)
+
+    def _deliver(self, runs: list[ReadRun], end: End) -> None:
+        streams, wants, first = self._streams, self._wants, Position(self.end)
+        for run in runs:
+            if (streams is None or run.stream in streams) and (wants is None or wants(run.stream)):
+                if run.position >= first:
+                    self._handler.on_records(run)
+                elif run.position + len(run.payloads) > first:
+                    self._handler.on_records(slice_run(run, first - run.position))
+        self.end = end
+        self._handler.on_level(end)

@@ -5,7 +5,7 @@ It handles block headers and runs and never decodes a payload (architecture, str
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
@@ -13,8 +13,9 @@ import msgspec
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.bindings import StreamBound, StreamOwned
+from ordinal.exchange.records.platform.epochs import EpochBegan, SurvivingStream
 from ordinal.exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
-from ordinal.exchange.streams.levels import COMMITTED_1
+from ordinal.exchange.streams.api import COMMITTED_1
 from ordinal.exchange.streams.local.protocol.block import (
     BINDING_NUMBER,
     BlockHeader,
@@ -30,6 +31,8 @@ from ordinal.exchange.streams.positional_rule import absorbed_count
 _CHECKSUMS_KEPT = 256
 _COMPACT_FROM = 1024
 _LEVEL_1_ONLY = (COMMITTED_1,)
+_ENTRY_BYTES = 16
+"""Maximum encoded size of a stream's entry, excluding its name: two msgpack headers and an integer."""
 
 
 class Writer(Protocol):
@@ -337,3 +340,25 @@ def _compare(stream: Stream, tag: str, run: Run) -> None:
         stream.unverified[tag] = AbsorbedRange(first, run.end, checksum)
     elif checksum != stream.checksums[run.end] and stream.differing_at is None:
         stream.differing_at = first
+
+
+def epoch_payloads(appenders: Iterable[Appender], record_bytes: int) -> list[bytes]:
+    """Encode EpochBegan records of at most `record_bytes` each. Call before anything is appended in the epoch."""
+    return [
+        encode(EpochBegan(appender.name, appender.epoch, appender.end, tuple(ends)))
+        for appender in appenders
+        for ends in _split_ends(appender, record_bytes - len(appender.name.encode()) - 4 * _ENTRY_BYTES)
+    ]
+
+
+def _split_ends(appender: Appender, max_bytes: int) -> Iterator[list[SurvivingStream]]:
+    part: list[SurvivingStream] = []
+    size = 0
+    for stream in appender.streams:
+        entry = len(stream.name.encode()) + _ENTRY_BYTES
+        if part and size + entry > max_bytes:
+            yield part
+            part, size = [], 0
+        part.append(SurvivingStream(stream.name, stream.end))
+        size += entry
+    yield part

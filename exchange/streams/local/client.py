@@ -16,6 +16,7 @@ from typing import TypeVar, cast
 
 from msgspec.msgpack import Decoder, decode
 
+from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.records.positions import Epoch, Position, StreamPosition
 from ordinal.exchange.streams.address import SequencerAddress
 from ordinal.exchange.streams.api import (
@@ -33,8 +34,7 @@ from ordinal.exchange.streams.api import (
 )
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.protocol import replies
-from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, Run, parse_header, parse_runs
-from ordinal.exchange.streams.local.protocol.block_reader import BlockReader
+from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, BlockReader, Run, parse_header, parse_runs
 from ordinal.exchange.streams.local.protocol.wire import (
     BLOCK_BODY,
     HISTORY_DAMAGED,
@@ -53,7 +53,6 @@ from ordinal.exchange.streams.local.stream_writer import OwnedWriter, StreamWrit
 from ordinal.exchange.streams.tls import streams_context
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason, reason_of
-from ordinal.exchange.unix_sockets import unix_address
 
 _NO_LIMIT = 2**32
 _FIRST_RETRY_S = 0.02

@@ -18,21 +18,19 @@ from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.positions import End, Nanoseconds, StreamPosition
 from ordinal.exchange.streams.access import AccessTable
-from ordinal.exchange.streams.levels import SEQUENCED, level_name
+from ordinal.exchange.streams.api import SEQUENCED, level_name
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.appender import Appender, SealedBlock, Stream
-from ordinal.exchange.streams.local.epoch_records import epoch_payloads
+from ordinal.exchange.streams.local.appender import Appender, SealedBlock, Stream, epoch_payloads
 from ordinal.exchange.streams.local.ownership import ReconnectTracker, is_settled
 from ordinal.exchange.streams.local.protocol.block import make_run
 from ordinal.exchange.streams.local.protocol.wire import FrameType
-from ordinal.exchange.streams.local.replica_group import ReplicaGroup
-from ordinal.exchange.streams.local.replication.accepted_loss import AcceptedLoss, first_unused_id
 from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
+from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, first_unused_id
 from ordinal.exchange.streams.local.storage.committer import Committed
-from ordinal.exchange.streams.local.storage.lineage import LogState
 from ordinal.exchange.streams.local.storage.log import Log
-from ordinal.exchange.streams.local.subscription import Subscription
-from ordinal.exchange.streams.venue_clock import VenueClock
+from ordinal.exchange.streams.local.storage.log_table import LogState
+from ordinal.exchange.streams.local.subscription import ReplicaGroup, Subscription
+from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.histogram import Histogram
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDifference, SequencerStatus

@@ -13,13 +13,13 @@ from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.positions import Position, StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import (
     NEXT_TOKEN,
+    SETTLED,
     ClaimRejectReason,
     HistoryRemovedError,
     LogError,
     PartitionState,
     RecordsLostError,
 )
-from ordinal.exchange.streams.levels import SETTLED
 from ordinal.exchange.streams.local.appender import Appender, Stream
 from ordinal.exchange.streams.local.ownership import claim
 from ordinal.exchange.streams.local.protocol import replies

@@ -1,4 +1,4 @@
-"""The sequencer's state for one reader of one partition."""
+"""The sequencer's state for its readers: what each one is sent, and which are served at once. Sans-I/O."""
 
 from __future__ import annotations
 
@@ -7,8 +7,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.api import SEQUENCED, LogError
 from ordinal.exchange.streams.local.appender import Appender, DeliveryBlock
 from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, HEADER_SIZE, filter_block, parse_runs
 from ordinal.exchange.streams.local.protocol.wire import block_frame
@@ -141,3 +140,39 @@ class Subscription:
             wanted = {stream.number for stream in streams if stream.name in names}
             self._numbers = frozenset(wanted | {BINDING_NUMBER})
         return self._numbers
+
+
+class ReplicaGroup:
+    """The subscriptions of one decoder's replicas to one partition.
+
+    The `lead` is served at once. The others are standbys, which are served with each progress update.
+    """
+
+    def __init__(self, lead: Subscription) -> None:
+        self.lead = lead
+        self.members = [lead]
+        """Sorted by process, so that the groups of a pair of processes select the same lead."""
+        self._publish_counts = {lead: lead.subscriber.publish_count}
+        """For each member, its connection's PUBLISH count when it joined or its last turn ended."""
+
+    def add(self, subscription: Subscription) -> None:
+        """Add a standby."""
+        self.members = sorted([*self.members, subscription], key=lambda member: member.subscriber.process or "")
+        self._publish_counts[subscription] = subscription.subscriber.publish_count
+
+    def remove(self, subscription: Subscription) -> None:
+        """Remove a member. If it was the lead, a remaining standby replaces it."""
+        self.members.remove(subscription)
+        del self._publish_counts[subscription]
+        if subscription is self.lead and self.members:
+            self.lead = self.members[0]
+
+    def start_turn(self, turn: int) -> None:
+        """Give the lead to the member whose turn it is, unless it has published nothing as a standby.
+
+        Such a replica may be hung or replaying history, and would delay every order.
+        """
+        member = self.members[turn % len(self.members)]
+        if member is not self.lead and member.subscriber.publish_count > self._publish_counts[member]:
+            self._publish_counts[self.lead] = self.lead.subscriber.publish_count
+            self.lead = member

@@ -30,8 +30,7 @@ from ordinal.exchange.records.trading.user_feed import (
     feed_heartbeat_stream,
     user_stream,
 )
-from ordinal.exchange.streams.api import LogError, ReadGapError, ReadRun, StreamClient
-from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.api import SEQUENCED, LogError, ReadGapError, ReadRun, StreamClient
 from ordinal.exchange.telemetry.status import ReaderStatus
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.messages import Message

@@ -14,7 +14,7 @@ import uvloop
 
 from ordinal.config.venue import BOTS
 from ordinal.errors import CommandError
-from ordinal.exchange.hosting.parent_death import exit_with_supervisor
+from ordinal.exchange.hosting.termination import exit_with_supervisor
 from ordinal.exchange.telemetry.log import logger, set_up_logging
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import ProcessStatus

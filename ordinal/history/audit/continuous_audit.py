@@ -20,8 +20,7 @@ from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform.decoder_commands import STREAM as DECISIONS
 from ordinal.exchange.records.positions import End, StreamEnd
-from ordinal.exchange.streams.api import History
-from ordinal.exchange.streams.levels import level_name
+from ordinal.exchange.streams.api import History, level_name
 from ordinal.exchange.telemetry.status import PartitionStatus
 from ordinal.history.audit.replay import (
     AuditedStream,

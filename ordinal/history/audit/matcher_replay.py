@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
+from ordinal.exchange.decoding.checkpoints.restore import restore_nearest
 from ordinal.exchange.decoding.decisions import logged_decisions
-from ordinal.exchange.decoding.quarantine import under_quarantine
+from ordinal.exchange.decoding.runner import under_quarantine
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import History

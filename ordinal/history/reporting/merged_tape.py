@@ -16,7 +16,7 @@ from ordinal.exchange.records.trading.trade_tape import TapePayload
 from ordinal.exchange.reference.published_calendar import read_calendar
 from ordinal.exchange.streams.api import History, ReadRun
 from ordinal.exchange.streams.merge import Merge
-from ordinal.exchange.streams.time_search import Timeline
+from ordinal.exchange.streams.venue_time import Timeline
 from ordinal.history.audit.workers import Progress
 from ordinal.history.reporting.trading_days import DayBoundary, decode_tape_at, find_boundary
 

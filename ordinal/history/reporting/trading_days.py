@@ -8,14 +8,14 @@ from bisect import bisect_left
 from typing import NamedTuple
 
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.decoding.checkpoints.logged_checkpoints import checkpoints_from
+from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.records.trading import clock, trade_tape
 from ordinal.exchange.records.trading.trade_tape import TapePayload, decode_tape, find_request
 from ordinal.exchange.streams.api import History, HistoryRemovedError
-from ordinal.exchange.streams.time_search import find_by_time
+from ordinal.exchange.streams.venue_time import find_by_time
 
 
 class DayBoundary(NamedTuple):

@@ -8,7 +8,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
-from ordinal.exchange.telemetry.health import FAILED
+from ordinal.exchange.telemetry.status import FAILED
 from ordinal.gateway.http.application import create_application
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi

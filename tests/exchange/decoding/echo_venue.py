@@ -5,16 +5,15 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from ordinal.exchange.decoding.cut import CheckpointLimits
 from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions
 from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.limits import CheckpointLimits
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
 from ordinal.exchange.streams.access import Access, AccessTable
 from ordinal.exchange.streams.address import SequencerAddress
-from ordinal.exchange.streams.api import Publication, StreamClient
-from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.api import SEQUENCED, Publication, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.replication.repair import open_own_log

@@ -9,7 +9,7 @@ from ordinal.exchange.decoding.decisions import Decisions, VersionRange
 from ordinal.exchange.records.positions import End, Position, StreamPosition
 from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.local.storage.log_table import INDEX_GRAIN
-from ordinal.exchange.streams.local.storage.retention import free_point
+from ordinal.exchange.streams.local.storage.retainer import free_point
 from tests.exchange.decoding.echo import Echo, LaterEcho
 from tests.exchange.decoding.echo_venue import ACCESS, CHECKPOINT_STREAM, EchoVenue, echo_replica, echo_venue
 from tests.exchange.streams.local.test_lagging_readers import HeldDisk

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress
-from ordinal.exchange.decoding.snapshot import Part
+from ordinal.exchange.decoding.decoder import Part
 
 
 def open_files() -> bytes:

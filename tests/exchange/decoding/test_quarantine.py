@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions, VersionRange, decisions_about
-from ordinal.exchange.decoding.quarantine import under_quarantine
+from ordinal.exchange.decoding.runner import under_quarantine
 from ordinal.exchange.records.platform.decoder_commands import DecoderActivated, DecoderSuspended, PositionQuarantined
 from ordinal.exchange.records.positions import End, Nanoseconds, Position, Record, StreamPosition
 from tests.exchange.decoding.echo import Echo

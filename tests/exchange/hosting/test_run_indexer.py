@@ -11,15 +11,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from ordinal.exchange.hosting.limits import LimitTable
 from ordinal.exchange.hosting.process import Stop
-from ordinal.exchange.hosting.process_config import PartitionHome, ProcessConfig
+from ordinal.exchange.hosting.process_config import LimitTable, PartitionHome, ProcessConfig
 from ordinal.exchange.hosting.run_indexer import run_indexer
 from ordinal.exchange.records.positions import Nanoseconds, StreamPosition
 from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.log_admin import call_api, prepare_logs
-from ordinal.exchange.streams.jetstream.log_config import build_log_config
+from ordinal.exchange.streams.jetstream.log_admin import build_log_config, call_api, prepare_logs
 from ordinal.exchange.streams.jetstream.messages import Append, Difference
 from ordinal.exchange.telemetry.status import IndexerStatus, LinkStatus, ReplicaDifference
 from ordinal.exchange.telemetry.status_socket import fetch_status

@@ -22,9 +22,9 @@ from ordinal.exchange.hosting import status_client
 from ordinal.exchange.hosting.relay import open_relay
 from ordinal.exchange.hosting.status_client import StatusClient, open_status_client, relay_statuses
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits
+from ordinal.exchange.operating_system import listen_unix
 from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus, ProcessStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
-from ordinal.exchange.unix_sockets import listen_unix
 from ordinal.gateway.ledger_api.run_ledger import ApiServer
 from ordinal.polling.status_poller import StatusPoller
 from ordinal.supervisor.nats_server import find_server, write_server_config

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.decoding.source_digest import SOURCE_DIGEST
+from ordinal.exchange.decoding.checkpoints.checkpointer import SOURCE_DIGEST
 from ordinal.exchange.matching.matcher import VERSION, Matcher
 from tests.kit.configs import DEMO
 from tests.kit.fix_client import FixClient, values

@@ -15,7 +15,7 @@ from ordinal.config.drop_copy_scopes import missing_scopes
 from ordinal.config.loader import load_venue
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError
-from ordinal.exchange.hosting.limits import LimitTable
+from ordinal.exchange.hosting.process_config import LimitTable
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.reference_data import (
     CONFIG,

@@ -15,11 +15,10 @@ from ordinal.backup.manifest import hash_files
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.errors import UnreachableError
-from ordinal.exchange.hosting import log_copy
+from ordinal.exchange.hosting import local_storage
 from ordinal.exchange.hosting.history import open_local_history
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.replication.accepted_loss import load_accepted_loss
-from ordinal.exchange.streams.local.replication.repair import open_own_log
+from ordinal.exchange.streams.local.replication.repair import load_accepted_loss, open_own_log
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
 from ordinal.exchange.telemetry.status import PartitionStatus
 from ordinal.supervisor.node import lock_data_dir
@@ -211,9 +210,9 @@ async def test_archives_are_copied(tmp_path: Path, history: str) -> None:
     data, copy = tmp_path / "data", tmp_path / "copy"
     await test_retention.write(data)
     await test_retention.retain(data, history, test_retention.SEALED)
-    log_copy.copy_logs(data, copy, lambda: 0)
+    local_storage.copy_logs(data, copy, lambda: 0)
     assert test_retention.files(copy) == test_retention.files(data)
-    assert log_copy.verify_logs(copy)[1] == (history == ARCHIVE)
+    assert local_storage.verify_logs(copy)[1] == (history == ARCHIVE)
 
 
 async def test_several_logs_are_cut_at_one_time(tmp_path: Path) -> None:
@@ -234,5 +233,5 @@ async def test_several_logs_are_cut_at_one_time(tmp_path: Path) -> None:
         shutil.copytree(later / "log", data / "log", dirs_exist_ok=True)
         return 3_000
 
-    log_copy.copy_logs(data, copy, append_while_reading_the_clock)
+    local_storage.copy_logs(data, copy, append_while_reading_the_clock)
     assert (tape_of(copy), tape_of(copy / "sequencers/two")) == ([b"loaded", b"before the cut"], [b"loaded"])

@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from ordinal.cli.health_command import run_command
-from ordinal.exchange.telemetry.health import Check, Health
 from ordinal.exchange.telemetry.status import (
+    Check,
     ChildStatus,
+    Health,
     LinkStatus,
     MonitorStatus,
     NodeStatus,

@@ -5,12 +5,12 @@ from pathlib import Path
 from ordinal.config.process_plan import plan_processes
 from ordinal.exchange.hosting.process_config import ProcessConfig, Role
 from ordinal.exchange.hosting.status_client import NODE
-from ordinal.exchange.telemetry.health import Health
 from ordinal.exchange.telemetry.status import (
     DecoderHostStatus,
     DecoderStatus,
     GatewayCounters,
     GatewayStatus,
+    Health,
     LinkStatus,
     LogStatus,
     MonitorStatus,

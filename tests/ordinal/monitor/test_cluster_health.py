@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
-from ordinal.exchange.telemetry.health import Health
 from ordinal.exchange.telemetry.status import (
     ChildStatus,
     DecoderHostStatus,
+    Health,
     IndexerStatus,
     LedgerIndexes,
     LedgerStatus,

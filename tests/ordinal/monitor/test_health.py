@@ -7,8 +7,8 @@ from msgspec import structs, to_builtins
 
 from ordinal.exchange.hosting.process_config import CommitterEntry, Role
 from ordinal.exchange.hosting.status_client import NODE
-from ordinal.exchange.telemetry.health import Check, Health
 from ordinal.exchange.telemetry.status import (
+    Check,
     CheckpointStatus,
     ChildStatus,
     CommitterLinkStatus,
@@ -16,6 +16,7 @@ from ordinal.exchange.telemetry.status import (
     DecoderHostStatus,
     DecoderStatus,
     FollowerStatus,
+    Health,
     LinkStatus,
     NodeStatus,
     ReaderStatus,

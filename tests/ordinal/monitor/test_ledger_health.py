@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
-from ordinal.exchange.telemetry.health import Health
 from ordinal.exchange.telemetry.status import (
     DecoderHostStatus,
+    Health,
     LedgerIndexes,
     LedgerStatus,
     LinkStatus,

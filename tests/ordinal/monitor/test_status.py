@@ -4,8 +4,7 @@ from io import StringIO
 
 from rich.console import Console
 
-from ordinal.exchange.telemetry.health import Health
-from ordinal.exchange.telemetry.status import HaltedInstrument, RejectedLogon
+from ordinal.exchange.telemetry.status import HaltedInstrument, Health, RejectedLogon
 from ordinal.monitor.status import DecoderRow, RetentionRow, VenueStatus, print_status
 
 

@@ -2,11 +2,10 @@
 
 from decimal import Decimal
 
+from ordinal.exchange.decoding.cut import CheckpointLimits
 from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.limits import CheckpointLimits
 from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.streams.api import ReadRun
-from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.api import SEQUENCED, ReadRun
 from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, TradingStatus
 from ordinal.monitor.trading import PartitionTotals, update_totals
 from tests.kit.in_process_venue import PARTITIONS, on_uvloop, until, venue

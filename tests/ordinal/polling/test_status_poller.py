@@ -8,7 +8,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from msgspec.json import encode
 
 from ordinal.exchange.hosting.status_client import StatusClient
-from ordinal.exchange.unix_sockets import listen_unix
+from ordinal.exchange.operating_system import listen_unix
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.console.application import build_application
 from ordinal.monitor.monitor import Monitor

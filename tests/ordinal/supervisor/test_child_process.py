@@ -50,7 +50,7 @@ time.sleep(60)
 """
 CHILD = """
 import os, time
-from ordinal.exchange.hosting.parent_death import exit_with_supervisor
+from ordinal.exchange.hosting.termination import exit_with_supervisor
 parent = os.getppid()
 if {started}:
     exit_with_supervisor()

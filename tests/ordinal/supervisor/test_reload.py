@@ -10,8 +10,7 @@ import pytest
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
 from ordinal.errors import UnreachableError
-from ordinal.exchange.telemetry.health import Health
-from ordinal.exchange.telemetry.status import MonitorStatus
+from ordinal.exchange.telemetry.status import Health, MonitorStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.supervisor.node import write_process_config

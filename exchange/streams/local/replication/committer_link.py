@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Protocol, cast
 
+from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
@@ -21,11 +22,10 @@ from ordinal.exchange.streams.local.protocol.wire import (
     log_frame,
     typed_fields,
 )
-from ordinal.exchange.streams.local.storage.lineage import LogState, SequencerStart, shared_end
+from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart, shared_end
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
 from ordinal.exchange.telemetry.status import CommitterLinkStatus
-from ordinal.exchange.unix_sockets import unix_address
 
 _FIRST_RETRY_S = 0.02
 _MAX_RETRY_S = 0.5

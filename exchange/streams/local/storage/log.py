@@ -12,8 +12,8 @@ from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, Run, parse_header, seal_block
 from ordinal.exchange.streams.local.storage.committer import Committed, Committer, Job, Seal, Written, write_file
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.lineage import LogState, SequencerStart
 from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, LogReader, TornTail, load_log, log_directory
+from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     Segment,

@@ -2,25 +2,75 @@
 
 The table is built by applying blocks in order. A sealed segment's index file includes the table as of its end, so
 start-up reads only the last index and the active segment, however long the log is.
+
+Replicas of a log are compared by the sequencer starts that they contain (architecture, epochs).
 """
 
 from __future__ import annotations
 
 from array import array
 from bisect import bisect_right
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgpack
 
 from ordinal.exchange.records.platform.bindings import StreamOwned, decode_binding
 from ordinal.exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, skip_lost
 from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, BlockHeader, Run
-from ordinal.exchange.streams.local.storage.lineage import SequencerStart
 
 INDEX_GRAIN = 64 * 1024
 """An index has at most one entry per partition or stream in this many bytes of log."""
+
+
+class SequencerStart(NamedTuple):
+    """A sequencer start, uniquely identified by its epoch, log offset and time.
+
+    `settle_level` is the number of committers required to settle a record in that epoch.
+    """
+
+    epoch: Epoch
+    offset: int
+    time: Nanoseconds
+    settle_level: int
+
+
+class LogState(NamedTuple):
+    """The sequencer starts and end offset of one log replica.
+
+    `complete` is False if it may have lost data it once held.
+    """
+
+    starts: tuple[SequencerStart, ...] = ()
+    end: int = 0
+    complete: bool = True
+
+
+def shared_end(one: LogState, other: LogState) -> int:
+    """Return the log offset up to which two replicas are identical: the shorter extent of their last common start.
+
+    Only one sequencer writes after a start, so replicas that share it cannot diverge before the next one.
+    """
+    shared = 0
+    while shared < min(len(one.starts), len(other.starts)) and one.starts[shared] == other.starts[shared]:
+        shared += 1
+    if shared == 0:
+        return 0
+    return min(
+        log_state.starts[shared].offset if shared < len(log_state.starts) else log_state.end
+        for log_state in (one, other)
+    )
+
+
+def latest(replicas: Mapping[str, LogState]) -> str:
+    """Return the name of the most up-to-date replica. A later start outranks a longer tail from an earlier epoch."""
+    return max(replicas, key=lambda name: (replicas[name].starts[-1:], replicas[name].end))
+
+
+def is_same_venue(one: LogState, other: LogState) -> bool:
+    """Return whether two replicas can belong to the same log: their first starts match, or one is empty."""
+    return not one.starts or not other.starts or one.starts[0] == other.starts[0]
 
 
 @dataclass(slots=True)

@@ -10,9 +10,9 @@ from pathlib import Path
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import access_table
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
+from ordinal.exchange.decoding.cut import CheckpointLimits
+from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.limits import CheckpointLimits
-from ordinal.exchange.decoding.snapshot import Part
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.ledger.transactor.transactor import Transactor
@@ -27,11 +27,10 @@ from ordinal.exchange.records.ledger.operations import (
 )
 from ordinal.exchange.records.ledger.transactions import Transaction
 from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.api import StreamClient
-from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.api import SEQUENCED, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.retention import retain
+from ordinal.exchange.streams.local.storage.retainer import retain
 from ordinal.exchange.streams.local.storage.segment import list_segments
 from ordinal.exchange.streams.retention import Retention
 from tests.kit.clearing_partition import START_TIME

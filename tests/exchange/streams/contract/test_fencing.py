@@ -6,12 +6,12 @@ import pytest
 
 from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.api import (
+    SEQUENCED,
     ClaimRejectedError,
     ClaimRejectReason,
     ExclusivePublication,
     StreamClient,
 )
-from ordinal.exchange.streams.levels import SEQUENCED
 from tests.exchange.streams.contract.engines import Engine
 from tests.kit.local_streams import Recorder, until
 

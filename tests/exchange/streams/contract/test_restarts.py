@@ -3,7 +3,7 @@
 import pytest
 
 from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.streams.levels import SEQUENCED, SETTLED
+from ordinal.exchange.streams.api import SEQUENCED, SETTLED
 from tests.exchange.streams.contract.engines import Engine
 from tests.kit.local_streams import Recorder, until
 

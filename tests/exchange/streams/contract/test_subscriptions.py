@@ -6,9 +6,10 @@ import pytest
 
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import (
+    SEQUENCED,
+    SETTLED,
     StreamClientError,
 )
-from ordinal.exchange.streams.levels import SEQUENCED, SETTLED
 from tests.exchange.streams.contract.engines import Engine
 from tests.kit.local_streams import Recorder, until
 

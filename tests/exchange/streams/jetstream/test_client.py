@@ -14,15 +14,14 @@ from nats.aio.msg import Msg
 
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.api import ClaimRejectedError, ClaimRejectReason, LogError, StreamClientError
+from ordinal.exchange.streams.api import SETTLED, ClaimRejectedError, ClaimRejectReason, LogError, StreamClientError
 from ordinal.exchange.streams.jetstream import client as jetstream_client
-from ordinal.exchange.streams.jetstream import connection, outbox, ownership, subscription
+from ordinal.exchange.streams.jetstream import connection, outbox, ownership, tailer
 from ordinal.exchange.streams.jetstream.client import JetStreamClient
 from ordinal.exchange.streams.jetstream.connection import Connection, Headers
 from ordinal.exchange.streams.jetstream.log_reader import LogReader
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Difference, encode_attempt
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
-from ordinal.exchange.streams.levels import SETTLED
 from ordinal.exchange.streams.limits import StreamLimits
 from tests.kit.local_streams import Recorder, until
 from tests.kit.nats_cluster import NatsCluster
@@ -116,7 +115,7 @@ async def test_every_reader_gets_each_record_once_although_messages_are_lost(
 async def test_backlog_is_read_from_the_log_when_too_many_live_records_wait(
     venue: Venue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(subscription, "_PENDING_BYTES", 0)
+    monkeypatch.setattr(tailer, "_PENDING_BYTES", 0)
     async with venue.client("one") as one, venue.client("two") as two:
         writers = [await one.claim("sym-1", stream) for stream in ("tape", "refdata")]
         whole, permanent = [], []

@@ -9,15 +9,14 @@ import pytest
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.checkpoints import Checkpoint
 from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError
+from ordinal.exchange.streams.api import SETTLED, HistoryRemovedError, LogError
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.history import JetStreamHistory
 from ordinal.exchange.streams.jetstream.log_admin import call_api, prepare_logs
 from ordinal.exchange.streams.jetstream.messages import Append, Claim, LogEntry
 from ordinal.exchange.streams.jetstream.retainer import Retainer
-from ordinal.exchange.streams.jetstream.scrubber import Scrubber
+from ordinal.exchange.streams.jetstream.store_checks import Scrubber
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
-from ordinal.exchange.streams.levels import SETTLED
 from ordinal.exchange.streams.retention import REMOVE, Retention
 from ordinal.exchange.telemetry.status import LogDamage
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
@@ -192,7 +191,7 @@ async def test_scrubber_tells_removed_messages_from_a_lost_permanent_one(
     venue: Venue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("_REVIEW_S", "_PAUSE_S"):
-        monkeypatch.setattr(f"ordinal.exchange.streams.jetstream.scrubber.{name}", 0.01)
+        monkeypatch.setattr(f"ordinal.exchange.streams.jetstream.store_checks.{name}", 0.01)
     for stream in ("tape", "refdata", "tape", "operator", "tape"):
         await venue.write_blocks("sym-1", stream, 1)
     await venue.retain()

@@ -8,8 +8,7 @@ import pytest
 from ordinal.exchange.records.platform.epochs import EpochBegan, SurvivingStream, decode_epoch_record
 from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.access import Access, AccessTable
-from ordinal.exchange.streams.api import StreamClient
-from ordinal.exchange.streams.levels import COMMITTED_1
+from ordinal.exchange.streams.api import COMMITTED_1, StreamClient
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.storage.log_reader import open_log
 from tests.kit.local_streams import ACCESS, Recorder, client, committer, sequencer, until, written_size

@@ -6,12 +6,10 @@ from pathlib import Path
 import pytest
 
 from ordinal.exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamPosition
-from ordinal.exchange.streams.api import Publication, ReadGapError, StreamClient
-from ordinal.exchange.streams.levels import COMMITTED_1, SEQUENCED
+from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, Publication, ReadGapError, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.appender import Appender
-from ordinal.exchange.streams.local.protocol.block import filter_block, make_run
-from ordinal.exchange.streams.local.protocol.block_reader import BlockReader
+from ordinal.exchange.streams.local.protocol.block import BlockReader, filter_block, make_run
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.log_table import PartitionTable
 from tests.kit.local_streams import Recorder, client, sequencer, until

@@ -8,9 +8,9 @@ import pytest
 from ordinal.exchange.hosting.history import open_local_history
 from ordinal.exchange.records.positions import End, Nanoseconds, Position
 from ordinal.exchange.streams.access import AccessTable
-from ordinal.exchange.streams.levels import SETTLED
+from ordinal.exchange.streams.api import SETTLED
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.replication.accepted_loss import AcceptedLoss
+from ordinal.exchange.streams.local.replication.repair import AcceptedLoss
 from tests.exchange.streams.local.replication.test_committers import publish
 from tests.kit.local_streams import ACCESS, Recorder, client, sequencer
 

@@ -5,9 +5,9 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from ordinal.exchange.records.positions import Position
-from ordinal.exchange.streams.levels import SEQUENCED
+from ordinal.exchange.streams.api import SEQUENCED
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.replica_group import ReplicaGroup
+from ordinal.exchange.streams.local.subscription import ReplicaGroup
 from tests.kit.local_streams import Recorder, client, sequencer, until
 
 NO_PROGRESS_UPDATES = StreamLimits(level_interval_ms=600_000)

@@ -10,8 +10,7 @@ from unittest.mock import patch
 import pytest
 
 from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
-from ordinal.exchange.streams.api import ForeignRecordsError, StreamClientError
-from ordinal.exchange.streams.levels import COMMITTED_1, SEQUENCED
+from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, ForeignRecordsError, StreamClientError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.protocol.block import make_run

@@ -7,10 +7,9 @@ from typing import Any
 import pytest
 
 from ordinal.exchange.records.positions import End, Epoch, Position, StreamPosition
-from ordinal.exchange.streams.api import ReadGapError, StreamClient
-from ordinal.exchange.streams.levels import COMMITTED_1, SEQUENCED
+from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, ReadGapError, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.protocol.block_reader import BlockReader
+from ordinal.exchange.streams.local.protocol.block import BlockReader
 from ordinal.exchange.streams.local.protocol.wire import (
     PROTOCOL_VERSION,
     FrameSplitter,

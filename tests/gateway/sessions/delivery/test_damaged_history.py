@@ -8,11 +8,10 @@ from contextlib import asynccontextmanager
 import pytest
 
 from ordinal.exchange.hosting.local_storage import find_unaccepted_damage
-from ordinal.exchange.streams.local.storage.archive import write_archive
 from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
 from ordinal.exchange.streams.local.storage.disk import DISK
 from ordinal.exchange.streams.local.storage.scrubber import Scrubber
-from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, SegmentBytes, read_blocks
+from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, SegmentBytes, read_blocks, write_archive
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
@@ -149,7 +148,7 @@ async def test_the_scrub_finds_damage_and_clears_it_after_a_restore(
 
 @on_uvloop
 async def test_history_removed_by_retention_is_not_damage(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.local.storage.archive.CHUNK_BYTES", 1_024)
+    monkeypatch.setattr("ordinal.exchange.streams.local.storage.segment.CHUNK_BYTES", 1_024)
     monkeypatch.setattr("ordinal.exchange.streams.local.storage.damage._SEARCH_BYTES", 256)
     async with sealed_reports() as (running, _):
         segment, following = running.sequencer.log.reader.segments[:2]
@@ -166,7 +165,7 @@ async def test_header_that_ends_in_removed_history_is_not_damage(monkeypatch: py
         segment, following = running.sequencer.log.reader.segments[:2]
         offset = list(read_blocks(DISK, segment, segment.base))[10][0]
         within_header = SEGMENT_HEADER_SIZE + offset - segment.base + 1
-        monkeypatch.setattr("ordinal.exchange.streams.local.storage.archive.CHUNK_BYTES", within_header)
+        monkeypatch.setattr("ordinal.exchange.streams.local.storage.segment.CHUNK_BYTES", within_header)
         write_archive(DISK, SegmentBytes(DISK, segment.path), segment.archive_path, [(0, 1)])
         segment.path.unlink()
         found = list(verify_segment(DISK, segment, segment.base, following.base))

@@ -6,9 +6,8 @@ from itertools import pairwise
 
 from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.platform.session_journal import STATE_EVERY
-from ordinal.exchange.streams.local.storage.archive import write_archive
 from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.segment import Segment, SegmentBytes, read_blocks
+from ordinal.exchange.streams.local.storage.segment import Segment, SegmentBytes, read_blocks, write_archive
 from ordinal.gateway.transport.fix_connection import PauseReason
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import Venue, on_uvloop, until, venue

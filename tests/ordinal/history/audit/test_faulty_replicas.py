@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from ordinal.exchange.decoding.checkpoints.logged_checkpoints import restore_nearest
+from ordinal.exchange.decoding.checkpoints.restore import restore_nearest
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.hosting.decoders import DECODERS
 from ordinal.exchange.hosting.history import open_local_history

@@ -24,7 +24,7 @@ from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.reference.published_calendar import Calendar
 from ordinal.exchange.reference.trading_calendar import TradingCalendar
 from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.retention import retain
+from ordinal.exchange.streams.local.storage.retainer import retain
 from ordinal.exchange.streams.local.storage.segment import list_segments
 from ordinal.exchange.streams.retention import Retention
 from ordinal.history.reporting import export

@@ -13,8 +13,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from ordinal.exchange.hosting.limits import LimitTable
-from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
+from ordinal.exchange.hosting.process_config import LimitTable, ProcessConfig, load_process_config
 from ordinal.gateway.http.errors import ApiError
 from ordinal.monitor.console.log_queries import LogQueryRunner, OrdersQuery
 from ordinal.monitor.console.operator_responses import OrderList

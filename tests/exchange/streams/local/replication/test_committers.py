@@ -10,11 +10,9 @@ from pathlib import Path
 import pytest
 
 from ordinal.exchange.records.positions import Nanoseconds, Position
-from ordinal.exchange.streams.api import LogError, Publication, StreamClient
-from ordinal.exchange.streams.levels import COMMITTED_1, SETTLED
+from ordinal.exchange.streams.api import COMMITTED_1, SETTLED, LogError, Publication, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.replication.accepted_loss import AcceptedLoss
-from ordinal.exchange.streams.local.replication.repair import LogLostError
+from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, LogLostError
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.log_reader import open_log
 from tests.exchange.streams.local.storage.test_log import DeferredDisk, FullDisk

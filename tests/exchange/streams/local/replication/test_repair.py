@@ -4,7 +4,7 @@ import pytest
 
 from ordinal.exchange.records.positions import Epoch, Nanoseconds
 from ordinal.exchange.streams.local.replication.repair import LogLostError, choose_source
-from ordinal.exchange.streams.local.storage.lineage import LogState, SequencerStart, latest, shared_end
+from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart, latest, shared_end
 
 FIRST, SECOND, THIRD = (SequencerStart(Epoch(epoch), 100 * (epoch - 1), Nanoseconds(epoch), 3) for epoch in (1, 2, 3))
 OLD = LogState((FIRST, SECOND), 250)

@@ -9,14 +9,12 @@ import pytest
 
 from ordinal.exchange.records.positions import Position, Record
 from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.exchange.streams.levels import COMMITTED_1
+from ordinal.exchange.streams.api import COMMITTED_1, HistoryRemovedError
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.storage.archive import CHUNK_BYTES, write_archive
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.log_reader import open_log
 from ordinal.exchange.streams.local.storage.retainer import Retainer
-from ordinal.exchange.streams.local.storage.segment import SegmentBytes
+from ordinal.exchange.streams.local.storage.segment import CHUNK_BYTES, SegmentBytes, write_archive
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE, Retention
 from ordinal.exchange.telemetry.status import RetentionStatus
 from tests.kit.local_streams import Recorder, client, sequencer, until
