@@ -31,7 +31,6 @@ from ordinal.exchange.telemetry.status import GatewayCounters, GatewayStatus, Se
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.application import DropCopyApplication
 from ordinal.gateway.drop_copy.scope_history import ScopeHistory
-from ordinal.gateway.echo.application import EchoApplication
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.market_data.application import MarketDataApplication
@@ -92,7 +91,7 @@ class Gateway:
         self.market_data = MarketDataApplication(feed, self._references, limits)
         self.failures.append(self.market_data.failed)
         applications: dict[str, Application] = {
-            "order_entry": EchoApplication(entry.reset_on_logon) if entry.echoes else self.order_entry,
+            "order_entry": self.order_entry,
             "drop_copy": self._drop_copy,
             "market_data": self.market_data,
         }
@@ -320,8 +319,6 @@ class Gateway:
         while self._list_uninitialized_detectors():  # noqa: ASYNC110
             await asyncio.sleep(_FIRST_HEARTBEAT_POLL_S)
         await self._follow_market_data(self._config)
-        if entry.echoes:
-            log.warning("echo mode: orders are not matched and passwords are not checked")
         for purpose, number in entry.ports.items():
             port = self.ports[purpose]
             await port.acceptor.listen(entry.host, number, None if entry.tls is None else server_context(entry.tls))

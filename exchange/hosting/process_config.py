@@ -131,9 +131,7 @@ class SessionEntry:
 class GatewayEntry:
     """The FIX settings of a gateway. `user_partitions` maps each participant to its user partition.
 
-    `ports` has the port number for each session purpose that it serves. TLS is disabled if `tls` is None. With
-    `echoes`, orders are echoed instead of entered, passwords are not checked, and the sessions in `reset_on_logon`
-    reset their sequence numbers at each Logon.
+    `ports` has the port number for each session purpose that it serves. TLS is disabled if `tls` is None.
     """
 
     comp_id: str
@@ -143,8 +141,6 @@ class GatewayEntry:
     symbol_partitions: tuple[str, ...]
     user_partitions: Mapping[str, str]
     tls: TlsEntry | None = None
-    echoes: bool = False
-    reset_on_logon: tuple[str, ...] = ()
     message_log: bool = True
 
     @property

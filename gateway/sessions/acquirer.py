@@ -49,9 +49,6 @@ class SessionProfile(NamedTuple):
     """By user stream: where the backlog of a new session starts."""
     reads_other_participants: bool = False
     """If False, a session whose journal refers to another participant's reports is reset."""
-    requires_password: bool = True
-    reset_on_logon: bool = False
-    """Whether every Logon resets the sequence numbers, without an announcement."""
 
 
 class SessionAcquirer:
@@ -167,14 +164,13 @@ class SessionAcquirer:
         if not payloads:
             return JournalState(1, read=ReadCursor(start), acked_read=dict(start)), StateChangeReason.OPENED
         state, last_state, is_last = recover(payloads)
-        if has_changed := _has_changed_participant(entry, profile, state):
+        if _has_changed_participant(entry, profile, state):
             log.warning(
                 "session reset because its participant changed", session=entry.comp_id, participant=entry.participant
             )
-        if has_changed or profile.reset_on_logon:
             new_state = JournalState(state.sequence_index + 1, read=ReadCursor(start), acked_read=dict(start))
             new_state.acked_position, new_state.applied_resets = writer.next, state.applied_resets
-            new_state.old_logons_from = 0 if profile.reset_on_logon else FIRST_OLD_LOGON
+            new_state.old_logons_from = FIRST_OLD_LOGON
             return new_state, StateChangeReason.RESET
         if self._is_journal_complete(last_state, is_last):
             return state, StateChangeReason.OPENED

@@ -210,11 +210,7 @@ class _Planner:
         configured = {table.symbol for table in self._venue.instruments}
         for symbol, (partition, listing) in self._published.instruments.items():
             self._plan.listings[symbol] = listing
-            if self._venue.echoes:
-                # An echo venue checks no passwords, so any client would receive the participants' pending reports.
-                text = "is listed in this data directory; use a separate one for --echo"
-                self._errors.add(f"instrument[{symbol}]", text)
-            elif symbol not in configured and self._published.is_listed_by_config(symbol):
+            if symbol not in configured and self._published.is_listed_by_config(symbol):
                 remedy = "; it can be removed after `instrument delist`"
                 self._reject_missing(f"instrument[{symbol}]", _instrument_values(partition, listing), remedy)
         for table in self._venue.instruments:

@@ -3,9 +3,7 @@
 import errno
 import sys
 from pathlib import Path
-from typing import Annotated
 
-import typer
 import uvloop
 
 from ordinal.cli.invocation import discard_stdout, invoke_alone
@@ -13,7 +11,7 @@ from ordinal.cli.parameters import Bots, Config, Data, DeferChanges, Host, Node,
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import FIX_PORTS
 from ordinal.config.venue import Venue
-from ordinal.errors import CommandError, UsageError
+from ordinal.errors import CommandError
 from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
@@ -28,9 +26,6 @@ def run(
     port_base: PortBase = None,
     host: Host = None,
     plain_tcp: PlainTcp = False,
-    echo: Annotated[
-        bool, typer.Option("--echo", help="Echo orders back instead of trading. No passwords are checked.")
-    ] = False,
     bots: Bots = False,
     node: Node = None,
     defer_changes: DeferChanges = False,
@@ -44,7 +39,6 @@ def run(
     """
     try:
         venue = load_venue(config, port_base, host, plain_tcp)
-        _check_echo(venue, echo)
         check_node(venue, node)
         data_dir = prepare_data_dir(venue, data, node)
         bot_plan = launch.plan_bots(venue, data_dir, node) if bots else None
@@ -60,15 +54,6 @@ def run(
         if sys.stdout.isatty() and not sys.stderr.isatty():  # stderr is redirected, so also show the error here
             print("\n".join(map(printable, error.lines)))
         raise
-
-
-def _check_echo(venue: Venue, echo: bool) -> None:
-    """Require --echo for a venue without passwords, and reject it for a venue that trades."""
-    if echo and not venue.echoes:
-        what = "disables passwords, but this venue trades; use a config without instruments and decoders"
-        raise UsageError(f"--echo: {venue.file}: {what}, as in config/certification.toml")
-    if venue.echoes and not echo:
-        raise UsageError(f"{venue.file}: has no instruments and no decoders; add them, or pass --echo")
 
 
 def list_endpoints(venue: Venue, node: str | None, bots: bool) -> list[str]:

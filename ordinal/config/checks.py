@@ -146,23 +146,6 @@ _KEYS_BY_PURPOSE = {
 """Session keys that apply to only one purpose, by purpose."""
 
 
-def check_echo_options(venue: Venue, errors: ConfigErrors) -> None:
-    """Reject trading and drop-copy options in an echo venue, and `reset_on_logon` in a trading venue."""
-    for session in venue.sessions:
-        key = f"session[{session.comp_id}]"
-        if not venue.echoes:
-            if session.reset_on_logon:
-                errors.add(f"{key}.reset_on_logon", f"true is not allowed; allowed: {_ECHO_ONLY}")
-            continue
-        check_one_of(f"{key}.purpose", session.purpose, ("order_entry",), errors)
-        for name in _KEYS_BY_PURPOSE["order_entry"]:
-            if getattr(session, name) != type(session).model_fields[name].default:
-                errors.add(f"{key}.{name}", "unused; applies only to a venue with instruments")
-
-
-_ECHO_ONLY = "in a venue without instruments and decoders, for ordinal run --echo"
-
-
 def _check_options(venue: Venue, session: SessionTable, key: str, errors: ConfigErrors) -> None:
     for purpose, names in _KEYS_BY_PURPOSE.items():
         for name in names:
@@ -301,7 +284,7 @@ def _missing_roles(venue: Venue, running: Mapping[str, list[str]]) -> Iterator[t
         if sequencer.name not in homes:
             yield f"process.{sequencer.name}", "hosts no partition; make it the home of at least one"
     required = [spec.kind for spec in DECODERS if spec.required and _has_output_partition(venue, spec)]
-    for kind in () if venue.echoes else (*required, CLOCK):
+    for kind in (*required, CLOCK):
         for partition in _partitions_for(venue, kind):
             if not any(f"{kind}:{partition}:{tag}" in running for tag in REPLICA_TAGS):
                 yield f"partition.{partition}", f"no process runs {kind}:{partition}:a or b; add at least one replica"

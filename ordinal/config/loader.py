@@ -21,7 +21,6 @@ from ordinal.config.assets import check_assets
 from ordinal.config.bots import check_bots
 from ordinal.config.checks import (
     check_durability,
-    check_echo_options,
     check_names,
     check_plain_tcp,
     check_projected_scopes,
@@ -112,7 +111,6 @@ def load_venue(
     check_time_zone(venue, errors)
     check_session_reset(venue, errors)
     check_streams_tls(venue, errors)
-    check_echo_options(venue, errors)
     credentials = _find_credentials(venue, settings.get("credentials"), errors)
     if credentials is not None and is_backup:
         credentials = file.with_name(credentials.name)
@@ -132,7 +130,7 @@ def _find_credentials(venue: Venue, configured: str | None, errors: ConfigErrors
     default = default_credentials_file(venue.file)
     if os.path.lexists(default):
         return default
-    if venue.jetstream or not (venue.echoes or venue.is_ledger_only):
+    if venue.jetstream or not venue.is_ledger_only:
         remedy = 'create it with a [passwords] table of SESSION = "HASH" lines (ordinal hash-password makes a hash)'
         errors.add("venue.credentials", f"missing, and there is no {default.name}; {remedy}")
     return None
@@ -386,7 +384,7 @@ def _with_credentials(venue: Venue, file: Path | None) -> Venue:
             errors.add(key, f"not allowed; allowed: {CredentialsTables.model_fields[key].description}")
         else:
             credentials = credentials.model_copy(update={key: value})
-    sessions = [] if venue.echoes else [session.comp_id for session in venue.sessions]
+    sessions = [session.comp_id for session in venue.sessions]
     listeners = [process.name for process in venue.processes_in_family("sequencer") if "streams" in process.ports]
     _check_owners("passwords", credentials.passwords, sessions, "a session", errors)
     if venue.jetstream is not None and JETSTREAM not in credentials.secrets:

@@ -315,8 +315,6 @@ def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
         symbol_partitions=venue.symbol_partitions,
         user_partitions={participant.name: participant.user_partition for participant in venue.participants},
         tls=venue.tls,
-        echoes=venue.echoes,
-        reset_on_logon=tuple(session.comp_id for session in venue.sessions if session.reset_on_logon),
         message_log=venue.message_log,
     )
 

@@ -342,8 +342,6 @@ class SessionTable(Table):
     ignored_tags: list[int] = Field(default=[], description="tags in brackets, such as [5001, 9303]")
     sequence_reset: bool = Field(default=True, description="true or false")
     reset_notice_s: int = Field(default=0, ge=0, le=86_400, description="seconds, 0 to 86400; 0: no notice")
-
-    reset_on_logon: bool = Field(default=False, description="true or false")
     password_change: bool = Field(default=False, description="true or false")
 
     @property

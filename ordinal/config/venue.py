@@ -120,11 +120,6 @@ class Venue:
         return self.has_ledger and not self.symbol_partitions
 
     @property
-    def echoes(self) -> bool:
-        """Whether this is an echo venue: it has no instruments or decoders, and its gateways echo orders back."""
-        return not self.instruments and not self.has_ledger and not self.processes_in_family("decoders")
-
-    @property
     def decoders(self) -> Mapping[str, DecoderSpec]:
         """The decoders that the venue can run, including its projections, by kind."""
         return decoder_specs(self.projections)

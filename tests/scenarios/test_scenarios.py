@@ -1,4 +1,4 @@
-"""Runs the session transcripts against the venue's gateway. The other transcripts are for the echo venue."""
+"""Runs the session transcripts against the venue's gateway. The other transcripts are for the echo server."""
 
 from pathlib import Path
 

@@ -38,7 +38,7 @@ _RENDERED_TYPES: Final = frozenset(
     for message in messages(Version.FIX_4_4, Dialect.EXTENDED)
     if message.is_admin or message not in inbound_messages(Version.FIX_4_4, Dialect.EXTENDED)
 ) - {SNAPSHOT_FULL_REFRESH, INCREMENTAL_REFRESH, SECURITY_LIST}
-"""The types that the venue renders as FIX 4.4. Echoes and market data are already in the peer's version."""
+"""The types that the venue renders as FIX 4.4. Other types, such as market data, are already in the peer's version."""
 
 
 class _Values(NamedTuple):

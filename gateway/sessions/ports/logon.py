@@ -140,8 +140,6 @@ class LogonHandler:
     async def _authenticate(self, session: SessionContext, logon: LogonReceived) -> str:
         """Return what is wrong with the credentials, or an empty string. The logon timeout pauses during hashing."""
         self._restart_timer()
-        if not self._registry.application.profile(session).requires_password:
-            return ""
         while True:
             entry = session.entry
             current = await self._passwords.current_entry(entry)

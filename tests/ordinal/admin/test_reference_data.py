@@ -39,7 +39,7 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionRemoved,
     decode_reference_data,
 )
-from tests.kit.configs import CONFIGS, demo_venue, write_demo
+from tests.kit.configs import demo_venue, write_demo
 from tests.kit.records import day_end_at
 
 HASHES = demo_venue().password_hashes
@@ -322,14 +322,6 @@ def test_partition_of_an_added_participant_must_stay_in_the_config(tmp_path: Pat
     assert rejected(write_demo(tmp_path), ParticipantAdded("DUNE", "user-3", "ana"), DUNE_1) == [
         "venue.toml: partition.user-3: missing; restore it, because participant[DUNE] is assigned to it",
     ]
-
-
-def test_echo_venue_rejects_the_data_of_a_trading_venue() -> None:
-    file = CONFIGS / "certification.toml"
-    with pytest.raises(ConfigError) as rejected:
-        plan_start(load_venue(file), PublishedData({"sym-1": [EPSI]}))
-    why = "is listed in this data directory; use a separate one for --echo"
-    assert rejected.value.lines == (f"{file}: instrument[EPSI]: {why}",)
 
 
 def test_reference_data_of_a_later_version_is_rejected() -> None:

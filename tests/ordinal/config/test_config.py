@@ -126,10 +126,6 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
             "venue.toml: venue.credentials: missing, and there is no venue.credentials.toml; "
             'create it with a [passwords] table of SESSION = "HASH" lines (ordinal hash-password makes a hash)',
         ]),
-        ([('comp_id = "ACME-2"\n', 'comp_id = "ACME-2"\nreset_on_logon = true\n')], [
-            "venue.toml: session[ACME-2].reset_on_logon: true is not allowed; allowed: in a venue without instruments "
-            "and decoders, for ordinal run --echo",
-        ]),
         ([("settle_level = 1 ", "settle_level = 2 ")], [
             "venue.toml: durability.settle_level: 2 is not allowed; "
             "allowed: 1 to the number of committers, 1",

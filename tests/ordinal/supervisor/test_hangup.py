@@ -16,14 +16,25 @@ from typing import BinaryIO
 import pytest
 
 from ordinal.exchange.telemetry.status_socket import fetch_status
-from tests.kit.configs import CONFIGS, DEMO
+from tests.kit.configs import DEMO
 from tests.kit.fix_client import FixClient, values
+from tests.kit.in_process_venue import PASSWORD_HASH
 from tests.kit.load.config import PORT_OFFSETS
 from tests.kit.ports import free_port_base
 from tests.kit.running_demo import DEADLINE_S, ORDINAL, ROOT, running_demo
 
-ECHO_VENUE = CONFIGS / "certification.toml"
-"""Two processes, so it starts quickly."""
+SMALL_VENUE = """
+instrument = [{ symbol = "ALFA", tick = "1", lot = "1", largest_order = 1 }]
+participant = [{ name = "FIRM" }]
+session = [{ comp_id = "FIRM-1", participant = "FIRM" }]
+partition = { sym-1.home = "sequencer", user-1.home = "sequencer" }
+
+[process]
+sequencer.runs = ["sequencer"]
+decoders.runs = ["matcher:sym-1:a", "partitioner:sym-1:a", "clock:sym-1:a"]
+gateway-1 = { runs = ["gateway"], order_entry_port = 9001 }
+"""
+"""Three processes, so it starts quickly."""
 
 
 @asynccontextmanager
@@ -65,10 +76,14 @@ async def log_on(data: Path, port_base: int) -> FixClient:
     return client
 
 
+def write_small_venue(directory: Path) -> Path:
+    (directory / "venue.credentials.toml").write_text(f'[passwords]\nFIRM-1 = "{PASSWORD_HASH}"')
+    (directory / "venue.toml").write_text(SMALL_VENUE)
+    return directory / "venue.toml"
+
+
 def run_arguments(directory: Path, port_base: int) -> list[str]:
-    config = directory / "venue.toml"
-    config.write_text(ECHO_VENUE.read_text().replace("ISLD", "ORDINAL"))
-    return [str(config), "--echo", "--data", str(directory), "--port-base", str(port_base)]
+    return [str(write_small_venue(directory)), "--data", str(directory), "--port-base", str(port_base)]
 
 
 @pytest.mark.parametrize(("launcher", "exit_code"), [("ordinal", 0), ("make", -signal.SIGHUP)])
@@ -110,13 +125,13 @@ async def test_a_venue_that_ignores_sighup_outlives_its_terminal(tmp_path: Path)
 
 @pytest.mark.skipif(signal.getsignal(signal.SIGHUP) is signal.SIG_IGN, reason="the tests run under nohup")
 async def test_a_repeated_sighup_does_not_cut_the_shutdown_short(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data", ECHO_VENUE, None, "--echo") as venue:
+    with running_demo(tmp_path / "data", write_small_venue(tmp_path)) as venue:
         async with asyncio.timeout(DEADLINE_S):
             while venue.process.poll() is None:
                 venue.process.send_signal(signal.SIGHUP)
                 await asyncio.sleep(0.005)
     stopped = [(event["child"], event["how"]) for event in venue.events() if event["event"] == "process stopped"]
-    assert stopped == [("gateway-1", "exit code 0"), ("sequencer", "exit code 0")]
+    assert stopped == [("gateway-1", "exit code 0"), ("decoders", "exit code 0"), ("sequencer", "exit code 0")]
 
 
 async def test_a_terminal_shows_the_banner_first_and_then_events_as_text(tmp_path: Path) -> None:
@@ -130,7 +145,6 @@ async def test_a_terminal_shows_the_banner_first_and_then_events_as_text(tmp_pat
             return re.sub(r"\x1b\[\d+m|\d\d:\d\d:\d\dZ ", "", output.decode()).splitlines()
 
         start = await read_until("Ctrl-C stops it")
-        assert "warning gateway-1: echo mode: orders are not matched and passwords are not checked" in start
         assert [line for line in start if line.startswith(("info", "{"))] == []
         client = await log_on(tmp_path, base)
         await client.send(client.frame("5", "58=\x1b]0;x\x07|"))

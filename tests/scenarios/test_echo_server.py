@@ -1,9 +1,15 @@
-"""The echo venue returns each message, and ignores resent duplicate orders."""
+"""The echo server returns each message, and ignores resent duplicate orders."""
 
-from ordinal.gateway.echo.replies import REMEMBERED_ORDERS, SeenOrders, echo_reply
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from ordinal.fix_tools.certify import Certification, play_all
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.codec.parser import split_fields
 from tests.kit.wire import FIX44
+from tests.scenarios.echo_server import REMEMBERED_ORDERS, EchoServer, SeenOrders, echo_reply
 
 HEADER = "49=US|56=THEM|34=2|52=20260105-09:00:00|"
 
@@ -39,3 +45,19 @@ def test_the_newest_ids_are_remembered() -> None:
     for number in range(REMEMBERED_ORDERS + 1):
         assert not seen.check_and_add(message(f"35=D|11={number}|"))
     assert [seen.check_and_add(message(f"35=D|11={number}|")) for number in (1, 0)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("session", "version", "script", "count"),
+    [
+        ("FIRM-1", "FIX.4.4", "echo", 3),
+        ("FIRM-2", "FIX.4.2", "echo/reconnect.fix", 1),
+        ("TW44", "FIX.4.4", "reset-on-logon", 1),
+    ],
+)
+async def test_transcripts_pass_without_a_password(session: str, version: str, script: str, count: int) -> None:
+    names = {"SENDER": session, "TARGET": "ISLD", "PASSWORD": "", "VERSION": version}
+    async with await asyncio.start_server(EchoServer().serve, "127.0.0.1", 0) as server:
+        played = Certification("127.0.0.1", server.sockets[0].getsockname()[1], names)
+        failures = [outcome.failure async for outcome in play_all(played, Path(__file__).parent / script)]
+    assert failures == [""] * count

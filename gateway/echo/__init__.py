@@ -1,1 +1,0 @@
-"""The echo venue, for testing FIX engines."""
