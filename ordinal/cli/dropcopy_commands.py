@@ -159,7 +159,7 @@ def reconcile(
     hole: Annotated[
         list[int] | None, typer.Option(metavar="ID", help="A hole that the file covers. Repeatable.")
     ] = None,
-    who: Annotated[str, typer.Option(help="The person responsible. Required with --hole.")] = "",
+    by: Annotated[str, typer.Option(metavar="NAME", help="The person responsible. Required with --hole.")] = "",
     covers: Annotated[
         tuple[str, str] | None,
         typer.Option(metavar="FROM TO", help="The file has every fill of this period, such as 2026-01-05T00:00Z."),
@@ -170,19 +170,19 @@ def reconcile(
 ) -> None:
     """Book the clearing records that are missing, and list differences. Exits with 1 if a record conflicts.
 
-    Example: ordinal dropcopy reconcile config/dropcopy.toml clearing.csv --hole 1 --who ann
+    Example: ordinal dropcopy reconcile config/dropcopy.toml clearing.csv --hole 1 --by ann
     """
     from ordinal.dropcopy.booking.coverage import Period
     from ordinal.dropcopy.booking.reconcile import reconcile
 
-    if hole and not who.strip():
-        raise UsageError("--who: missing; name the person who confirms that the file covers the hole")
+    if hole and not by.strip():
+        raise UsageError("--by: missing; name the person who confirms that the file covers the hole")
     period = Period(*map(_parse_covered_time, covers)) if covers else None
     if period and period.start > period.end:
         raise UsageError(f"--covers: {period} is not a period; give the earlier time first")
     with _open(file, db) as (config, database), progress_bars() as progress:
         result = reconcile(
-            database, config, csv, hole or (), who, time.time_ns(), partial(progress, "reconciling"), dry_run, period
+            database, config, csv, hole or (), by, time.time_ns(), partial(progress, "reconciling"), dry_run, period
         )
     summary = (
         f"{result.booked} {'to book' if dry_run else 'booked'}, {result.matched} matched,"
@@ -201,7 +201,7 @@ def reconcile(
 @dropcopy_app.command("accept-loss")
 def accept_loss(
     file: ConfigFile,
-    who: Annotated[str, typer.Option(help="The person responsible.")],
+    by: Annotated[str, typer.Option(metavar="NAME", help="The person responsible.")],
     why: Annotated[str, typer.Option(help="The reason, for the audit trail.")],
     hole: Annotated[int | None, typer.Option(metavar="ID", help="An open hole.")] = None,
     position: Annotated[int | None, typer.Option(help="The log position at which a consumer has stopped.")] = None,
@@ -215,7 +215,7 @@ def accept_loss(
 ) -> None:
     """Continue past a hole or a message that cannot be processed. The decision is recorded permanently.
 
-    Example: ordinal dropcopy accept-loss config/dropcopy.toml --hole 1 --who ann --why "venue confirms no fills"
+    Example: ordinal dropcopy accept-loss config/dropcopy.toml --hole 1 --by ann --why "venue confirms no fills"
     """
     from ordinal.dropcopy.consumers import accept_loss as decisions
 
@@ -223,42 +223,42 @@ def accept_loss(
     if len(choices) != 1 or (isinstance(choices[0], int) and not 1 <= choices[0] <= _MAX_ID):
         options = "--hole, --position, --amendment, --order or --config-change"
         raise UsageError(f"accept-loss: give one of {options}; see `ordinal dropcopy status`")
-    if not who.strip() or not why.strip():
-        raise UsageError("accept-loss: --who and --why must not be empty")
+    if not by.strip() or not why.strip():
+        raise UsageError("accept-loss: --by and --why must not be empty")
     with _open(file, db) as (config, database):
         now = time.time_ns()
         if hole:
-            accepted = decisions.accept_hole(database, hole, who, why, now)
+            accepted = decisions.accept_hole(database, hole, by, why, now)
         elif position:
-            accepted = decisions.accept_stop(database, position, who, why, now)
+            accepted = decisions.accept_stop(database, position, by, why, now)
         elif amendment:
-            accepted = decisions.discard_amendment(database, amendment, who, why, now)
+            accepted = decisions.discard_amendment(database, amendment, by, why, now)
         elif order is not None:
-            accepted = decisions.accept_order(database, config, order, who, why, now)
+            accepted = decisions.accept_order(database, config, order, by, why, now)
         else:
-            accepted = decisions.accept_config_change(database, config, who, why, now)
+            accepted = decisions.accept_config_change(database, config, by, why, now)
     print(json.dumps({"accepted": accepted}) if as_json else f"accepted {printable(accepted)}")
 
 
 @dropcopy_app.command()
 def confirm(
     file: ConfigFile,
-    who: Annotated[str, typer.Option(help="The person responsible.")],
+    by: Annotated[str, typer.Option(metavar="NAME", help="The person responsible.")],
     why: Annotated[str, typer.Option(help="How you know that no fill is missing, for the audit trail.")],
     db: Db = None,
     as_json: Json = False,
 ) -> None:
     """Confirm that a quiet feed is current. This is recorded permanently, and is valid for one staleness limit.
 
-    Example: ordinal dropcopy confirm config/other-venue.toml --who ann --why "the venue's portal shows no new fills"
+    Example: ordinal dropcopy confirm config/other-venue.toml --by ann --why "the venue's portal shows no new fills"
     """
     from ordinal.dropcopy.monitoring.confirmation import confirm_current
 
-    if not who.strip() or not why.strip():
-        raise UsageError("confirm: --who and --why must not be empty")
+    if not by.strip() or not why.strip():
+        raise UsageError("confirm: --by and --why must not be empty")
     with _open(file, db) as (config, database):
         now = time.time_ns()
-        confirm_current(database, config, who, why, now)
+        confirm_current(database, config, by, why, now)
     until = now + round(config.monitoring.staleness_limit_s * 10**9)
     summary = f"confirmed until {format_time(until)}; health follows within a few seconds"
     print(json.dumps({"confirmed_at": now, "valid_until": until}) if as_json else summary)
@@ -292,7 +292,7 @@ def rebuild(
     clearing: Annotated[
         Path | None, typer.Option(metavar="CSV", help="Reconciled records with their new ExecIDs, symbols or accounts.")
     ] = None,
-    who: Annotated[str, typer.Option(help="The person responsible. Default: the login name.")] = "",
+    by: Annotated[str, typer.Option(metavar="NAME", help="The person responsible. Default: the login name.")] = "",
     db: Db = None,
     as_json: Json = False,
 ) -> None:
@@ -313,7 +313,7 @@ def rebuild(
 
     with _open(file, db) as (config, database), ExitStack() as bars:
         progress = partial(bars.enter_context(progress_bars()), "rebuilding")
-        result = rebuild(database, config, who.strip() or _find_login_name(), approve, clearing, progress)
+        result = rebuild(database, config, by.strip() or _find_login_name(), approve, clearing, progress)
     if as_json:
         print(json.dumps(asdict(result)))
     elif result.swapped:

@@ -124,6 +124,6 @@ def check_ingestion(directory: Path, venue: RunningVenue, lost_exec_id: str) -> 
             f"bust-1,{utc_now()},ACME,ALFA,sell,20,10,bust,{lost_exec_id}\n"
         )
         member.command("reconcile", "busts.csv")
-        member.command("accept-loss", "--hole", hole, "--who", "ann", "--why", "busted")
+        member.command("accept-loss", "--hole", hole, "--by", "ann", "--why", "busted")
         member.wait_until_healthy()
         member.wait_for(lambda: [row["quantity"] for row in member.positions()], ["-301"])

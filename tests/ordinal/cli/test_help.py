@@ -42,7 +42,7 @@ def test_commands_are_grouped_by_reader(capsys: pytest.CaptureFixture[str]) -> N
     assert "<bool>" not in text
 
 
-@pytest.mark.parametrize("synonym", ["--date", "--begin-string"])
+@pytest.mark.parametrize("synonym", ["--date", "--begin-string", "--who"])
 def test_an_idea_has_one_option_name(synonym: str) -> None:
     assert [name for name, command in COMMANDS.items() if any(synonym in it.opts for it in command.params)] == []
 

@@ -32,7 +32,7 @@ def test_reconciled_fills_appear_in_positions_and_fills(database, command, tmp_p
     )
     hole = add_hole(database, 1)
     assert command("reconcile", csv, "--dry-run")[1].startswith("2 to book,")
-    options = "--hole", hole, "--who", "ann"
+    options = "--hole", hole, "--by", "ann"
     code, _, err = command("reconcile", csv, *options)
     assert (code, "does not cover hole 1 (2026-01-05T12:00:00Z to" in err) == (1, True)
     assert command("reconcile", csv, *options, "--covers", "2026-01-05T00:00Z", "2026-01-05T13:00Z") == (
@@ -83,10 +83,10 @@ def test_rebuild_shows_the_differences_before_it_swaps(database, command, monkey
 def test_empty_file_fails_and_an_unmatched_bust_can_be_discarded(database, command, tmp_path):
     csv = tmp_path / "clearing.csv"
     csv.write_text("exec_id,transact_time,account,symbol,side,quantity,price,action,ref_exec_id\n")
-    assert command("reconcile", csv, "--hole", add_hole(database, 1), "--who", "ann")[0] == 1
+    assert command("reconcile", csv, "--hole", add_hole(database, 1), "--by", "ann")[0] == 1
     csv.write_text(csv.read_text() + "X,20260105-11:00:00,,ALFA,buy,,,bust,A")
     command("reconcile", csv)
-    result = command("accept-loss", "--amendment", 1, "--who", "ann", "--why", "mistyped")
+    result = command("accept-loss", "--amendment", 1, "--by", "ann", "--why", "mistyped")
     assert result == (0, "accepted the loss of bust X of ExecID A\n", "")
 
 
@@ -97,7 +97,7 @@ def test_status_names_the_option_that_passes_each_stop(database, command):
         drain(database, TradeConsumer(make_config()))
         code, out, _ = command("status")
         assert (code, f"{option} 1" in out, "\x1b" in out) == (1, True, False)
-        assert command("accept-loss", option, 1, "--who", "ann", "--why", "checked")[0] == 0
+        assert command("accept-loss", option, 1, "--by", "ann", "--why", "checked")[0] == 0
     assert drain(database, TradeConsumer(make_config())) == (1, None)
     with database.read() as connection:
         assert (
@@ -123,9 +123,9 @@ def test_a_bust_of_an_unknown_fill_fails_health(database, command):
         ("run --connect venue", 2, "expected HOST:PORT"),
         ("run --http 127.0.0.1:{port}", 2, "address already in use"),
         ("consume --only reporting", 2, "allowed: trades"),
-        ("reconcile x.csv --hole 1", 2, "--who: missing"),
-        ("accept-loss --who a --why b", 2, "give one of --hole, --position,"),
-        ("accept-loss --hole 1 --who a --why=", 2, "must not be empty"),
+        ("reconcile x.csv --hole 1", 2, "--by: missing"),
+        ("accept-loss --by a --why b", 2, "give one of --hole, --position,"),
+        ("accept-loss --hole 1 --by a --why=", 2, "must not be empty"),
     ],
 )
 def test_a_mistake_prints_one_line_and_creates_nothing(arguments, code, message, tmp_path, monkeypatch, capsys):
@@ -150,5 +150,5 @@ def test_heavy_packages_are_loaded_only_when_needed():
 
 
 def test_confirm_needs_a_reason_and_cannot_replace_feed_heartbeats(command):
-    assert command("confirm", "--who", "ann", "--why", " ")[0] == 2
-    assert "only feed heartbeats" in command("confirm", "--who", "ann", "--why", "portal")[2]
+    assert command("confirm", "--by", "ann", "--why", " ")[0] == 2
+    assert "only feed heartbeats" in command("confirm", "--by", "ann", "--why", "portal")[2]

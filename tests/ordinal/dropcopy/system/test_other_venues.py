@@ -102,7 +102,7 @@ def test_gap_fill_over_two_fills_fails_health_until_the_operator_acts(tmp_path, 
             assert (member.codes()["trades"], member.http_statuses()) == ("HOLE", [503, 503])
             assert member.positions() == position("25", "103", "0", "25.75")
 
-            options = ["--hole", str(hole["id"]), "--who", "ann"]
+            options = ["--hole", str(hole["id"]), "--by", "ann"]
             if remedy == "reconcile":
                 rows = [",".join(str(each[tag]) for tag in (17, 54, 851, 1, 55, 32, 31, 60)) for each in fills]
                 header = "exec_id,side,liquidity,account,symbol,quantity,price,transact_time"
