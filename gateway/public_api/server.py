@@ -11,6 +11,7 @@ from typing import Annotated
 import msgspec
 from aiohttp import WSCloseCode, web
 from msgspec import Meta
+from ordinal.exchange.pacer import Pacer
 
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES
 from ordinal.exchange.market_data.updates import InstrumentUpdate
@@ -22,7 +23,6 @@ from ordinal.gateway.http.schemas import Request, decode_parameters
 from ordinal.gateway.public_api import messages
 from ordinal.gateway.public_api.connection import WebSocketConnection
 from ordinal.gateway.public_api.messages import Depth, Interval, Symbol, is_full_depth
-from ordinal.gateway.public_api.pacer import Pacer
 from ordinal.gateway.public_api.presenter import Market
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
@@ -77,6 +77,9 @@ ROUTES = (
 
 _HEARTBEAT_S = 1.0
 
+_LOOP_PERCENT = 50
+"""The share of the event loop for anonymous requests. A health check waits for about one of them."""
+
 
 class PublicApi:
     """The handlers of the public API, and its open WebSockets."""
@@ -84,7 +87,7 @@ class PublicApi:
     def __init__(self, source: MarketDataSource, limits: HttpLimits) -> None:
         self._source = source
         self._limits = limits
-        self._pacer = Pacer()
+        self._pacer = Pacer(_LOOP_PERCENT)
         self._unsent_bytes = 0
         self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}
         self._heartbeat: asyncio.TimerHandle | None = None

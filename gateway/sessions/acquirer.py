@@ -31,7 +31,7 @@ from ordinal.gateway.sessions.journal import LOSS, JournalState, ReadCursor, Res
 from ordinal.gateway.sessions.journal_reader import tail
 from ordinal.gateway.sessions.message_store import MessageStore
 from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.gateway.sessions.replay_pacer import ReplayPacer
+from ordinal.exchange.pacer import Pacer
 from ordinal.gateway.transport.fix_connection import FixConnection
 
 _CLAIM_RETRY_S = 0.02
@@ -67,7 +67,7 @@ class SessionAcquirer:
         self.symbol_partitions = symbol_partitions
         self._feed_names = feed_names
         self._limits = limits
-        self._pacer = ReplayPacer(limits.replay_loop_percent, lambda: instant().monotonic)
+        self._pacer = Pacer(limits.replay_loop_percent, lambda: instant().monotonic)
 
     async def acquire(
         self,

@@ -30,7 +30,7 @@ from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.journal import Resets
 from ordinal.gateway.sessions.message_store import MessageStore
 from ordinal.gateway.sessions.order_latency import LatencyTracker
-from ordinal.gateway.sessions.replay_pacer import ReplayPacer
+from ordinal.exchange.pacer import Pacer
 from ordinal.gateway.sessions.replayer import Replayer, batch_size
 from ordinal.gateway.transport.allowance import BULK_COST, REJECT_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
@@ -47,7 +47,7 @@ class OwnedSession:
     """
 
     def __init__(
-        self, fix: Session, store: MessageStore, connection: FixConnection, limits: GatewayLimits, pacer: ReplayPacer
+        self, fix: Session, store: MessageStore, connection: FixConnection, limits: GatewayLimits, pacer: Pacer
     ) -> None:
         self.name = store.writer.name
         self.fix = fix

@@ -32,7 +32,7 @@ from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
 from ordinal.gateway.sessions.message_store import MessageStore
 from ordinal.gateway.sessions.removed_messages import RemovedMessages
-from ordinal.gateway.sessions.replay_pacer import ReplayPacer
+from ordinal.exchange.pacer import Pacer
 
 log = logger()
 
@@ -89,7 +89,7 @@ class Replayer:
     """Serves one session until it has caught up."""
 
     def __init__(
-        self, owned: _ReplayedSession, store: MessageStore, reports: ReportSource | None, pacer: ReplayPacer
+        self, owned: _ReplayedSession, store: MessageStore, reports: ReportSource | None, pacer: Pacer
     ) -> None:
         self._owned = owned
         self._store = store

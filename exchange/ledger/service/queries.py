@@ -17,16 +17,15 @@ from ordinal.exchange.ledger.service.errors import (
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_view
 from ordinal.exchange.ledger.state import Account, AssetCredit, LedgerState
+from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import FunctionChanged, Hold, Transaction, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, ReadGapError, StreamClient
 
-_MAX_CHARGED_S = 0.02
+_MAX_CHARGE_NS = 20_000_000
 """The most that one read counts against `ledger_read_percent`. Any longer time is mostly spent in a queue."""
-_MIN_PAUSE_S = 0.001
-"""The resolution of the event loop's timers. Shorter pauses accumulate."""
 
 ReadPayloads = Callable[[StreamPosition], Awaitable[list[bytes]]]
 """Returns the payload at a settled position of `transactions`, and any number of those after it. Raises LogError."""
@@ -53,10 +52,8 @@ class PacedReader:
     def __init__(self, client: StreamClient, limits: LedgerServiceLimits, clock: Callable[[], float]) -> None:
         self._client = client
         self._limits = limits
-        self._clock = clock
-        self._turn = asyncio.Lock()
+        self._pacer = Pacer(limits.ledger_read_percent, lambda: round(clock() * 1e9))
         self._waiting = 0
-        self._next_read_at = 0.0
         self.reads = 0
 
     async def read(self, first: StreamPosition) -> list[bytes]:
@@ -65,23 +62,16 @@ class PacedReader:
             raise OverloadedError(f"{self._waiting} queries are reading the log (ledger_waiting_requests); retry later")
         self._waiting += 1
         try:
-            async with asyncio.timeout(self._limits.ledger_timeout_ms / 1000), self._turn:
-                return await self._read_after_pause(first)
+            async with (
+                asyncio.timeout(self._limits.ledger_timeout_ms / 1000),
+                self._pacer.take_turn(max_charge_ns=_MAX_CHARGE_NS),
+            ):
+                self.reads += 1
+                return (await self._client.read_stream(CLEARING, TRANSACTIONS, first, max_records=1)).payloads
         except (ConnectionError, TimeoutError) as error:
             raise UnavailableError("the sequencer did not answer a read of the log; retry later") from error
         finally:
             self._waiting -= 1
-
-    async def _read_after_pause(self, first: StreamPosition) -> list[bytes]:
-        if (pause := self._next_read_at - self._clock()) >= _MIN_PAUSE_S:
-            await asyncio.sleep(pause)
-        started = self._clock()
-        self.reads += 1
-        try:
-            return (await self._client.read_stream(CLEARING, TRANSACTIONS, first, max_records=1)).payloads
-        finally:
-            charged = min(self._clock() - started, _MAX_CHARGED_S)
-            self._next_read_at = max(self._next_read_at, started) + charged * 100 / self._limits.ledger_read_percent
 
 
 class BackwardCursor:

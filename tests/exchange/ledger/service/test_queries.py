@@ -171,6 +171,7 @@ async def test_damaged_history_fails_only_its_query(tmp_path: Path) -> None:
 async def test_reads_take_turns_and_pause(venue: LedgerVenue, monkeypatch: pytest.MonkeyPatch) -> None:
     """On the test's clock, a read takes 2 ms and nothing else takes any time."""
     pauses: list[float] = []
+    reader = None
 
     async def sleep(seconds: float) -> None:
         pauses.append(seconds)
@@ -178,7 +179,7 @@ async def test_reads_take_turns_and_pause(venue: LedgerVenue, monkeypatch: pytes
     async with client(venue.directory, "observer") as observer:
         await until(lambda: observer.connected)
         limits = LedgerServiceLimits(ledger_waiting_requests=3)
-        reader = PacedReader(observer, limits, lambda: 0.002 * reader.reads + sum(pauses))
+        reader = PacedReader(observer, limits, lambda: sum(pauses) + (0.002 * reader.reads if reader else 0))
         with monkeypatch.context() as patch:
             patch.setattr(asyncio, "sleep", sleep)
             *read, rejected = await asyncio.gather(*map(reader.read, range(4)), return_exceptions=True)

@@ -1,10 +1,11 @@
-"""The replay pacer, on a clock that only work and sleep advance."""
+"""How long the pacer pauses, and the order in which it runs work."""
 
 import asyncio
+import time
 
 import pytest
 
-from ordinal.gateway.sessions.replay_pacer import ReplayPacer
+from ordinal.exchange.pacer import Pacer
 
 
 @pytest.mark.parametrize(
@@ -20,8 +21,9 @@ from ordinal.gateway.sessions.replay_pacer import ReplayPacer
 async def test_duration_of_100_batches(
     monkeypatch: pytest.MonkeyPatch, percent: int, batch_us: int, wait_us: int, total_ms: int
 ) -> None:
+    """Only work and sleep advance the test's clock."""
     now, real_sleep = 0, asyncio.sleep
-    pacer = ReplayPacer(percent, lambda: now)
+    pacer = Pacer(percent, lambda: now)
 
     def advance(nanoseconds: int) -> None:
         nonlocal now
@@ -48,4 +50,19 @@ async def test_cancellation_reaches_the_replay() -> None:
             async with asyncio.timeout(0):
                 await asyncio.Event().wait()
 
-    await ReplayPacer(50, lambda: 0).meter(replay())
+    await Pacer(50, lambda: 0).meter(replay())
+
+
+async def test_small_work_and_other_tasks_pass_queued_large_work() -> None:
+    pacer, order = Pacer(50), []
+
+    async def work(name: str, is_large: bool) -> None:
+        async with pacer.take_turn(is_large):
+            time.sleep(0.006)  # noqa: ASYNC251
+            order.append(name)
+
+    async def check_health() -> None:
+        order.append("health")
+
+    await asyncio.gather(*(work(f"large {number}", True) for number in range(4)), work("small", False), check_health())
+    assert order == ["large 0", "health", "large 1", "small", "large 2", "large 3"]
