@@ -1,6 +1,6 @@
 """Venue time: how both engines derive it from a system clock, and how tools search a log by it (decision 94)."""
 
-from bisect import bisect_left
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
 
 import msgspec
@@ -63,6 +63,48 @@ def _format_time(time: int) -> str:
     return f"{datetime.fromtimestamp(time // _SECOND, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
+class LogSearch:
+    """A search for the first position in [first, end) that meets a condition which all later ones meet too. Sans-I/O.
+
+    Iterate over it, read the record at each position, and call `answer` or `skip_removed`. It begins at `guess`.
+    """
+
+    def __init__(self, first: int, end: int, guess: int | None = None) -> None:
+        self.found = first
+        """The result: the first retained position that meets the condition, or `end`."""
+        self.retained_from = first
+        """The position after the last removed record that the search has met."""
+        self._high = end
+        self._position = (first + end) // 2 if guess is None else guess
+
+    def __iter__(self) -> Iterator[int]:
+        while self.found < self._high:
+            yield self._position
+            self._position = (self.found + self._high) // 2
+
+    def answer(self, is_reached: bool) -> None:
+        """State whether the record at the current position meets the condition."""
+        if is_reached:
+            self._high = self._position
+        else:
+            self.found = self._position + 1
+
+    def skip_removed(self) -> None:
+        """Continue after the current position, because retention removes the oldest records."""
+        self.found = self.retained_from = self._position + 1
+
+
+def find_first(end: int, is_reached: Callable[[int], bool]) -> int:
+    """Run a LogSearch from 0 with a blocking condition, which may raise HistoryRemovedError."""
+    search = LogSearch(0, end)
+    for position in search:
+        try:
+            search.answer(is_reached(position))
+        except HistoryRemovedError:
+            search.skip_removed()
+    return search.found
+
+
 class Timeline:
     """A partition's times as a sequence that never decreases, which searches and merges need (decision 94).
 
@@ -90,10 +132,7 @@ def find_by_time(history: History, partition: str, time_ns: int, end: End) -> Po
     timeline = Timeline(history, partition)
 
     def is_reached(position: int) -> bool:
-        try:
-            record = next(history.records(partition, Position(position)))
-        except HistoryRemovedError:
-            return False  # retention removes the oldest records
+        record = next(history.records(partition, Position(position)))
         return timeline.correct(record.position, record.sequencing_time) >= time_ns
 
-    return Position(bisect_left(range(end), True, key=is_reached))
+    return Position(find_first(end, is_reached))

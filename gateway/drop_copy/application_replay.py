@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
 from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope
+from ordinal.exchange.streams.time_search import LogSearch
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
 from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.drop_copy.trade_replay import MatchedRange, ReadRequest, RemovedDuringReplayError, Replay, Steps
@@ -122,15 +123,11 @@ class ApplicationReplay(Replay[Message | ReplayedCopies]):
 
     def _find_first_retained(self, name: str, first: int, end: int) -> Steps[int]:
         """Return the first retained position in [first, end), or `end` if all were removed."""
-        low, high, position = first, end, first
-        while low < high:
+        search = LogSearch(first, end, guess=first)
+        for position in search:
             payloads = yield ReadRequest(name, StreamPosition(position), 1)
-            if payloads is None:
-                low = position + 1
-            else:
-                high = position
-            position = (low + high) // 2
-        return low
+            search.answer(payloads is not None)
+        return search.found
 
     def _matches(self, stream: str, record: UserFeedPayload) -> bool:
         return self._scope.on(stream).in_scope(record)

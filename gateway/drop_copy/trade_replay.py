@@ -19,6 +19,7 @@ from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.trade_tape import Report
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, cause_of, decode_user_feed
 from ordinal.exchange.reference.drop_copy_scope import Scope
+from ordinal.exchange.streams.time_search import LogSearch
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
 from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.fix.codec.fields import Fields
@@ -173,17 +174,14 @@ class TradeReplay(Replay[Message]):
 
     def _find_first_match(self, name: str, end: int) -> Steps[tuple[int, int]]:
         """Return (a lower bound for the first match, a position below which all records were removed)."""
-        low, high, retained_from = 0, end, 0
-        while low < high:
-            middle = (low + high) // 2
-            payloads = yield ReadRequest(name, StreamPosition(middle), 1)
+        search = LogSearch(0, end)
+        for position in search:
+            payloads = yield ReadRequest(name, StreamPosition(position), 1)
             if payloads is None:
-                low = retained_from = middle + 1
-            elif self._is_before(decode_user_feed(payloads[0])):
-                low = middle + 1
+                search.skip_removed()
             else:
-                high = middle
-        return low, retained_from
+                search.answer(not self._is_before(decode_user_feed(payloads[0])))
+        return search.found, search.retained_from
 
     def _is_before(self, record: UserFeedPayload) -> bool:
         """Whether this record, and so every earlier one, precedes the requested range."""

@@ -8,11 +8,11 @@ from contextlib import suppress
 
 from aiohttp import WSCloseCode, WSMsgType, web
 
+from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.public_api.messages import is_full_depth
-from ordinal.exchange.pacer import Pacer
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, parse_message
 

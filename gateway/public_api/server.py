@@ -11,10 +11,10 @@ from typing import Annotated
 import msgspec
 from aiohttp import WSCloseCode, web
 from msgspec import Meta
-from ordinal.exchange.pacer import Pacer
 
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES
 from ordinal.exchange.market_data.updates import InstrumentUpdate
+from ordinal.exchange.pacer import Pacer
 from ordinal.gateway.http.application import add_routes, list_parameters, send_result
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits

@@ -9,6 +9,7 @@ from functools import partial
 from typing import NamedTuple
 
 from ordinal.exchange.hosting.process_config import SessionEntry
+from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.platform.session_journal import SessionState, StateChangeReason
 from ordinal.exchange.records.positions import Epoch
@@ -31,7 +32,6 @@ from ordinal.gateway.sessions.journal import LOSS, JournalState, ReadCursor, Res
 from ordinal.gateway.sessions.journal_reader import tail
 from ordinal.gateway.sessions.message_store import MessageStore
 from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.exchange.pacer import Pacer
 from ordinal.gateway.transport.fix_connection import FixConnection
 
 _CLAIM_RETRY_S = 0.02

@@ -16,6 +16,7 @@ from ordinal.exchange.records.platform.session_journal import (
 )
 from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.streams.api import HistoryRemovedError, RecordsLostError, StreamClient, retry_until_connected
+from ordinal.exchange.streams.time_search import LogSearch
 from ordinal.gateway.clock import instant
 from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 
@@ -149,19 +150,18 @@ async def find_first_retained(read: Callable[[int], Awaitable[object]], removed:
 
     `read` reads the record at a position, and raises HistoryRemovedError if it no longer exists.
     """
-    low, high, middle = removed, end, removed
-    while low < high:
+    search = LogSearch(removed, end, guess=removed)
+    for position in search:
         try:
-            await read(middle)
-            high = middle
+            await read(position)
+            search.answer(True)
         except RecordsLostError as error:
-            if middle == removed:
+            if position == removed:
                 return min(error.end, end)
-            high = middle  # a separate gap, which may have intact records before it
+            search.answer(True)  # a separate gap, which may have intact records before it
         except HistoryRemovedError:
-            low = middle + 1
-        middle = (low + high) // 2
-    return low
+            search.skip_removed()
+    return search.found
 
 
 async def _find_state_before(client: StreamClient, session: str, end: int, sequence_index: int, number: int) -> int:

@@ -6,6 +6,7 @@ The sans-I/O session makes all protocol decisions.
 import asyncio
 from collections.abc import Callable
 
+from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import printable_value
@@ -30,7 +31,6 @@ from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.journal import Resets
 from ordinal.gateway.sessions.message_store import MessageStore
 from ordinal.gateway.sessions.order_latency import LatencyTracker
-from ordinal.exchange.pacer import Pacer
 from ordinal.gateway.sessions.replayer import Replayer, batch_size
 from ordinal.gateway.transport.allowance import BULK_COST, REJECT_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason

@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from typing import Protocol
 
+from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.records.platform.session_journal import (
     AdministrativeRun,
     JournalRange,
@@ -32,7 +33,6 @@ from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
 from ordinal.gateway.sessions.message_store import MessageStore
 from ordinal.gateway.sessions.removed_messages import RemovedMessages
-from ordinal.exchange.pacer import Pacer
 
 log = logger()
 

@@ -5,7 +5,6 @@ stream and the ledger. Few records are decoded: a relevant one contains the orde
 position of a request that refers to it or the time of one of its trades, and each of these has exactly one encoding.
 """
 
-from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
@@ -48,7 +47,8 @@ from ordinal.exchange.records.trading.trade_tape import (
     TradeAmended,
 )
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, cause_of, decode_user_feed, user_stream
-from ordinal.exchange.streams.api import History, HistoryRemovedError, RecordsLostError
+from ordinal.exchange.streams.api import History, RecordsLostError
+from ordinal.exchange.streams.time_search import find_first
 from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
 from ordinal.history.order_search import encode_needle
@@ -377,8 +377,6 @@ def _find_by_cause(log: History, partition: str, user_stream: str, position: int
         except RecordsLostError as lost:
             # Use the next intact record, less one, so that a search for its cause skips the lost range.
             return cause(lost.end) - 1 if lost.end < end else position
-        except HistoryRemovedError:
-            return -1  # retention removes the oldest records
         return cause_of(decode_user_feed(record.payload))
 
-    return bisect_left(range(end), position, key=cause)
+    return find_first(end, lambda index: cause(index) >= position)

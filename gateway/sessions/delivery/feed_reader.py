@@ -7,6 +7,7 @@ from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.records.trading.trade_tape import Report
 from ordinal.exchange.records.trading.user_feed import cause_of, decode_user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.exchange.streams.time_search import LogSearch
 from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportDispatcher
 from ordinal.gateway.sessions.delivery.levels import Levels
 from ordinal.gateway.sessions.journal_reader import find_first_retained
@@ -108,26 +109,18 @@ class FeedReader:
 
     async def find_time(self, feed: Feed, since: int, batch_size: int) -> int:
         """Return the first position that may be at or after `since`, in nanoseconds UTC. Removed records may be."""
-        first, low, high = 0, 0, feed.end
-        while low < high:
-            middle = (low + high) // 2
-            time = await self._time_at(feed, middle, batch_size)
-            if time is not None and time >= since:
-                high = middle
+        first, search = 0, LogSearch(0, feed.end)
+        for position in search:
+            try:
+                records = map(decode_user_feed, await self.read(feed.name, position, batch_size))
+            except HistoryRemovedError:
+                search.skip_removed()
                 continue
-            low = middle + 1
-            if time is not None:
-                first = low
+            time = next((record.transact_time for record in records if isinstance(record, Report)), 0)
+            search.answer(time >= since)
+            if time < since:
+                first = position + 1
         return first
-
-    async def _time_at(self, feed: Feed, position: int, batch_size: int) -> int | None:
-        """Return the first timestamp at or after a position, or None if the record was removed."""
-        try:
-            payloads = await self.read(feed.name, position, batch_size)
-        except HistoryRemovedError:
-            return None
-        records = map(decode_user_feed, payloads)
-        return next((record.transact_time for record in records if isinstance(record, Report)), 0)
 
     # --- commit levels
 

@@ -4,7 +4,6 @@ A partition's day ends where its matcher ends it: at the first clock tick or req
 expiries belong to the day that ends, and the request to the next.
 """
 
-from bisect import bisect_left
 from typing import NamedTuple
 
 from ordinal.errors import CheckFailedError
@@ -15,6 +14,7 @@ from ordinal.exchange.records.positions import End, Position, Record, StreamPosi
 from ordinal.exchange.records.trading import clock, trade_tape
 from ordinal.exchange.records.trading.trade_tape import TapePayload, decode_tape, find_request
 from ordinal.exchange.streams.api import History, HistoryRemovedError
+from ordinal.exchange.streams.time_search import find_first
 from ordinal.exchange.streams.venue_time import find_by_time
 
 
@@ -72,14 +72,11 @@ def _find_effects_end(history: History, partition: str, cause: Position) -> tupl
         return next(history.stream_records(partition, trade_tape.STREAM, StreamPosition(index)))
 
     def is_later(index: int) -> bool:
-        try:
-            record = read(index)
-        except HistoryRemovedError:
-            return False  # retention removes the oldest records
+        record = read(index)
         return decode_tape_at(partition, record.position, record.payload).cause > cause
 
     tape_end = history.partitions[partition].stream_ends.get(trade_tape.STREAM, 0)
-    index = bisect_left(range(tape_end), True, key=is_later)
+    index = find_first(tape_end, is_later)
     try:
         return End(max(cause, read(index - 1).position if index else 0) + 1), index < tape_end
     except HistoryRemovedError:
