@@ -11,11 +11,11 @@ from ordinal.cli.fix_commands import Authorities, Certificate, parse_address, pa
 from ordinal.cli.parameters import progress_bars
 from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.record_text import printable
-from ordinal.fix_tools.fix_terminal import LogonSettings
 from ordinal.fix_tools.replay.events import SYMBOL, SYMBOL_TEXT
 from ordinal.fix_tools.replay.playback import Playback
 from ordinal.fix_tools.replay.player import Player
 from ordinal.fix_tools.replay.recording import open_recording
+from ordinal.fix_tools.session import LogonSettings
 
 _MIN_SPEED = 0.001
 

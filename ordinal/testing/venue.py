@@ -19,9 +19,8 @@ from ordinal.config.ports import PURPOSES
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.hosting.termination import SUPERVISOR_PID
 from ordinal.exchange.operating_system import USES_LINUX_CALLS
-from ordinal.fix_tools.fix_terminal import LogonSettings
 from ordinal.fix_tools.requests import NewOrder, Side, TimeInForce, read_text
-from ordinal.fix_tools.session import OrderSession
+from ordinal.fix_tools.session import ClientSession, LogonSettings
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.supervisor.child_process import command_line
 from ordinal.testing.faults import Fault, FaultScript, RejectOrder
@@ -166,7 +165,7 @@ class TemporaryVenue:
         replies: dict[str, str] = {}
         cl_ord_ids = {order.cl_ord_id for order in orders}
 
-        def on_message(fields: Fields) -> None:
+        async def on_message(fields: Fields) -> None:
             cl_ord_id, text = read_text(fields, b"11"), read_text(fields, b"58")
             if fields[b"35"] != b"8":  # a session-level Reject does not name its order
                 replies.update(dict.fromkeys(cl_ord_ids - set(replies), f"no report after the Reject: {text}"))
@@ -174,9 +173,9 @@ class TemporaryVenue:
                 replies.setdefault(cl_ord_id, text if fields[b"150"] == b"8" else "")
 
         logon = LogonSettings(_HOST, self._venue_ports["order_entry"], _COUNTERPARTY, self.comp_id, self.password)
-        session = OrderSession(logon, on_message)
+        session = ClientSession(logon, on_message)
         async with session.open():
-            session.send(orders)
+            session.send_requests(orders)
             await session.wait_until(lambda: len(replies) == len(orders))
         return replies
 

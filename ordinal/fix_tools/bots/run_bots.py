@@ -24,8 +24,7 @@ from ordinal.fix_tools.bots.market_model import MarketModel
 from ordinal.fix_tools.bots.plan import BotInstrument, BotPlan
 from ordinal.fix_tools.bots.strategies import Strategy, make_market, take_liquidity
 from ordinal.fix_tools.bots.trader import Trader
-from ordinal.fix_tools.fix_terminal import LogonSettings
-from ordinal.fix_tools.session import OrderSession
+from ordinal.fix_tools.session import ClientSession, LogonSettings
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.http.errors import ApiError
 
@@ -48,13 +47,13 @@ class _Bot:
         self._logons = [LogonSettings(host, port, name, plan.target, plan.password) for host, port in plan.addresses]
         self._strategy = strategy
         self._random = Random(f"{plan.seed}/{name}")
-        self._session: OrderSession | None = None
+        self._session: ClientSession | None = None
         self._logged_problems: set[str] = set()
 
     async def stay_connected(self) -> None:
         """Log on, and do so again whenever the session ends. When canceled, cancel all orders and log out."""
         for logon in cycle(self._logons):
-            session = OrderSession(logon, self._on_message)
+            session = ClientSession(logon, self._on_message)
             try:
                 async with session.open(cancel_on_disconnect=True):
                     self._logged_problems.clear()
@@ -63,7 +62,7 @@ class _Bot:
                 self._warn_once("bot disconnected", error.lines[0])
             await asyncio.sleep(_RECONNECT_S)
 
-    async def _trade(self, session: OrderSession) -> None:
+    async def _trade(self, session: ClientSession) -> None:
         self.trader.cancel_all()
         self._session = session
         try:
@@ -71,7 +70,7 @@ class _Bot:
         finally:
             self._session = None
             self.trader.cancel_all()
-            session.send(self.trader.take_requests())
+            session.send_requests(self.trader.take_requests())
 
     def step(self, markets: list[MarketModel]) -> None:
         """Act on every instrument, if logged on."""
@@ -79,9 +78,9 @@ class _Bot:
             for market in markets:
                 if not market.is_paused:
                     self._strategy(self.trader, market, self._random, _STEP_S)
-            self._session.send(self.trader.take_requests())
+            self._session.send_requests(self.trader.take_requests())
 
-    def _on_message(self, fields: Fields) -> None:
+    async def _on_message(self, fields: Fields) -> None:
         if code := self.trader.on_message(fields):
             self._warn_once("bot order rejected", code)
 

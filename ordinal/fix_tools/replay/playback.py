@@ -7,10 +7,10 @@ from contextlib import suppress
 from functools import partial
 
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.fix_tools.fix_terminal import LogonSettings
 from ordinal.fix_tools.replay.player import SESSION_REJECT, Player
 from ordinal.fix_tools.replay.recording import Recording
-from ordinal.fix_tools.session import OrderSession
+from ordinal.fix_tools.session import ClientSession, LogonSettings
+from ordinal.gateway.fix.codec.fields import Fields
 
 RESPONSE_TIMEOUT_S = 30
 _ROWS_PER_YIELD = 200
@@ -23,7 +23,7 @@ class Playback:
         self.player = Player(f"{logon.session}-{time.time_ns() // 1000:x}")
         self._recording = recording
         self._speed = speed
-        self._session = OrderSession(logon, self.player.on_message)
+        self._session = ClientSession(logon, self._on_message)
 
     async def run(self, cancel_open: bool, progress: Callable[[int], None]) -> None:
         """Play every row, and wait for all responses. `progress` receives the number of rows played.
@@ -52,6 +52,9 @@ class Playback:
             player.request_statuses()
             await self._wait_for_responses(lambda: not player.unanswered)
 
+    async def _on_message(self, fields: Fields) -> None:
+        self.player.on_message(fields)
+
     async def _wait_for_responses(self, condition: Callable[[], bool]) -> None:
         try:
             async with asyncio.timeout(RESPONSE_TIMEOUT_S):
@@ -63,7 +66,7 @@ class Playback:
     async def _wait_until(self, condition: Callable[[], bool]) -> None:
         def is_reached() -> bool:
             self._check_rejects()
-            self._session.send(self.player.take_requests())
+            self._session.send_requests(self.player.take_requests())
             return condition()
 
         await self._session.wait_until(is_reached)
