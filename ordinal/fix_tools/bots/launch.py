@@ -56,6 +56,7 @@ def _build_instrument(table: BotInstrumentTable, instrument: InstrumentTable) ->
         size=_DEFAULT_SIZE_LOTS if table.size is None else instrument.count_lots(table.size),
         base=record.base_asset,
         quote=record.quote_asset,
+        min_notional=float(instrument.min_notional or 0),
     )
 
 

@@ -62,6 +62,10 @@ class MarketModel:
         """Adopt the venue's new limit."""
         self.instrument = structs.replace(self.instrument, largest_order=lots)
 
+    def on_min_notional(self, value: float) -> None:
+        """Adopt the venue's new minimum, in the quote asset."""
+        self.instrument = structs.replace(self.instrument, min_notional=value)
+
     def pause(self) -> None:
         """Stop trading briefly. The first orders after the pause show whether continuous trading has resumed."""
         self._pause_s = _PAUSE_S

@@ -1,5 +1,6 @@
 """The config of the bots' process, which `ordinal` derives from the venue's config."""
 
+import math
 from pathlib import Path
 
 from msgspec import Struct, structs
@@ -9,13 +10,15 @@ from ordinal.exchange.record_text import price_text, quantity_text
 from ordinal.exchange.records.trading.reference_data import Units
 
 _POSITION_LIMIT_SIZES = 1000
+_NOTIONAL_MARGIN = 1.1
+"""The venue values a buy at the best offer if that is below its limit."""
 
 
 class BotInstrument(Struct, frozen=True):
     """An instrument that the bots trade. Prices are in ticks and quantities in lots.
 
     `price` is the mean of the fair value, and `volatility` the standard deviation of its change in one second. `size`
-    is the typical quantity of an order.
+    is the typical quantity of an order. `min_notional` is in the quote asset.
     """
 
     symbol: str
@@ -26,11 +29,17 @@ class BotInstrument(Struct, frozen=True):
     size: int
     base: str
     quote: str
+    min_notional: float = 0
 
     @property
     def position_limit(self) -> int:
         """The largest net position of one bot, long or short, in lots."""
         return _POSITION_LIMIT_SIZES * self.size
+
+    def find_smallest_order(self, price: int) -> int:
+        """Return the fewest lots that an order at a positive price needs to reach `min_notional`."""
+        lot_value = float(self.format_price(price)) * float(self.format_quantity(1))
+        return max(1, math.ceil(_NOTIONAL_MARGIN * self.min_notional / lot_value))
 
     def convert(self, units: Units) -> "BotInstrument":
         """Return the instrument with the same prices and quantities, rounded to other units."""

@@ -21,6 +21,7 @@ from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTION_REPORT
 
 _RANGE = re.compile(r"allowed: ([0-9.]+) to ([0-9.]+)")
+_LIMIT = re.compile(r", limit ([0-9.]+)")
 _UNIT = re.compile(r"(tick|lot) size ([0-9]+)\.?([0-9]*)")
 
 
@@ -55,12 +56,15 @@ class Trader:
         return [order for order in self._orders.values() if order.market is market and order.side is side]
 
     def enter(self, market: MarketModel, side: Side, price: int, lots: int, time_in_force: TimeInForce) -> None:
-        """Enter a limit order, reduced so that the position limit holds even if all orders are filled."""
+        """Enter a limit order, raised to the minimum notional and reduced so that the position limit always holds."""
+        if price < 1:
+            return
         instrument = market.instrument
         open_lots = sum(order.leaves for order in self.list_orders(market, side))
         exposure = side.sign * self.positions[instrument.symbol] + open_lots
-        lots = min(lots, instrument.largest_order, instrument.position_limit - exposure)
-        if lots < 1 or price < 1:
+        smallest = instrument.find_smallest_order(price)
+        lots = min(max(lots, smallest), instrument.largest_order, instrument.position_limit - exposure)
+        if lots < smallest:
             return
         cl_ord_id = self._next_id()
         self._orders[cl_ord_id] = Order(cl_ord_id, market, side, price, lots)
@@ -123,12 +127,14 @@ class Trader:
 
 
 def _learn_from_reject(market: MarketModel, code: str, text: str) -> None:
-    """Apply the price band, largest order, tick size or lot size that the text of a reject names."""
+    """Apply the price band, largest order, minimum notional, tick size or lot size that the text of a reject names."""
     instrument = market.instrument
     if code == "PRICE_OUTSIDE_BAND" and (allowed := _RANGE.search(text)):
         market.on_band(*map(instrument.parse_price, allowed.groups()))
     elif code == "QUANTITY_TOO_LARGE" and (allowed := _RANGE.search(text)):
         market.on_largest_order(instrument.parse_quantity(allowed[2]))
+    elif code == "NOTIONAL_TOO_SMALL" and (limit := _LIMIT.search(text)):
+        market.on_min_notional(float(limit[1]))
     elif code in ("PRICE_OFF_TICK", "QUANTITY_OFF_LOT") and (unit := _UNIT.search(text)):
         size, units = (int(unit[2] + unit[3]), len(unit[3])), instrument.units
         market.on_units((*size, *units[2:]) if unit[1] == "tick" else (*units[:2], *size))

@@ -144,3 +144,12 @@ def test_bots_adopt_the_sizes_that_a_reject_names() -> None:
     assert (bot.trader.positions["DLTA"], round(bot.market.fair_value)) == (-2, 200)
     bot.trader.enter(bot.market, Side.BUY, 199, 7, TimeInForce.DAY)
     assert [(order.quantity, order.price) for order in bot.trader.take_requests()] == [("50", "9.95")]
+
+
+@pytest.mark.parametrize(("min_notional", "quantities"), [("50", ["10"]), ("500.5", ["56"]), ("200000", [])])
+def test_bots_reach_the_minimum_notional_or_send_nothing(min_notional: str, quantities: list[str]) -> None:
+    bot = Bot()
+    text = f"NOTIONAL_TOO_SMALL: the order's value is below the minimum (value 10.01 USD, limit {min_notional} USD)"
+    bot.trader.on_message(parse(f"35=8|150=8|39=8|11={bot.enter(1).cl_ord_id}|58={text}"))
+    bot.trader.enter(bot.market, Side.BUY, 1000, 10, TimeInForce.DAY)
+    assert [order.quantity for order in bot.trader.take_requests()] == quantities
