@@ -1,7 +1,6 @@
 """Limits background work to a share of the time, so that it does not delay orders or health checks (decision 36)."""
 
 import asyncio
-import time
 import types
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from contextlib import asynccontextmanager, nullcontext
@@ -22,7 +21,7 @@ class Pacer:
     the share of the work, from 1 to 100. `clock` returns monotonic nanoseconds.
     """
 
-    def __init__(self, percent: int, clock: Callable[[], int] = time.monotonic_ns) -> None:
+    def __init__(self, percent: int, clock: Callable[[], int]) -> None:
         self._percent = percent
         self._clock = clock
         self._counted_until = clock()

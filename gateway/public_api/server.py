@@ -87,7 +87,7 @@ class PublicApi:
     def __init__(self, source: MarketDataSource, limits: HttpLimits) -> None:
         self._source = source
         self._limits = limits
-        self._pacer = Pacer(_LOOP_PERCENT)
+        self._pacer = Pacer(_LOOP_PERCENT, time.monotonic_ns)
         self._unsent_bytes = 0
         self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}
         self._heartbeat: asyncio.TimerHandle | None = None

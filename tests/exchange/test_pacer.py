@@ -54,7 +54,7 @@ async def test_cancellation_reaches_the_replay() -> None:
 
 
 async def test_small_work_and_other_tasks_pass_queued_large_work() -> None:
-    pacer, order = Pacer(50), []
+    pacer, order = Pacer(50, time.monotonic_ns), []
 
     async def work(name: str, is_large: bool) -> None:
         async with pacer.take_turn(is_large):

@@ -14,8 +14,7 @@ from ordinal.exchange.records.positions import End, Position, Record, StreamPosi
 from ordinal.exchange.records.trading import clock, trade_tape
 from ordinal.exchange.records.trading.trade_tape import TapePayload, decode_tape, find_request
 from ordinal.exchange.streams.api import History, HistoryRemovedError
-from ordinal.exchange.streams.time_search import find_first
-from ordinal.exchange.streams.venue_time import find_by_time
+from ordinal.exchange.streams.venue_time import find_by_time, find_first
 
 
 class DayBoundary(NamedTuple):
