@@ -130,8 +130,7 @@ class OperatorReader:
             elif (session := self.sessions.apply(added)) is not None:
                 self._on_changed(session)
             elif isinstance(added, DropCopyScopeSet):
-                scope = Scope.of(added.participants, added.accounts, added.sessions, added.projections)
-                self.drop_copy_scopes.setdefault(added.session, []).append((run.sequencing_time, scope))
+                self.drop_copy_scopes.setdefault(added.session, []).append((run.sequencing_time, Scope.of(added)))
                 self._on_changed(added.session)
             elif isinstance(added, LimitSet) and added.name == reference_data.STALL_TIMEOUT_MS:
                 self.stall_timeout_ms = added.value

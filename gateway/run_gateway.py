@@ -25,12 +25,12 @@ from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.records.trading.reference_data import SessionAdded, SessionConfigured
+from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.streams.tls import server_context
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import GatewayCounters, GatewayStatus, SessionStatus
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.application import DropCopyApplication
-from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.market_data.application import MarketDataApplication
@@ -123,9 +123,8 @@ class Gateway:
         return ScopeHistory(self._references[session.home_partition].drop_copy_scopes.get(session.comp_id, ()))
 
     def _dispatcher_of(self, participant: str) -> ReportDispatcher | None:
-        """Return the dispatcher for a participant or for one of its projections, such as `ACME/desk`."""
-        owner = participant.partition("/")[0]
-        partitions = (reader.participants.get(owner, "") for reader in self._references.values())
+        """Return the dispatcher of a participant's user partition, or None if it is unknown or not ready."""
+        partitions = (reader.participants.get(participant, "") for reader in self._references.values())
         dispatchers = (self._dispatchers[name] for name in partitions if name in self._dispatchers)
         return next((dispatcher for dispatcher in dispatchers if dispatcher.ready.is_set()), None)
 

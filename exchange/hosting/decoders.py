@@ -7,11 +7,11 @@ from collections.abc import Mapping
 
 from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.decoding.spec import DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
-from ordinal.exchange.partitioners.projection_entry import SCOPE, ProjectionEntry, kind_of_projection
+from ordinal.exchange.partitioners.projection_entry import ProjectionEntry, kind_of_projection
 from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, trades_stream
 from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.records.platform.projection import projected_user_stream, projection_stream
+from ordinal.exchange.records.platform.projection import projection_stream
 from ordinal.exchange.records.trading import heartbeat, market_data, trade_tape
 
 
@@ -52,9 +52,9 @@ def _create_market_data_decoder(partition: str) -> Decoder:
 
 
 def _create_projection(name: str, entry: ProjectionEntry) -> Decoder:
-    from ordinal.exchange.partitioners.projection import make_projection
+    from ordinal.exchange.partitioners.projection import Projection
 
-    return make_projection(name, entry)
+    return Projection(name, entry)
 
 
 DECODERS = (
@@ -125,11 +125,10 @@ def decoder_specs(projections: Mapping[str, ProjectionEntry]) -> dict[str, Decod
 
 
 def _projection_spec(name: str, entry: ProjectionEntry) -> DecoderSpec:
-    pattern = projected_user_stream("*/*", name) if entry.key == SCOPE else projection_stream(entry.partition, name)
     return DecoderSpec(
         kind=kind_of_projection(name),
         factory=lambda _: _create_projection(name, entry),
         input=entry.partition,
-        outputs=(OutputStreams(pattern, into=entry.into),),
+        outputs=(OutputStreams(projection_stream(entry.partition, name), into=entry.into),),
         start_order=30,
     )

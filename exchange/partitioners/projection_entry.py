@@ -2,23 +2,18 @@
 
 from typing import NamedTuple
 
-from ordinal.exchange.reference.drop_copy_scope import EncodedScope
-
 
 class ProjectionEntry(NamedTuple):
     """A `[projection.NAME]` config table: the input partition, the output partition and the filter.
 
     `key` is `instrument`, `fills_of` (a participant), `account` or `records` (a kind name such as `trade`), and `value`
-    is the value to match. If `key` is SCOPE, `value` is a drop-copy scope.
+    is the value to match.
     """
 
     partition: str
     into: str
     key: str
-    value: str | EncodedScope
-
-
-SCOPE = "scope"
+    value: str
 
 
 def kind_of_projection(name: str) -> str:

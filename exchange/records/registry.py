@@ -19,7 +19,7 @@ from ordinal.exchange.records.platform.damage import DamageAccepted
 from ordinal.exchange.records.platform.decoder_commands import Decision
 from ordinal.exchange.records.platform.epochs import EpochRecord
 from ordinal.exchange.records.platform.passwords import PasswordSet
-from ordinal.exchange.records.platform.projection import Projected
+from ordinal.exchange.records.platform.projection import NotProjected, Projected
 from ordinal.exchange.records.platform.session_journal import JournalRecord
 from ordinal.exchange.records.trading.heartbeat import MatcherHeartbeat
 from ordinal.exchange.records.trading.market_data import MarketDataRecord
@@ -37,7 +37,7 @@ _TradingRecord = OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartb
 _OperatorRecord = RefdataRecord | OperatorCommand | ClOrdIdsMoved
 _ClearingRecord = Submission | AnyOperation | Transaction | Effect | BudgetInstruction
 
-AnyRecord = _PlatformRecord | Projected | _TradingRecord | _OperatorRecord | _ClearingRecord
+AnyRecord = _PlatformRecord | Projected | NotProjected | _TradingRecord | _OperatorRecord | _ClearingRecord
 
 SCHEMAS: Mapping[Kind, type[Payload]] = {Kind(schema.__struct_config__.tag): schema for schema in get_args(AnyRecord)}
 """The schema of each kind except TICK, whose payload is empty."""

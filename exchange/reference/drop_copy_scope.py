@@ -1,15 +1,13 @@
-"""Decides which reports a drop-copy session receives. Gateways and projections share this filter."""
+"""Decides which reports a drop-copy session receives, by the scope in effect at the time of each event."""
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import TypeGuard, get_args
 
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.platform.projection import projected_user_stream
-from ordinal.exchange.records.trading.reference_data import OwnedName
+from ordinal.exchange.records.trading.reference_data import DropCopyScopeSet, OwnedName
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS
 from ordinal.exchange.records.trading.trade_tape import (
     CancelRejected,
-    MassCanceled,
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
@@ -21,7 +19,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderTriggered,
     ReplaceRejected,
 )
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, NotDelivered
+from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload
 
 OrderEvent = (
     Fill
@@ -39,52 +37,26 @@ OrderEvent = (
 )
 """The records that have drop copies. Status responses go only to the requester."""
 
-EncodedScope = tuple[tuple[str, ...], tuple[OwnedName, ...], tuple[OwnedName, ...], tuple[OwnedName, ...]]
-"""A scope in record form: participants, accounts, sessions and projections, each sorted."""
+_ALWAYS_COPIED = frozenset(schema for schema in get_args(OrderEvent) if issubclass(schema, OrderReport))
+"""The order events other than rejects, whose drop copy depends on the reject reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """A drop-copy scope: the union of participants, accounts and sessions (the last two paired with their owners).
-
-    If `projections` is set, the session reads those projections instead of the user streams.
-    """
+    """A drop-copy scope: the union of participants, accounts and sessions (the last two paired with their owners)."""
 
     participants: frozenset[str]
     accounts: frozenset[OwnedName] = frozenset()
     sessions: frozenset[OwnedName] = frozenset()
-    projections: frozenset[OwnedName] = frozenset()
 
     @classmethod
-    def of(
-        cls,
-        participants: Iterable[str],
-        accounts: Iterable[Iterable[str]],
-        sessions: Iterable[Iterable[str]],
-        projections: Iterable[Iterable[str]] = (),
-    ) -> "Scope":
-        """Build a scope from the fields of a DropCopyScopeSet or the result of `encoded`."""
-        owned = (frozenset(map(_to_owned_name, pairs)) for pairs in (accounts, sessions, projections))
-        return cls(frozenset(participants), *owned)
-
-    def encoded(self) -> EncodedScope:
-        """Return the scope in a form that msgpack can encode. Equal scopes give equal bytes."""
-        accounts, sessions, projections = map(_sort_pairs, (self.accounts, self.sessions, self.projections))
-        return tuple(sorted(self.participants)), accounts, sessions, projections
+    def of(cls, record: DropCopyScopeSet) -> "Scope":
+        """Return the scope that a record sets."""
+        return cls(frozenset(record.participants), frozenset(record.accounts), frozenset(record.sessions))
 
     def reads(self, stream: str) -> bool:
-        """Return whether a session with this scope reads the given stream of a user partition."""
-        return stream.partition("/")[2] in self.read_participants()
-
-    def on(self, stream: str) -> "Scope":
-        """Return the scope that applies to `stream`: NO_SCOPE if the session reads its events from other streams."""
-        return self if self.reads(stream) else NO_SCOPE
-
-    def read_participants(self) -> frozenset[str]:
-        """Return the participant part of each stream name to read: `ACME`, or `ACME/desk` for projection `desk`."""
-        if self.projections:
-            return frozenset(projected_user_stream(participant, name) for name, participant in self.projections)
-        return self.owners()
+        """Return whether a user stream may contain events in scope."""
+        return stream.partition("/")[2] in self.owners()
 
     def owners(self) -> frozenset[str]:
         """Return the participants that own anything in scope."""
@@ -93,10 +65,6 @@ class Scope:
     def has_session(self, session: str, participant: str) -> bool:
         """Return whether all of a session's order events are in scope."""
         return participant in self.participants or (session, participant) in self.sessions
-
-    def in_scope(self, record: Payload) -> bool:
-        """Return whether a record is an order event in scope."""
-        return isinstance(record, OrderEvent) and self.reporting_session(record) is not None
 
     def reporting_session(self, event: OrderEvent) -> str | None:
         """Return the session whose report of this event is copied, or None if the event is out of scope.
@@ -120,23 +88,69 @@ class Scope:
             return requester.session
         return None
 
-    def is_relevant(self, record: Payload) -> bool:
-        """Return whether a drop-copy session needs a user stream record, to copy it or for another report.
 
-        Mass cancel responses are combined into one report for all partitions. NotDelivered is always relevant, because
-        its recipient is unknown.
+class ScopeHistory:
+    """The scopes of one drop-copy session, each effective from its sequencing time (nanoseconds UTC).
+
+    An event is filtered by the scope in effect when it occurred, not when it is sent. A resend therefore matches the
+    original, and a scope change does not alter the backlog. Events before the first scope are not copied.
+    """
+
+    __slots__ = ("_scopes", "_since", "latest")
+
+    def __init__(self, scopes: Sequence[tuple[int, Scope]]) -> None:
+        self._scopes = ((0, Scope(frozenset())), *scopes)
+        self._since, self.latest = self._scopes[-1]
+
+    def at(self, time: int) -> Scope:
+        """Return the scope in effect at `time`."""
+        if time >= self._since:
+            return self.latest
+        return next(scope for since, scope in reversed(self._scopes) if since <= time)
+
+    def has_all(self, records: Sequence[UserFeedPayload], participant: str) -> TypeGuard[Sequence[OrderEvent]]:
+        """Whether all these records of a participant's user stream are copied, each as its own session's report.
+
+        This is a fast check for a whole batch. False may only mean that the records must be checked one by one.
         """
-        if type(record) is MassCanceled:
-            return self.has_session(record.session, record.participant)
-        return type(record) is NotDelivered or self.in_scope(record)
+        scope = self.latest
+        if participant not in scope.participants or not records:
+            return False
+        for record in records:
+            # Any record can be the oldest, because venue time can be set back. Only reports have a time.
+            if getattr(record, "transact_time", -1) < self._since:
+                return False
+            if type(record) not in _ALWAYS_COPIED and not self.in_scope(record):
+                return False
+        return True
 
+    def reporting_session(self, event: OrderEvent) -> str | None:
+        """Apply `Scope.reporting_session` as of the event's time."""
+        scope = self.latest if event.transact_time >= self._since else self.at(event.transact_time)
+        return scope.reporting_session(event)
 
-NO_SCOPE = Scope(frozenset())
+    def in_scope(self, record: UserFeedPayload) -> bool:
+        """Whether a record is an order event that was in scope at its own time."""
+        return isinstance(record, OrderEvent) and self.reporting_session(record) is not None
 
+    def reads(self, stream: str) -> bool:
+        """Whether a user stream may contain events of any scope in the history."""
+        return any(scope.reads(stream) for _, scope in self._scopes)
 
-def _to_owned_name(pair: Iterable[str]) -> OwnedName:
-    return OwnedName(*pair)
+    def owners(self) -> frozenset[str]:
+        """Return the participants whose user streams may contain events of any scope in the history."""
+        return frozenset().union(*(scope.owners() for _, scope in self._scopes))
 
+    def reads_since(self, stream: str) -> int:
+        """Return the earliest time at which a user stream may contain events in scope."""
+        return next(since for since, scope in self._scopes if scope.reads(stream))
 
-def _sort_pairs(pairs: frozenset[OwnedName]) -> tuple[OwnedName, ...]:
-    return tuple(sorted(pairs))
+    def sent_as(self, event: OrderEvent) -> str:
+        """Return the order-entry session that was named in a drop copy already sent.
+
+        A gateway sees a new scope shortly after it takes effect, and uses the old one until then.
+        """
+        for scope in (self.at(event.transact_time), *(scope for _, scope in self._scopes)):
+            if (session := scope.reporting_session(event)) is not None:
+                return session
+        return event.session

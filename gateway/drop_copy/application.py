@@ -18,6 +18,7 @@ from ordinal.exchange.records.trading.order_entry import (
     order_stream,
     unwrap,
 )
+from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.streams.api import ClaimRejectedError, ExclusivePublication, LogError, StreamClient
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.encoder import (
@@ -28,7 +29,6 @@ from ordinal.gateway.drop_copy.encoder import (
 )
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.drop_copy.renderer import DropCopyRenderer
-from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.dictionary.tags import (
     APPLICATION_MESSAGE_REQUEST,
@@ -113,8 +113,6 @@ class DropCopyApplication:
     async def open_session(self, session: SessionContext, owned: OwnedSession) -> SessionHandler:
         """See Application."""
         scopes = self._scopes_of(session.entry)
-        if scopes.latest.projections:
-            session.in_flight = 0  # the previous connection's status requests are dropped
         home, options = self._dispatchers[session.user_partition], session.entry.options
         feed_state = DropCopyFeedState(
             session.name, scopes, options.feed_heartbeat_s > 0, owned.application_state, options.dialect, home.dates
@@ -257,23 +255,19 @@ class DropCopyHandler(SessionHandler):
         """Publish the queued status requests, claiming each order stream on first use.
 
         A request is lost if the gateway fails before publishing it. One that a previous gateway published to all its
-        targets is skipped, because the response is in the session's backlog, unless the session has read projections.
+        targets is skipped, because the response is in the session's backlog.
         """
         with suppress(ClaimRejectedError):  # another gateway now owns the session
             while self._status_requests:
                 request = self._status_requests[0]
                 writers = [await self._order_stream(request, target) for target in request.targets]
                 self._status_requests.popleft()
-                was_published = all(request.key <= self._last_published[writer] for writer in writers)
-                if was_published and not self._feed_state.scopes.had_projections:
+                if all(request.key <= self._last_published[writer] for writer in writers):
                     continue
                 for writer in writers:
                     writer.stage([request.payload], Nanoseconds(instant().wall))
                 self._session.in_flight += 1  # count it only now: an unpublished request gets no response
                 self._session.charge_if_queued(1)
-                self._renderer.on_status_request(request.key, request.participant)
-                if not self._owned.live:
-                    self._owned.catch_up()
         self._connection.resume_reading(PauseReason.STATUS_REQUESTS)
 
     async def _order_stream(self, request: _StatusRequest, target: str) -> ExclusivePublication:

@@ -11,10 +11,9 @@ from typing import Final, NamedTuple
 
 from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
-from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope
+from ordinal.exchange.reference.drop_copy_scope import OrderEvent, ScopeHistory
 from ordinal.exchange.streams.venue_time import LogSearch
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.drop_copy.trade_replay import MatchedRange, ReadRequest, RemovedDuringReplayError, Replay, Steps
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
@@ -71,7 +70,7 @@ class ApplicationReplay(Replay[Message | ReplayedCopies]):
     """
 
     def __init__(
-        self, request: ApplicationRequest, scope: Scope | ScopeHistory, ends: Mapping[str, StreamEnd], dates: TradeDates
+        self, request: ApplicationRequest, scope: ScopeHistory, ends: Mapping[str, StreamEnd], dates: TradeDates
     ) -> None:
         super().__init__()
         self._dates = dates
@@ -129,17 +128,17 @@ class ApplicationReplay(Replay[Message | ReplayedCopies]):
             search.answer(payloads is not None)
         return search.found
 
-    def _matches(self, stream: str, record: UserFeedPayload) -> bool:
-        return self._scope.on(stream).in_scope(record)
+    def _matches(self, record: UserFeedPayload) -> bool:
+        return self._scope.in_scope(record)
 
     def _emit(self, found: MatchedRange) -> Steps[None]:
-        stream, scope = DropCopyEncoder(found.stream, Dialect.EXTENDED, self._dates), self._scope.on(found.stream)
+        stream = DropCopyEncoder(found.stream, Dialect.EXTENDED, self._dates)
         position = found.first
         while position < found.end:
             copies = ReplayedCopies(found.stream, [], [])
             for payload in (yield from self._read(found.stream, position, found.end, COPIES_PER_READ)):
                 record = decode_user_feed(payload)
-                if isinstance(record, OrderEvent) and (session := scope.reporting_session(record)):
+                if isinstance(record, OrderEvent) and (session := self._scope.reporting_session(record)):
                     msg_type, body = replayed_copy(stream, position, session, stream.report(record, session))
                     copies.positions.append(position)
                     copies.messages.append((msg_type, POSS_RESEND + body))
@@ -181,7 +180,7 @@ def _overlaps_removed(result: RangeResult, lost: Iterable[LostRange]) -> bool:
 
 def create_application_replay(
     message: ApplicationMessage,
-    scope: Scope | ScopeHistory,
+    scope: ScopeHistory,
     ends: Mapping[str, StreamEnd],
     in_progress: bool,
     dates: TradeDates = UTC_DATES,

@@ -101,8 +101,7 @@ class DropCopyEncoder:
 class MassCancelCopies:
     """Builds the OrderMassCancelReports(r) of one drop-copy session.
 
-    A report combines the responses of several symbol partitions and is sent when the last one arrives. A session that
-    reads a projection also gets partial reports before that, so that its ApplSeqNums have no gaps.
+    A report combines the responses of several symbol partitions and is sent when the last one arrives.
     """
 
     def __init__(self) -> None:
@@ -117,8 +116,6 @@ class MassCancelCopies:
             return None  # a rejected scope of FIX 5.0 SP2: the report would be invalid on a FIX 4.4 drop copy
         requests = self._by_session.setdefault(session, MassRequests(session))
         report = requests.on_record(stream.symbol_partition, replace(response, route=b""), 0)
-        if report is None and scope.projections:
-            report = requests.partial_response(response)
         return None if report is None else stream.wrap(position, session, report)
 
     def state(self) -> dict[str, bytes]:

@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from ordinal.exchange.records.platform.projection import NotProjected
 from ordinal.exchange.records.trading.trade_tape import (
     MassCanceled,
     MassResponse,
@@ -17,10 +16,9 @@ from ordinal.exchange.records.trading.trade_tape import (
     StatusUnknown,
 )
 from ordinal.exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, cause_of
-from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope
+from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope, ScopeHistory
 from ordinal.gateway.drop_copy.application_replay import replayed_copy
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder, MassCancelCopies
-from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.messages.news import FEED_HEARTBEAT_BUILDERS, RunningTotals, TotalsState, not_delivered_news
 from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
@@ -29,8 +27,6 @@ from ordinal.gateway.sessions.delivery.recipients import ReportBatch
 
 _StatusResponse = StatusReport | StatusUnknown
 """The records that respond to a session's own status requests."""
-_QuarantineMarker = NotDelivered | NotProjected
-"""Placeholders for quarantined records, which may have described events in scope."""
 
 
 class _SavedState(msgspec.Struct, array_like=True, frozen=True):
@@ -57,12 +53,11 @@ class DropCopyFeedState:
         self._streams: dict[str, DropCopyEncoder] = {}
         self._totals: dict[str, RunningTotals] = {}
         self._mass_cancels = MassCancelCopies()
-        self.mass_status = MassRequests(name)
+        self._mass_status = MassRequests(name)
         """The session's own mass status requests."""
         if state:
             saved = msgspec.msgpack.decode(state, type=_SavedState)
-            if not scopes.latest.projections:  # with projections, pending requests are dropped on disconnect
-                self.mass_status.restore(saved.mass_status, 0)
+            self._mass_status.restore(saved.mass_status, 0)
             for stream, totals in saved.totals.items():
                 self._totals[stream] = RunningTotals(stream, totals if counts else TotalsState(totals.end))
             self._mass_cancels.restore(saved.mass_cancels)
@@ -70,7 +65,7 @@ class DropCopyFeedState:
     def state(self) -> bytes:
         """Encode the state in the form that the constructor accepts."""
         totals = {stream: totals.state() for stream, totals in self._totals.items()}
-        return msgspec.msgpack.encode(_SavedState(totals, self._mass_cancels.state(), self.mass_status.state()))
+        return msgspec.msgpack.encode(_SavedState(totals, self._mass_cancels.state(), self._mass_status.state()))
 
     def end(self, stream: str) -> int | None:
         """Return the end up to which a user stream has been processed, or None if it has not been started."""
@@ -114,7 +109,7 @@ class DropCopyFeedState:
         totals = self._totals.get(name)
         if totals is None:
             totals = self._totals[name] = RunningTotals(name, TotalsState(first))
-        counted, scopes = totals.end, self.scopes.on(name)
+        counted, scopes = totals.end, self.scopes
         if first >= unsent and scopes.has_all(records, stream.participant):
             return [self._copy_all(stream, totals, first, records, reports)]
         batch = ReportBatch([], [], [])
@@ -132,7 +127,7 @@ class DropCopyFeedState:
             elif isinstance(record, _StatusResponse) and record.session == self._name:
                 message = self._render(stream, position, record)
                 self.completed_requests += position >= counted and not isinstance(record, OrderListed)
-            elif isinstance(record, _QuarantineMarker) and scopes.latest.reads(name):
+            elif isinstance(record, NotDelivered) and scopes.latest.reads(name):
                 message = self._render(stream, position, record)
             elif isinstance(record, MassResponse) and position >= counted:
                 response = self._on_mass_response(stream, position, record, scopes.at(record.transact_time))
@@ -175,7 +170,7 @@ class DropCopyFeedState:
         """Process one symbol partition's response to a mass request. Return the resulting message, if any."""
         if isinstance(record, MassCanceled):
             return self._mass_cancels.on_record(stream, position, record, scope)
-        report = self.mass_status.on_record(stream.symbol_partition, record, 0)
+        report = self._mass_status.on_record(stream.symbol_partition, record, 0)
         self.completed_requests += report is not None
         return report
 
@@ -189,7 +184,7 @@ class DropCopyFeedState:
     ) -> Message:
         if isinstance(record, _StatusResponse):
             return stream.report(record, self._name)
-        if isinstance(record, _QuarantineMarker):
+        if isinstance(record, NotDelivered):
             return stream.add_sequence_fields(position, not_delivered_news())
         assert isinstance(record, OrderEvent)
         session = self.scopes.sent_as(record)

@@ -9,11 +9,10 @@ from functools import partial
 
 from ordinal.exchange.records.platform.session_journal import ReportRun
 from ordinal.exchange.records.positions import StreamEnd
-from ordinal.exchange.records.trading.user_feed import UserFeedPayload, cause_of, feed_heartbeat_stream
+from ordinal.exchange.records.trading.user_feed import UserFeedPayload, cause_of
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies, create_application_replay
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.drop_copy.pending_requests import PendingStatusRequests
 from ordinal.gateway.drop_copy.trade_replay import Replay, TradeReplay, create_trade_replay
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST
@@ -38,7 +37,6 @@ class DropCopyRenderer:
         self._owned = owned
         self._reader = reader
         self._feed_state = feed_state
-        self._pending_requests = PendingStatusRequests(session.name, feed_state.mass_status)
         self._replay: AnyReplay | None = None
         """The replay in progress, if the client has requested one."""
         self._is_feed_heartbeat_due = False
@@ -46,15 +44,15 @@ class DropCopyRenderer:
 
     def participants(self) -> list[str]:
         """See ReportRenderer."""
-        return sorted(self._feed_state.scopes.read_participants())
+        return sorted(self._feed_state.scopes.owners())
 
     def is_held(self, feed: Feed) -> bool:
         """Return False: the feeds do not wait for each other."""
         return False
 
     def awaits_responses(self) -> bool:
-        """Return whether the session is scanning for status responses."""
-        return bool(self._pending_requests.read)
+        """Return False: status responses arrive with the drop copies."""
+        return False
 
     # --- drop copies
 
@@ -94,12 +92,10 @@ class DropCopyRenderer:
         return self._feed_state.render_resend(run.stream, position, record, dialect, run.replayed)
 
     async def send_requested(self, delivery: ReportDelivery, is_idle: bool) -> bool:
-        """Send the next batch of status responses or replay output, in turn with the backlog."""
+        """Send a feed heartbeat that is due and the next step of a replay, in turn with the backlog."""
         if self._is_feed_heartbeat_due:
             self.send_feed_heartbeat(delivery, instant())
             self._owned.flush()
-        if await self._scan_for_responses(delivery):
-            return True
         replay = self._replay
         if replay is None:
             return False
@@ -118,47 +114,13 @@ class DropCopyRenderer:
     def _build_feed_heartbeat(self, now: Instant) -> Message:
         """Build a feed heartbeat with each stream's totals and its symbol partition's last clock tick."""
         last_ticks = {
-            feed.name: dispatcher.last_ticks[feed_heartbeat_stream(feed.name)]
+            feed.name: dispatcher.last_ticks[feed.symbol_partition_name]
             for participant in self.participants()
             if (dispatcher := self._reader.dispatcher_of(participant)) is not None
             for feed in dispatcher.feeds(participant)
-            if feed_heartbeat_stream(feed.name) in dispatcher.last_ticks
+            if feed.symbol_partition_name in dispatcher.last_ticks
         }
         return self._feed_state.feed_heartbeat(last_ticks, now.wall)
-
-    # --- status responses
-
-    def on_status_request(self, request_key: tuple[int, int], participant: str) -> None:
-        """Track a status request that was just published for a participant's orders.
-
-        If the session reads the participant's own streams, the response arrives with the drop copies. Otherwise those
-        streams are scanned for it.
-        """
-        if participant not in self.participants():
-            self._owned.suspend()
-            ends = {feed.name: feed.end for feed in self._reader.feeds_of(participant)}
-            self._pending_requests.add(request_key, participant, ends)
-
-    async def _scan_for_responses(self, delivery: ReportDelivery) -> bool:
-        """Scan the next batch of records for status responses. Return whether there was a batch to scan.
-
-        A client that stalls until retention has removed them can repeat its request.
-        """
-        for participant, read in self._pending_requests.read.items():
-            for feed in self._reader.feeds_of(participant):
-                first = read.get(feed.name, 0)
-                if first < feed.end and self._reader.is_committed(feed):
-                    await delivery.scan(feed, first, partial(self._send_responses, feed))
-                    return True
-        return False
-
-    def _send_responses(self, feed: Feed, first: int, records: Records) -> None:
-        responses, completed = self._pending_requests.on_records(feed.name, first, records)
-        now = instant()
-        for response in responses:
-            self._owned.fix.send_stored(*response, now)
-        for _ in range(completed):
-            self._session.on_response()
 
     # --- replays
 

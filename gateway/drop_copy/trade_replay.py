@@ -14,14 +14,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Generator, Mapping, Sequence
 from typing import Generic, NamedTuple, TypeVar
 
-from ordinal.exchange.records.platform.projection import NotProjected
 from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.trade_tape import Report
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, cause_of, decode_user_feed
-from ordinal.exchange.reference.drop_copy_scope import Scope
+from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.streams.venue_time import LogSearch
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
@@ -99,7 +97,7 @@ class Replay(ABC, Generic[_Output]):
         """Perform the replay, appending the messages to send to `_output`."""
 
     @abstractmethod
-    def _matches(self, stream: str, record: UserFeedPayload) -> bool:
+    def _matches(self, record: UserFeedPayload) -> bool:
         """Whether a decoded user-stream record matches the request."""
 
     def _is_after(self, record: UserFeedPayload) -> bool:
@@ -112,7 +110,7 @@ class Replay(ABC, Generic[_Output]):
         while position < end:
             for payload in (yield from self._read(name, position, end, RECORDS_PER_READ)):
                 record = decode_user_feed(payload)
-                if self._matches(name, record):
+                if self._matches(record):
                     match_first = match_first if matches else position
                     match_end = position + 1
                     matches += 1
@@ -137,7 +135,7 @@ class TradeReplay(Replay[Message]):
     def __init__(
         self,
         request: TradeRequest,
-        scope: Scope | ScopeHistory,
+        scope: ScopeHistory,
         ends: Mapping[str, StreamEnd],
         dialect: str,
         dates: TradeDates,
@@ -186,8 +184,6 @@ class TradeReplay(Replay[Message]):
     def _is_before(self, record: UserFeedPayload) -> bool:
         """Whether this record, and so every earlier one, precedes the requested range."""
         request = self._request
-        if isinstance(record, NotProjected):
-            return False
         if isinstance(record, Report) and record.transact_time < request.since:
             return True
         return request.cause is not None and cause_of(record) < request.cause
@@ -203,7 +199,7 @@ class TradeReplay(Replay[Message]):
 
     def _emit(self, found: MatchedRange, trades: int, remaining: int) -> Steps[None]:
         """Emit the trades of one stream. Of the total `trades`, `remaining` are still unsent."""
-        stream, scope = DropCopyEncoder(found.stream, self._dialect), self._scope.on(found.stream)
+        stream = DropCopyEncoder(found.stream, self._dialect)
         position, request = found.first, self._request
         while position < found.end:
             for payload in (yield from self._read(found.stream, position, found.end, RECORDS_PER_READ)):
@@ -211,7 +207,7 @@ class TradeReplay(Replay[Message]):
                 if (
                     isinstance(record, _Captured)
                     and request.matches(record)
-                    and (session := scope.reporting_session(record))
+                    and (session := self._scope.reporting_session(record))
                 ):
                     capture = trade_capture_report(
                         record, stream.symbol_partition, request, trades, remaining == 1, self._dates
@@ -221,15 +217,13 @@ class TradeReplay(Replay[Message]):
                     remaining -= 1
                 position += 1
 
-    def _matches(self, stream: str, record: UserFeedPayload) -> bool:
-        return (
-            isinstance(record, _Captured) and self._request.matches(record) and self._scope.on(stream).in_scope(record)
-        )
+    def _matches(self, record: UserFeedPayload) -> bool:
+        return isinstance(record, _Captured) and self._request.matches(record) and self._scope.in_scope(record)
 
 
 def create_trade_replay(
     fields: Fields,
-    scope: Scope | ScopeHistory,
+    scope: ScopeHistory,
     ends: Mapping[str, StreamEnd],
     in_progress: bool,
     dialect: str = Dialect.STRICT,

@@ -313,12 +313,7 @@ class AdminClient:
         if session.purpose == "drop_copy":
             accounts = {account.name: account.participant for account in self._venue.accounts}
             owners = {other.comp_id: other.participant for other in others}
-            entries.insert(
-                0,
-                build_scope_record(
-                    name, session.options, accounts, owners, self._venue.projections, *self._who_and_why
-                ),
-            )
+            entries.insert(0, build_scope_record(name, session.options, accounts, owners, *self._who_and_why))
         return f"{name} added: {await self._publish({session.home_partition: entries})}"
 
     async def remove_session(self, name: str) -> str:

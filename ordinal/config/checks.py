@@ -23,7 +23,7 @@ from ordinal.errors import ConfigErrors
 from ordinal.exchange.decoding.spec import DecoderSpec
 from ordinal.exchange.hosting.decoders import DECODERS
 from ordinal.exchange.hosting.process_config import CLOCK
-from ordinal.exchange.partitioners.projection_entry import SCOPE, kind_of_projection
+from ordinal.exchange.partitioners.projection_entry import kind_of_projection
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.partitions import PartitionKind, Ticks, select_by_ticks
@@ -120,8 +120,8 @@ def _check_drop_copy_sizes(venue: Venue, errors: ConfigErrors) -> None:
     for session in venue.sessions:
         if session.purpose != "drop_copy":
             continue
-        scope = build_scope_record(session.comp_id, session.options, accounts, sessions, venue.projections, CONFIG, "")
-        read = Scope.of(scope.participants, scope.accounts, scope.sessions, scope.projections).read_participants()
+        scope = build_scope_record(session.comp_id, session.options, accounts, sessions, CONFIG, "")
+        read = Scope.of(scope).owners()
         streams = [user_stream(partition, name) for partition in venue.symbol_partitions for name in read]
         size = sum(4 * len(stream) + _JOURNAL_BYTES_PER_STREAM for stream in streams)
         if size > allowed:
@@ -141,7 +141,7 @@ _KEYS_BY_PURPOSE = {
         "cancel_on_disconnect", "disconnect_grace_s", "cancel_good_till_cancel", "cancel_on_logout", "mass_cancel",
         "throttle", "default_account", "stale_after_s", "orders_at_logon", "self_trade_prevention",
     ),
-    "drop_copy": ("scope_participants", "scope_accounts", "scope_sessions", "scope_projections", "feed_heartbeat_s"),
+    "drop_copy": ("scope_participants", "scope_accounts", "scope_sessions", "feed_heartbeat_s"),
 }  # fmt: skip
 """Session keys that apply to only one purpose, by purpose."""
 
@@ -158,7 +158,6 @@ def _check_options(venue: Venue, session: SessionTable, key: str, errors: Config
         check_one_of(f"{key}.scope_sessions", name, order_entry_sessions, errors)
     for name in session.scope_accounts:
         check_one_of(f"{key}.scope_accounts", name, [account.name for account in venue.accounts], errors)
-    _check_drop_copy_projections(venue, session, f"{key}.scope_projections", errors)
     if session.default_account is not None:
         own = [account.name for account in venue.accounts if account.participant == session.participant]
         check_one_of(f"{key}.default_account", session.default_account, own, errors)
@@ -166,37 +165,6 @@ def _check_options(venue: Venue, session: SessionTable, key: str, errors: Config
     if session.committed is not None and not venue.settle_level <= session.committed <= committers:
         allowed = f"settle_level to the number of committers, {venue.settle_level} to {committers}"
         errors.add(f"{key}.committed", f"{session.committed} is not allowed; allowed: {allowed}")
-
-
-def _check_drop_copy_projections(venue: Venue, session: SessionTable, key: str, errors: ConfigErrors) -> None:
-    scoped = {name: entry.partition for name, entry in venue.projections.items() if entry.key == SCOPE}
-    for name in session.scope_projections:
-        check_one_of(key, name, scoped, errors)
-    if session.scope_projections and (session.scope_participants or session.scope_accounts or session.scope_sessions):
-        errors.add(key, "cannot be combined with scope_participants, scope_accounts or scope_sessions")
-    for partition, count in Counter(scoped.get(name) for name in session.scope_projections).items():
-        if partition is not None and count > 1:  # overlapping scopes would duplicate reports
-            errors.add(key, f"{count} projections of {partition}; allowed: one per user partition")
-
-
-def check_projected_scopes(venue: Venue, errors: ConfigErrors) -> None:
-    """Check that a projection's scope names only members of its user partition, since no others could match."""
-    for name, entry in venue.projections.items():
-        if entry.key != SCOPE:
-            continue
-        if entry.partition not in venue.user_partitions:
-            check_one_of(f"projection.{name}.partition", entry.partition, venue.user_partitions, errors)
-            continue
-        members = [it.name for it in venue.participants if it.user_partition == entry.partition]
-        scope = Scope.of(*entry.value)
-        accounts = [account.name for account in venue.accounts if account.participant in members]
-        sessions = [it.comp_id for it in venue.sessions if it.purpose == "order_entry" and it.participant in members]
-        for participant in sorted(scope.participants):
-            check_one_of(f"projection.{name}.scope_participants", participant, members, errors)
-        for account, _ in sorted(scope.accounts):
-            check_one_of(f"projection.{name}.scope_accounts", account, accounts, errors)
-        for session, _ in sorted(scope.sessions):
-            check_one_of(f"projection.{name}.scope_sessions", session, sessions, errors)
 
 
 def check_one_of(key: str, value: str, allowed: Iterable[str], errors: ConfigErrors) -> None:
@@ -220,10 +188,7 @@ def check_projections(projections: Mapping[str, ProjectionTable], errors: Config
         if not _PROJECTION_NAME.fullmatch(name):
             errors.add(f"projection.{name}", "invalid name; allowed: 1 to 32 of a-z 0-9 -")
         if len(table.filters) != 1:
-            errors.add(
-                f"projection.{name}",
-                "needs one filter; allowed: instrument, fills_of, account, records or the scope_ keys",
-            )
+            errors.add(f"projection.{name}", "needs one filter; allowed: instrument, fills_of, account or records")
         if table.records is not None and table.records not in _KINDS:
             check_one_of(f"projection.{name}.records", table.records, _KINDS, errors)
 

@@ -4,10 +4,8 @@ A new scope applies from the time of its record.
 """
 
 from collections.abc import Iterable, Mapping
-from itertools import chain
 
 from ordinal.config.venue import Venue
-from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.records.trading.reference_data import (
     CONFIG,
     DropCopyScopeSet,
@@ -15,7 +13,6 @@ from ordinal.exchange.records.trading.reference_data import (
     RefdataRecord,
     SessionOptions,
 )
-from ordinal.exchange.reference.drop_copy_scope import Scope
 
 
 def missing_scopes(
@@ -26,7 +23,7 @@ def missing_scopes(
     accounts = {account.name: account.participant for account in venue.accounts}
     sessions = {session.comp_id: session.participant for session in venue.sessions}
     scopes = [
-        build_scope_record(session.comp_id, session.options, accounts, sessions, venue.projections, who, why)
+        build_scope_record(session.comp_id, session.options, accounts, sessions, who, why)
         for session in venue.sessions
         if session.purpose == "drop_copy" and session.home_partition == partition
     ]
@@ -38,27 +35,14 @@ def build_scope_record(
     options: SessionOptions,
     accounts: Mapping[str, str],
     sessions: Mapping[str, str],
-    projections: Mapping[str, ProjectionEntry],
     who: str,
     why: str,
 ) -> DropCopyScopeSet:
-    """Build a drop copy's scope record. `accounts` and `sessions` map names to participants.
-
-    A drop copy that reads projections gets their combined scope, so that a gateway needs only this record whichever
-    streams it reads.
-    """
-    if not options.scope_projections:
-        accounts_of = tuple(OwnedName(account, accounts[account]) for account in options.scope_accounts)
-        sessions_of = tuple(OwnedName(session, sessions[session]) for session in options.scope_sessions)
-        return DropCopyScopeSet(name, tuple(options.scope_participants), accounts_of, sessions_of, who, why)
-    scopes = {projection: Scope.of(*projections[projection].value) for projection in options.scope_projections}
-    encoded = (scope.encoded() for scope in scopes.values())
-    participants, accounts_of, sessions_of, _ = (tuple(chain(*parts)) for parts in zip(*encoded, strict=True))
-    read = tuple(
-        OwnedName(projection, owner) for projection, scope in scopes.items() for owner in sorted(scope.owners())
-    )
-    return DropCopyScopeSet(name, participants, accounts_of, sessions_of, who, why, read)
+    """Build a drop copy's scope record. `accounts` and `sessions` map names to participants."""
+    accounts_of = tuple(OwnedName(account, accounts[account]) for account in options.scope_accounts)
+    sessions_of = tuple(OwnedName(session, sessions[session]) for session in options.scope_sessions)
+    return DropCopyScopeSet(name, tuple(options.scope_participants), accounts_of, sessions_of, who, why)
 
 
 def _scope(entry: DropCopyScopeSet) -> tuple[object, ...]:
-    return entry.participants, entry.accounts, entry.sessions, entry.projections
+    return entry.participants, entry.accounts, entry.sessions

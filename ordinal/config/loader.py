@@ -23,7 +23,6 @@ from ordinal.config.checks import (
     check_durability,
     check_names,
     check_plain_tcp,
-    check_projected_scopes,
     check_projections,
     check_roles,
     check_session_reset,
@@ -104,7 +103,6 @@ def load_venue(
     check_names(venue, errors)
     check_assets(venue, errors)
     check_bots(venue, errors)
-    check_projected_scopes(venue, errors)
     check_roles(venue, errors)
     check_durability(venue, errors)
     check_limits(venue.limits, venue.has_ledger, errors)
@@ -190,10 +188,6 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
     if venue is None or durability is None or errors.lines:
         return None
     indexers = [Process(f"{INDEXER}-{node}", INDEXER, (Role(INDEXER),), {}, "unix", node=node) for node in nodes]
-    owners = (
-        {account.name: account.participant for account in accounts},
-        {it.comp_id: it.participant for it in sessions},
-    )
     return Venue(
         file=Path(errors.file),
         name=venue.name,
@@ -213,7 +207,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors) -> Venue | None:
         limits=limits,
         password_hashes={},
         secrets={},
-        projections={name: table.entry(*owners) for name, table in projections.items()},
+        projections={name: table.entry for name, table in projections.items()},
         accounts=accounts,
         session_reset=venue.session_reset,
         message_log=venue.message_log,

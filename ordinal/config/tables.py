@@ -2,7 +2,6 @@
 
 import json
 import re
-from collections.abc import Mapping
 from datetime import date
 from fractions import Fraction
 from ipaddress import ip_network
@@ -12,7 +11,7 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Fie
 
 from ordinal.config.ports import NODE_PORTS, PORTS, PURPOSES
 from ordinal.exchange.hosting.process_config import Permission
-from ordinal.exchange.partitioners.projection_entry import SCOPE, ProjectionEntry
+from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.amounts import MAX_SCALE
 from ordinal.exchange.records.trading.reference_data import (
@@ -25,7 +24,6 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionOptions,
     Units,
 )
-from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.sessions.reset_schedule import ALLOWED
 
@@ -325,9 +323,6 @@ class SessionTable(Table):
     scope_participants: list[str] = Field(default=[], description="names of participants of this file, in brackets")
     scope_accounts: list[str] = Field(default=[], description='accounts in brackets and quotes, such as ["A1"]')
     scope_sessions: list[str] = Field(default=[], description="order-entry sessions of this file, in brackets")
-    scope_projections: list[str] = Field(
-        default=[], description="projections of this file that have a scope, in brackets"
-    )
     feed_heartbeat_s: int = Field(default=0, ge=0, le=86_400, description="seconds, 0 to 86400; 0: no feed heartbeat")
     dialect: Literal["strict", "quickfixj", "extended"] = Field(
         default="strict", description='"strict", "quickfixj" or "extended"'
@@ -368,27 +363,18 @@ class ProjectionTable(Table):
     fills_of: str | None = Field(default=None, description="the name of a participant")
     account: str | None = Field(default=None, description="an account in quotes")
     records: str | None = Field(default=None, description='the name of a kind of record, such as "trade"')
-    scope_participants: list[str] = Field(default=[], description="names of participants of this file, in brackets")
-    scope_accounts: list[str] = Field(default=[], description='accounts in brackets and quotes, such as ["A1"]')
-    scope_sessions: list[str] = Field(default=[], description="order-entry sessions of this file, in brackets")
 
     @property
     def filters(self) -> dict[str, str]:
-        """The configured filters by key; a valid projection has exactly one. The scope keys count as one filter."""
+        """The configured filters by key; a valid projection has exactly one."""
         given = {key: getattr(self, key) for key in ("instrument", "fills_of", "account", "records")}
-        has_scope = self.scope_participants or self.scope_accounts or self.scope_sessions
-        return {key: value for key, value in given.items() if value is not None} | ({SCOPE: ""} if has_scope else {})
+        return {key: value for key, value in given.items() if value is not None}
 
-    def entry(self, accounts: Mapping[str, str], sessions: Mapping[str, str]) -> ProjectionEntry:
-        """Build the projection decoder's config. `accounts` and `sessions` map names to participants."""
+    @property
+    def entry(self) -> ProjectionEntry:
+        """The projection decoder's config."""
         ((key, value),) = self.filters.items()
-        owned = (
-            [(name, owners.get(name, "")) for name in names]
-            for names, owners in ((self.scope_accounts, accounts), (self.scope_sessions, sessions))
-        )
-        scope = Scope.of(self.scope_participants, *owned)
-        into = self.into or self.partition
-        return ProjectionEntry(self.partition, into, key, scope.encoded() if key == SCOPE else value)
+        return ProjectionEntry(self.partition, self.into or self.partition, key, value)
 
 
 class BotsTable(Table):

@@ -182,10 +182,8 @@ class _Search:
         self._trades: set[tuple[int, int]] = set()
         self._needles: dict[bytes, None] = {}
         self._found: dict[tuple[str, int], TraceEntry] = {}
-        self._reports: dict[bytes, tuple[str, int]] = {}
-        """The key in `_found` of each user stream record, by payload."""
         self._locations: dict[Location, tuple[str, int]] = {}
-        """The same by location, which includes those in scope projections."""
+        """The key in `_found` of each user stream record."""
 
     def run(self, ends: Mapping[str, End], progress: Progress) -> list[TraceEntry]:
         self._on_request(self._order, decode_record(self._order.payload))
@@ -255,8 +253,6 @@ class _Search:
             for response in split_tape_record(payload) if isinstance(payload, Trade | TradeAmended) else (payload,):
                 if isinstance(response, TapeRecord):
                     self._on_response(partition, record, payload.kind.name.lower(), response)
-        elif record.stream.startswith(f"{self._user_stream}/") and record.payload in self._reports:
-            self._locations[record.stream, record.stream_position] = self._reports[record.payload]
         elif (
             is_home
             and record.position > self._order.position
@@ -314,7 +310,7 @@ class _Search:
         entry = TraceEntry(partition, record, kind, exec_id, _originating_request(response), response)
         self._found[key := (partition, record.position)] = entry
         if record.stream == self._user_stream:
-            self._reports[record.payload] = self._locations[record.stream, record.stream_position] = key
+            self._locations[record.stream, record.stream_position] = key
 
 
 def _originating_request(response: TapeRecord) -> Request | None:

@@ -16,10 +16,9 @@ from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
-from ordinal.exchange.partitioners.projection import make_projection
+from ordinal.exchange.partitioners.projection import Projection
 from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.records.positions import Record
-from tests.laws.programs import DESK
 
 DIRECTORY = Path(__file__).parent
 SNAPSHOT_INTERVAL = 400
@@ -30,7 +29,7 @@ Inputs = Mapping[str, Sequence[Any]]
 
 
 def _projection(entry: ProjectionEntry) -> tuple[str, Callable[[], Decoder]]:
-    return entry.partition, partial(make_projection, "golden", entry)
+    return entry.partition, partial(Projection, "golden", entry)
 
 
 CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
@@ -51,7 +50,6 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "transactor-credit": ("credit-clearing", partial(Transactor, "clearing")),
     "risk": ("credit-clearing", partial(RiskDecoder, "clearing")),
     "transactor-functions": ("functions", partial(Transactor, "clearing")),
-    "projection-scope": _projection(DESK),
     **{
         f"projection-{key}-{partition}": _projection(ProjectionEntry(partition, "user-1", key, value))
         for partition, key, value in (

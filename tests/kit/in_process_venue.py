@@ -27,8 +27,6 @@ from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.hosting.process_config import GatewayEntry, LimitTable, PartitionHome, ProcessConfig, SessionEntry
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.partitioners.projection import make_projection
-from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import SESSION, VENUE_PARTITIONS
@@ -220,13 +218,6 @@ class Venue:
         for name in SYMBOL_PARTITIONS:
             make = lambda name=name: MarketDataDecoder(name)  # noqa: E731
             self._start(DecoderDriver(make, name, "a", COMMITTED_1, clients, CheckpointLimits()))
-
-    def start_projections(self, *entries: ProjectionEntry) -> None:
-        """Start one replica of each projection: `desk-1` on user-1, and so on."""
-        clients = dict.fromkeys(PARTITIONS, self._client("projector"))
-        for entry in entries:
-            make = lambda entry=entry: make_projection(entry.partition.replace("user", "desk"), entry)  # noqa: E731
-            self._start(DecoderDriver(make, entry.partition, "a", COMMITTED_1, clients, CheckpointLimits()))
 
     def _start(self, driver: DecoderDriver) -> None:
         self._starting.append(asyncio.ensure_future(driver.start()))

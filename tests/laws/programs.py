@@ -17,8 +17,8 @@ from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.matching import cl_ord_ids
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
-from ordinal.exchange.partitioners.projection import Projection, ScopeProjection
-from ordinal.exchange.partitioners.projection_entry import SCOPE, ProjectionEntry
+from ordinal.exchange.partitioners.projection import Projection
+from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.platform.epochs import EpochBegan
@@ -70,7 +70,6 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import OrderAccepted, Trade, decode_tape
-from ordinal.exchange.reference.drop_copy_scope import Scope
 from tests.kit.clearing_partition import TRADES, funded
 from tests.kit.records import UNITS, amend, day_end_at
 from tests.laws.clearing_programs import clearing_program
@@ -418,9 +417,6 @@ def apply_all(decoder: Decoder, records: Sequence[Record]) -> list[Outputs]:
     return [list(decoder.apply(*record)) for record in records if decoder.reads(record.stream)]
 
 
-DESK = ProjectionEntry(
-    "user-1", "user-1", SCOPE, Scope.of(("ACME",), [("HOUSE", "BOLT")], [("CRUX-1", "CRUX")]).encoded()
-)
 CASES = (
     Case("matcher", lambda: Matcher("sym-1"), program),
     Case("partitioner", lambda: UserPartitioner("sym-1"), program),
@@ -443,6 +439,10 @@ CASES = (
         lambda: Projection("alfa", ProjectionEntry("sym-1", "user-1", "instrument", "ALFA")),
         program,
     ),
-    Case("projection.desk", lambda: ScopeProjection("desk", DESK), user_program),
+    Case(
+        "projection.acme",
+        lambda: Projection("acme", ProjectionEntry("user-1", "user-1", "fills_of", "ACME")),
+        user_program,
+    ),
 )
 """Every decoder must be listed here."""

@@ -1,8 +1,4 @@
-"""Records of a projection stream: a filtered, densely numbered subset of one partition.
-
-A drop-copy scope projection has one output stream per user stream (`sym-1/ACME/desk` for `sym-1/ACME`) and republishes
-the records unchanged.
-"""
+"""Records of a projection stream: a filtered, densely numbered subset of one partition."""
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
@@ -32,15 +28,3 @@ class NotProjected(Payload, frozen=True, tag=Kind.NOT_PROJECTED.value):
 def projection_stream(partition: str, name: str) -> str:
     """Return the stream name of a projection of `partition`. It cannot clash with a user stream."""
     return f"{STREAMS}{partition}/{name}"
-
-
-def projected_user_stream(stream: str, name: str) -> str:
-    """Return the output stream of scope projection `name` for a user stream. It cannot clash with a user stream."""
-    return f"{stream}/{name}"
-
-
-def scope_projection_of(stream: str) -> str | None:
-    """Return the name of the scope projection that writes this stream of a user partition, or None."""
-    _, _, rest = stream.partition("/")
-    _, _, name = rest.partition("/")
-    return name if name and not stream.startswith(STREAMS) else None

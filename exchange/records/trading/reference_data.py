@@ -183,7 +183,6 @@ class SessionOptions(Options, frozen=True):
 
     - `committed`: the level that a report waits for. None means the venue's settle level.
     - `scope_participants`, `scope_accounts`, `scope_sessions`: their union is a drop-copy session's scope.
-      `scope_projections` is the alternative to these three.
     - `default_account`: applied to orders that have no account.
     - `dialect`: an ordinal.gateway.messages.dictionary.wire_format.Dialect.
     - `addresses`: the allowed client networks, such as `10.1.0.0/16`. Empty allows any.
@@ -208,7 +207,6 @@ class SessionOptions(Options, frozen=True):
     scope_participants: tuple[str, ...] = ()
     scope_accounts: tuple[str, ...] = ()
     scope_sessions: tuple[str, ...] = ()
-    scope_projections: tuple[str, ...] = ()
     feed_heartbeat_s: int = 0
     default_account: str | None = None
     dialect: str = "strict"
@@ -295,7 +293,7 @@ class AccountAdded(Payload, frozen=True, tag=Kind.ACCOUNT_ADDED.value):
 
 
 class OwnedName(NamedTuple):
-    """An account or session with its owner, or a projection with the participant that it reads."""
+    """An account or session with its owner."""
 
     name: str
     participant: str
@@ -303,9 +301,6 @@ class OwnedName(NamedTuple):
 
 class DropCopyScopeSet(Payload, frozen=True, tag=Kind.DROP_COPY_SCOPE_SET.value):
     """Sets the scope of a drop-copy session: the union of the listed participants, accounts and sessions.
-
-    The session reads from `projections`, each covering one participant's streams, or from the user streams if there are
-    none.
 
     Written to the session's home partition. Drop copies that were already sent are unaffected, even when resent.
     """
@@ -316,7 +311,6 @@ class DropCopyScopeSet(Payload, frozen=True, tag=Kind.DROP_COPY_SCOPE_SET.value)
     sessions: tuple[OwnedName, ...]
     who: str = CONFIG
     why: str = ""
-    projections: tuple[OwnedName, ...] = ()
 
 
 class ResetScheduleSet(Payload, frozen=True, tag=Kind.RESET_SCHEDULE_SET.value):

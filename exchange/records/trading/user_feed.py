@@ -12,7 +12,6 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.platform.projection import NotProjected
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.trade_tape import OrderReport, Report, ReportPayload
 
@@ -84,27 +83,18 @@ class NotDelivered(Payload, frozen=True, tag=Kind.NOT_DELIVERED.value):
     symbol_position: int
 
 
-UserFeedPayload = ReportPayload | Fill | FillAmended | FeedHeartbeat | NotDelivered | NotProjected
-"""A record of a user stream or of its scope projection. Only a projection contains NotProjected."""
+UserFeedPayload = ReportPayload | Fill | FillAmended | FeedHeartbeat | NotDelivered
+"""A record of a user stream."""
 
 decode_user_feed: Callable[[bytes], UserFeedPayload] = msgspec.msgpack.Decoder(UserFeedPayload).decode
 """Decode and validate a record of a user stream. Raises one of DECODE_ERRORS if it is malformed."""
 
 
 def cause_of(record: UserFeedPayload) -> int:
-    """Return the symbol partition position that caused a record, or 0 if the record does not show it."""
-    if isinstance(record, Report):
-        return record.cause
-    return 0 if isinstance(record, NotProjected) else record.symbol_position
+    """Return the symbol partition position that caused a record."""
+    return record.cause if isinstance(record, Report) else record.symbol_position
 
 
 def user_stream(symbol_partition: str, participant: str) -> str:
     """Return the name (and ApplID) of the stream from a symbol partition to a participant or to ALL_PARTICIPANTS."""
     return f"{symbol_partition}/{participant}"
-
-
-def feed_heartbeat_stream(stream: str) -> str:
-    """Return the feed heartbeat stream for a user stream: `sym-1/*/desk` for `sym-1/ACME/desk`."""
-    symbol_partition, _, rest = stream.partition("/")
-    _, slash, projection = rest.partition("/")
-    return user_stream(symbol_partition, f"{ALL_PARTICIPANTS}{slash}{projection}")

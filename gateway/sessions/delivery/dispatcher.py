@@ -27,7 +27,6 @@ from ordinal.exchange.records.trading.user_feed import (
     UserFeedPayload,
     cause_of,
     decode_user_feed,
-    feed_heartbeat_stream,
     user_stream,
 )
 from ordinal.exchange.streams.api import SEQUENCED, LogError, ReadGapError, ReadRun, StreamClient
@@ -68,8 +67,8 @@ class Feed:
     is_heartbeat_stream: bool = field(init=False)
 
     def __post_init__(self) -> None:
-        self.symbol_partition_name = self.name.partition("/")[0]
-        self.is_heartbeat_stream = self.name == feed_heartbeat_stream(self.name)
+        self.symbol_partition_name, _, participant = self.name.partition("/")
+        self.is_heartbeat_stream = participant == ALL_PARTICIPANTS
 
 
 class Recipient(Protocol):
@@ -120,7 +119,7 @@ class ReportDispatcher:
         self.ready = asyncio.Event()
         self.client = client
         self.last_ticks: dict[str, int] = {}
-        """By tick stream: the time of the last feed heartbeat received, in nanoseconds UTC."""
+        """By symbol partition: the time of the last feed heartbeat received, in nanoseconds UTC."""
         self._now: Instant | None = None
         """The arrival time of the current batch of blocks, used as the sending time of all its reports."""
         self._next_update: asyncio.Future[None] | None = None
@@ -196,12 +195,10 @@ class ReportDispatcher:
 
     def _on_heartbeat(self, feed: Feed, payload: bytes, sequencing_time: int) -> None:
         heartbeat = decode_user_feed(payload)
-        if not isinstance(heartbeat, FeedHeartbeat):
-            return  # a projection skipped a quarantined heartbeat
-        tick_time = self.last_ticks[feed.name] = heartbeat.sequencing_time
-        partition = feed.symbol_partition_name
-        if feed.name == user_stream(partition, ALL_PARTICIPANTS):  # projections repeat heartbeats, possibly much later
-            self.stalls.on_heartbeat(partition, tick_time, sequencing_time, time.monotonic_ns())
+        if isinstance(heartbeat, FeedHeartbeat):
+            partition = feed.symbol_partition_name
+            self.last_ticks[partition] = heartbeat.sequencing_time
+            self.stalls.on_heartbeat(partition, heartbeat.sequencing_time, sequencing_time, time.monotonic_ns())
 
     async def read_stored_heartbeats(self, symbol_partitions: Iterable[str]) -> None:
         """Pass each partition's last heartbeat to the stall detector, so that a start need not wait for a tick."""

@@ -191,10 +191,6 @@ class MassRequests:
         self._at_logon = None
         return open_request.message()
 
-    def partial_response(self, response: _Response) -> Message:
-        """Build a partial response to the open request that `response` answers."""
-        return self._open[response.sequence_index, response.msg_seq_num].message()
-
     def next_deadline(self) -> int | None:
         """Return when to call `overdue` next, or None if no request can time out."""
         if not self._open and self._at_logon is None:

@@ -262,14 +262,17 @@ class ReportDelivery:
         return not self._renderer.is_held(feed) and self._is_behind(feed) and self._reader.is_committed(feed)
 
     async def _send_batch(self, feed: Feed) -> None:
+        """Send the next records of a feed's backlog. Raises HistoryRemovedError."""
         if self._progress is not None:
             await self._start_stream(feed, self._progress)
         first, unsent = self._next_position(feed.name), self._cursor.end(feed.name)
         if first == feed.end:
             return
-        records = await self._read_batch(feed, first)
-        if records is None:
+        count = min(feed.end - first, self._owned.batch_size)  # later records are left to the live edge
+        payloads = await self._reader.read(feed.name, first, count)
+        if self._was_interrupted(feed.name, unsent):
             return
+        records = self._reader.committed_prefix(feed, [decode_user_feed(payload) for payload in payloads])
         used = self._renderer.render_backlog(self, feed, first, records, unsent)
         self._flush_and_advance(feed.name, first + used)
         await self._renderer.send_requested(self, is_idle=False)
@@ -282,15 +285,6 @@ class ReportDelivery:
             progress.start_at(feed.name, first)
             self._state.acked_read.setdefault(feed.name, first)  # or a reset would rewind to position 0
         self._cursor.start_at(feed.name, first)
-
-    async def _read_batch(self, feed: Feed, first: int) -> Records | None:
-        """Read the next records that may be sent, or return None to retry. Raises HistoryRemovedError."""
-        unsent = self._cursor.end(feed.name)
-        count = min(feed.end - first, self._owned.batch_size)  # later records are left to the live edge
-        payloads = await self._reader.read(feed.name, first, count)
-        if self._was_interrupted(feed.name, unsent):
-            return None
-        return self._reader.committed_prefix(feed, [decode_user_feed(payload) for payload in payloads])
 
     async def _skip_missing(self, stream: str) -> None:
         """Skip the missing range at a stream's next position, and announce its unsent part in a News."""
@@ -317,24 +311,13 @@ class ReportDelivery:
             return None
         return self._renderer.render_resend(run, position, decode_user_feed(payload), dialect)
 
-    # --- reads that the client has requested, which leave the cursor alone
-
-    async def scan(self, feed: Feed, first: int, on_records: Callable[[int, Records], None]) -> None:
-        """Pass the next committed records to `on_records`, with their position, unless the session is interrupted.
-
-        If they were removed, it gets no records and the feed's end.
-        """
-        try:
-            records = await self._read_batch(feed, first)
-        except HistoryRemovedError:
-            first, records = feed.end, []
-        if records is not None and self._may_send():
-            on_records(first, records)
-
     async def replay(
         self, stream: str, first: int, count: int, on_payloads: Callable[[list[bytes] | None], None]
     ) -> None:
-        """Pass up to `count` payloads to `on_payloads`, or None if removed, unless the session is interrupted."""
+        """Pass up to `count` payloads to `on_payloads`, or None if removed, unless the session is interrupted.
+
+        This serves a client's request for history, and leaves the cursor alone.
+        """
         try:
             payloads = await self._reader.read(stream, first, count, for_replay=True)
         except HistoryRemovedError:

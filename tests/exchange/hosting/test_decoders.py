@@ -9,9 +9,14 @@ from ordinal.exchange.hosting.decoders import DECODERS, decoder_specs
 from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from tests.golden import recordings
 from tests.kit.decoders import rederive
-from tests.laws.programs import CASES, DESK, Case
+from tests.laws.programs import CASES, Case
 
-SPECS = decoder_specs({"desk": DESK, "alfa": ProjectionEntry("sym-1", "user-1", "instrument", "ALFA")})
+SPECS = decoder_specs(
+    {
+        "acme": ProjectionEntry("user-1", "user-1", "fills_of", "ACME"),
+        "alfa": ProjectionEntry("sym-1", "user-1", "instrument", "ALFA"),
+    }
+)
 
 
 def test_each_factory_creates_a_decoder_of_its_kind() -> None:

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import StreamEnd
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.reference.drop_copy_scope import Scope, ScopeHistory
 from ordinal.gateway.drop_copy.application_replay import (
     COPIES_PER_READ,
     ApplicationReplay,
@@ -18,7 +19,6 @@ from ordinal.gateway.drop_copy.application_replay import (
     create_application_replay,
 )
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.drop_copy.scope_history import Scope, ScopeHistory
 from ordinal.gateway.fix.codec.fields import FieldViolation
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.codec.parser import split_fields
@@ -30,6 +30,7 @@ from tests.gateway.drop_copy.test_encoder import (
     SESSION_2,
     WHOLE,
     ExtendedDictionaries,
+    always,
     copy_at,
     validate_extended,
 )
@@ -55,7 +56,8 @@ def run_replay(
 ) -> list[tuple[str, int | None, Message]]:
     """Run a replay and return its messages, with each drop copy's stream and position. History starts at `removed`."""
     ends = {name: StreamEnd(len(payloads)) for name, payloads in streams.items()}
-    replay = create_application_replay(request(body), scope, ends, False)
+    scopes = always(scope) if isinstance(scope, Scope) else scope
+    replay = create_application_replay(request(body), scopes, ends, False)
     if not isinstance(replay, ApplicationReplay):
         return [("", None, replay)]
     output = replay.start()
@@ -213,12 +215,14 @@ def test_drop_copy_page_lists_every_reject_reason() -> None:
 
 
 def test_second_replay_is_rejected_but_last_seq_num_request_is_allowed() -> None:
-    reject_reason = create_application_replay(request("1347=0|"), WHOLE, {}, in_progress=True)
+    reject_reason = create_application_replay(request("1347=0|"), always(WHOLE), {}, in_progress=True)
     assert not isinstance(reject_reason, ApplicationReplay)
     assert text(reject_reason[1]) == (
         "1353=3-9|1346=R1|1347=0|1348=2|58=REPLAY_UNDER_WAY: an earlier request is still being answered|"
     )
-    assert isinstance(create_application_replay(request("1347=2|"), WHOLE, {}, in_progress=True), ApplicationReplay)
+    assert isinstance(
+        create_application_replay(request("1347=2|"), always(WHOLE), {}, in_progress=True), ApplicationReplay
+    )
 
 
 def test_replay_uses_the_scope_at_the_time_of_each_event() -> None:
@@ -254,7 +258,7 @@ def test_only_ranges_with_removed_history_get_an_error() -> None:
 
 
 def test_history_removed_during_a_replay_ends_it() -> None:
-    replay = create_application_replay(request("1347=0|"), WHOLE, {"sym-1/ACME": StreamEnd(1)}, False)
+    replay = create_application_replay(request("1347=0|"), always(WHOLE), {"sym-1/ACME": StreamEnd(1)}, False)
     assert isinstance(replay, ApplicationReplay)
     assert replay.start() == []
     assert replay.on_records([encode(FILL)]) == []

@@ -2,7 +2,6 @@
 
 from typing import Any
 
-import msgspec
 import pytest
 import quickfix
 from hypothesis import given
@@ -13,13 +12,8 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.order_entry import OrderAttributes
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
 from ordinal.exchange.records.trading.trade_tape import MassCanceled, OrderReport
-from ordinal.exchange.records.trading.user_feed import (
-    FeedHeartbeat,
-    NotDelivered,
-    UserFeedPayload,
-    decode_user_feed,
-)
-from ordinal.exchange.reference.drop_copy_scope import NO_SCOPE, Scope
+from ordinal.exchange.records.trading.user_feed import FeedHeartbeat, NotDelivered, UserFeedPayload, decode_user_feed
+from ordinal.exchange.reference.drop_copy_scope import Scope, ScopeHistory
 from ordinal.gateway.drop_copy.encoder import (
     DROP_COPY_REQUEST_TYPES,
     DropCopyEncoder,
@@ -28,7 +22,6 @@ from ordinal.gateway.drop_copy.encoder import (
     resolve_participant,
 )
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.fix.codec.framing import FrameEncoder
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
@@ -74,6 +67,11 @@ ORDER = "1=acc|55=ABC|54=1|40=2|59=1|38=10|44=9.90|"
 AT = "60=20260105-09:00:00.123456|"
 
 
+def always(scope: Scope) -> ScopeHistory:
+    """Return the history of a session whose scope has never changed."""
+    return ScopeHistory([(0, scope)])
+
+
 def copy_at(
     position: int,
     record: Any,
@@ -83,7 +81,7 @@ def copy_at(
     reports: list[Message | None] | None = None,
 ) -> Message | None:
     """Return the drop copy that a session with this scope gets for a record, if any. News is not a drop copy."""
-    feed_state = DropCopyFeedState("DC", ScopeHistory([(0, scope)]), False, b"", dialect)
+    feed_state = DropCopyFeedState("DC", always(scope), False, b"", dialect)
     batch, *_ = feed_state.on_records(stream, position, [record], reports or [None], position)
     return next((message for message in batch.messages if message[0] != b"B"), None)
 
@@ -121,13 +119,13 @@ def test_requester_report_is_copied_if_the_owning_session_is_out_of_scope() -> N
 
 @pytest.mark.parametrize("record", COPIED)
 def test_scope_matches_by_participant_session_or_account(record: Any) -> None:
-    assert WHOLE.in_scope(record)
-    assert SESSION_1.in_scope(record)
-    assert ACCOUNT.in_scope(record) == (
+    assert always(WHOLE).in_scope(record)
+    assert always(SESSION_1).in_scope(record)
+    assert always(ACCOUNT).in_scope(record) == (
         (record.attributes if isinstance(record, OrderReport) else record).account == "acc"
     )
-    assert SESSION_2.in_scope(record) == (record is BY_ANOTHER)
-    assert not OTHERS.in_scope(record)
+    assert always(SESSION_2).in_scope(record) == (record is BY_ANOTHER)
+    assert not always(OTHERS).in_scope(record)
 
 
 @pytest.mark.parametrize("record", NOT_COPIED)
@@ -174,15 +172,6 @@ def test_scope_reads_the_streams_of_its_participants() -> None:
     scope = Scope(frozenset({"ACME"}), frozenset({("b", "BETA")}), frozenset({("C-1", "CORA")}))
     streams = ["sym-1/ACME", "sym-2/ACME", "sym-1/BETA", "sym-1/CORA", "sym-1/DORA", "sym-1/b", "sym-1/C-1", "clock"]
     assert [stream for stream in streams if scope.reads(stream)] == streams[:4]
-
-
-_NAMES = st.text("AB-1", min_size=1, max_size=3)
-_OWNED = st.frozensets(st.tuples(_NAMES, _NAMES))
-
-
-@given(st.builds(Scope, st.frozensets(_NAMES), _OWNED, _OWNED))
-def test_scope_round_trips(scope: Scope) -> None:
-    assert Scope.of(*msgspec.msgpack.decode(encode(scope.encoded()))) == scope
 
 
 _CHANGED = st.fixed_dictionaries(
@@ -312,7 +301,7 @@ def test_only_replay_and_status_requests_are_supported() -> None:
         (ACCOUNT, {b"128": b"ACME"}, "ACME"),
         (ACCOUNT, {}, "ACME"),
         (ACCOUNT, {b"128": b"BETA"}, GatewayRejectReason.NOT_IN_SCOPE),
-        (NO_SCOPE, {}, GatewayRejectReason.NOT_IN_SCOPE),
+        (Scope(frozenset()), {}, GatewayRejectReason.NOT_IN_SCOPE),
     ],
 )
 def test_status_request_must_name_a_participant_in_scope(

@@ -10,10 +10,9 @@ from msgspec.structs import replace
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import OrderAccepted
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
-from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope
+from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope, ScopeHistory
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.news import RunningTotals
@@ -54,7 +53,7 @@ def test_scope_and_totals_do_not_depend_on_batching(seed: int, second: Scope) ->
         feed_state = DropCopyFeedState("DC", scopes, counts=True, state=b"", dialect=Dialect.STRICT)
         stream, totals, expected = DropCopyEncoder(name), RunningTotals(name), dict[int, Message]()
         for position, report in enumerate(records):
-            session = scopes.on(name).reporting_session(report) if isinstance(report, OrderEvent) else None
+            session = scopes.reporting_session(report) if isinstance(report, OrderEvent) else None
             totals.add(None if session is None else report)
             if session is not None:
                 expected[position] = stream.wrap(position, session, stream.report(report, session))

@@ -15,9 +15,8 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionAdded,
     SessionOptions,
 )
-from ordinal.exchange.reference.drop_copy_scope import Scope
+from ordinal.exchange.reference.drop_copy_scope import Scope, ScopeHistory
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.drop_copy.scope_history import ScopeHistory
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.transport.fix_connection import PauseReason
 from tests.exchange.matching.test_mass_requests import MassRequestPartition

@@ -25,7 +25,7 @@ from ordinal.gateway.fix.session.validator import MessageValidator
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.trade_capture import TradeRejectReason
 from ordinal.gateway.messages.venue_session import create_session
-from tests.gateway.drop_copy.test_encoder import ACCOUNT, SESSION_2, WHOLE, validate_stock
+from tests.gateway.drop_copy.test_encoder import ACCOUNT, SESSION_2, WHOLE, always, validate_stock
 from tests.gateway.messages.dictionary.test_translation import check, translate
 from tests.gateway.messages.test_execution_report import ACCEPTED, FILL, LAST_FILL, TIME
 from tests.kit.records import amend
@@ -55,7 +55,7 @@ def run_replay(
 ) -> tuple[list[Message], int]:
     """Run a replay and return its messages and the number of reads. History starts at `removed`."""
     ends = {name: StreamEnd(len(payloads)) for name, payloads in streams.items()}
-    replay = create_trade_replay(request(body), scope, ends, False)
+    replay = create_trade_replay(request(body), always(scope), ends, False)
     if not isinstance(replay, TradeReplay):
         return [replay], 0
     messages = replay.start()
@@ -162,7 +162,7 @@ def test_drop_copy_page_lists_every_reject_reason() -> None:
 
 
 def test_a_session_has_one_replay_at_a_time() -> None:
-    reject_reason = create_trade_replay(request("569=0|"), WHOLE, {}, in_progress=True)
+    reject_reason = create_trade_replay(request("569=0|"), always(WHOLE), {}, in_progress=True)
     assert not isinstance(reject_reason, TradeReplay)
     assert text(reject_reason[1]) == (
         "568=R1|569=0|749=99|750=2|58=REPLAY_UNDER_WAY: trades are being sent for an earlier request|"
@@ -185,7 +185,7 @@ def test_removed_history_is_reported() -> None:
 
 
 def test_history_removed_during_a_replay_ends_it() -> None:
-    replay = create_trade_replay(request("569=0|"), WHOLE, {"sym-1/ACME": StreamEnd(1)}, False)
+    replay = create_trade_replay(request("569=0|"), always(WHOLE), {"sym-1/ACME": StreamEnd(1)}, False)
     assert isinstance(replay, TradeReplay)
     assert replay.start() == []
     assert replay.on_records([encode(FILL)]) == []
@@ -233,7 +233,7 @@ def test_trade_is_found_by_binary_search() -> None:
 
 def test_extended_dialect_uses_appl_id_and_appl_seq_num() -> None:
     ends = {"sym-2/ACME": StreamEnd(1)}
-    replay = create_trade_replay(request("569=0|"), WHOLE, ends, False, Dialect.EXTENDED)
+    replay = create_trade_replay(request("569=0|"), always(WHOLE), ends, False, Dialect.EXTENDED)
     assert isinstance(replay, TradeReplay)
     sent = replay.start()
     while replay.next_read is not None:

@@ -76,5 +76,5 @@ def test_options_are_echoed_after_time_in_force() -> None:
 
 
 def test_triggers_and_decrements_have_drop_copies() -> None:
-    scope = Scope.of((), [("acc", "ACME")], ())
-    assert [scope.in_scope(TRIGGERED), scope.in_scope(REDUCED)] == [True, True]
+    scope = Scope(frozenset(), accounts=frozenset({("acc", "ACME")}))
+    assert [scope.reporting_session(it) for it in (TRIGGERED, REDUCED)] == [TRIGGERED.session, REDUCED.session]

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-import msgpack
 import msgspec
 import pytest
 
@@ -37,7 +36,6 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionConfigured,
     SessionOptions,
     SessionRemoved,
-    decode_reference_data,
 )
 from tests.kit.configs import demo_venue, write_demo
 from tests.kit.records import day_end_at
@@ -359,33 +357,3 @@ def test_a_changed_limit_is_published(name: str, value: int) -> None:
     data = published(LimitSet(name, value))
     assert plan_start(changed, data).records["sym-1"] == []
     assert plan_start(venue, data).records["sym-1"] == [LimitSet(name, venue.limits.values[name])]
-
-
-def test_drop_copy_of_projections_gets_their_combined_scope(tmp_path: Path) -> None:
-    text = """
-[projection.desk]
-partition = "user-1"
-scope_participants = ["CRUX"]
-scope_accounts = ["HOUSE"]
-
-[projection.bolts]
-partition = "user-2"
-scope_sessions = ["BOLT-1"]
-
-[[account]]
-name = "HOUSE"
-participant = "ACME"
-
-[process.projector]
-runs = ["projection:desk:a", "projection:bolts:a"]
-"""
-    named = 'comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\nscope_projections = ["desk", "bolts"]'
-    (scope, _) = missing_scopes(load_venue(write_demo(tmp_path, named, append=text)), "sym-1", [])
-    read = (("desk", "ACME"), ("desk", "CRUX"), ("bolts", "BOLT"))
-    assert scope == DropCopyScopeSet(
-        "ACME-DC", ("CRUX",), (("HOUSE", "ACME"),), (("BOLT-1", "BOLT"),), CONFIG, "", read
-    )
-    assert decode_reference_data(encode(scope)) == scope
-    assert decode_reference_data(msgpack.packb(msgpack.unpackb(encode(scope))[:7])) == msgspec.structs.replace(
-        scope, projections=()
-    )

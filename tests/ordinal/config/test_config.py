@@ -379,7 +379,7 @@ def test_session_options_have_defaults_and_can_be_set(tmp_path: Path) -> None:
     assert msgspec.structs.asdict(SessionOptions()) == {
         "committed": None, "cancel_on_disconnect": False, "disconnect_grace_s": 0, "cancel_good_till_cancel": False,
         "cancel_on_logout": False, "mass_cancel": "session", "throttle": False, "scope_participants": (),
-        "scope_accounts": (), "scope_sessions": (), "scope_projections": (), "feed_heartbeat_s": 0,
+        "scope_accounts": (), "scope_sessions": (), "feed_heartbeat_s": 0,
         "dialect": "strict", "addresses": (), "versions": (), "time_decimals": None, "ignored_tags": (),
         "sequence_reset": True, "reset_notice_s": 0, "password_change": False, "stale_after_s": 30,
         "orders_at_logon": False, "default_account": None, "self_trade_prevention": None,
@@ -464,7 +464,7 @@ def test_drop_copy_scope_must_fit_in_a_record(tmp_path: Path) -> None:
     names = [f"ACCOUNT-{number:04}" for number in range(3_000)]
     accounts = "".join(f'[[account]]\nname = "{name}"\nparticipant = "ACME"\n' for name in names)
     assert rejected(with_drop_copy(tmp_path, f"scope_accounts = {names}\n", accounts)) == [
-        "venue.toml: session[RISK-DC]: the names in its scope take 57024 bytes; allowed: 49152, fewer or shorter names",
+        "venue.toml: session[RISK-DC]: the names in its scope take 57023 bytes; allowed: 49152, fewer or shorter names",
     ]
     venue = load_venue(with_drop_copy(tmp_path, f"scope_accounts = {names[:2_400]}\n", accounts))
     published = [decode_reference_data(encode(scope)) for scope in missing_scopes(venue, "sym-1", [])]

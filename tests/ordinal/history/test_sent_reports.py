@@ -2,17 +2,17 @@
 
 from ordinal.exchange.hosting.history import open_local_history
 from ordinal.history.trace import trace_order
-from tests.gateway.drop_copy.test_projections import start_desks
+from tests.gateway.drop_copy.test_scopes import set_desk_scope
 from tests.kit.configs import demo_venue
 from tests.kit.fix_client import numbers, values
 from tests.kit.in_process_venue import on_uvloop, until, venue
 
 
 @on_uvloop
-async def test_trace_has_the_numbers_of_reports_and_of_plain_and_projected_drop_copies() -> None:
+async def test_trace_has_the_numbers_of_reports_and_of_drop_copies() -> None:
     async with venue() as running:
         await running.set_scopes({"ACME-DC": ("ACME",)})
-        await start_desks(running)
+        await set_desk_scope(running)
         await (await running.logged_on()).log_off()
         await running.released()
         acme, other = await running.logged_on(), await running.logged_on("ACME-2")

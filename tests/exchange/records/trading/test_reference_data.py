@@ -117,7 +117,6 @@ def test_wrong_field_type_is_ignored(record: Any) -> None:
         DropCopyScopeSet("ACME-DC", (1,), (), (), "", ""),  # type: ignore[arg-type]
         DropCopyScopeSet("ACME-DC", (), ("A-17",), (), "", ""),  # type: ignore[arg-type]
         DropCopyScopeSet("ACME-DC", (), (), (("ACME-1", 1),), "", ""),  # type: ignore[arg-type]
-        DropCopyScopeSet("ACME-DC", (), (), (), "", "", (("desk", 1),)),  # type: ignore[arg-type]
         LimitSet("remembered_orders", 0),
         LimitSet("remembered_orders", MAX_INT + 1),
         (99, 1),

@@ -5,8 +5,8 @@ import re
 import sqlite3
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -15,6 +15,7 @@ from ordinal.dropcopy.database.store import Database
 from tests.kit.configs import write_demo
 from tests.kit.running_demo import ordinal
 from tests.kit.venue_process import VenueProcess, running_venue
+from tests.kit.wire import framed, text
 from tests.ordinal.dropcopy.recorder.running import query, read_fill_ids, read_holes, read_source, recording, until
 from tests.ordinal.dropcopy.rig import IDENTITY
 from tests.processes.test_drop_copies import kill_gateway, until_open
@@ -33,9 +34,9 @@ def database_url(tmp_path: Path) -> str:
     return f"sqlite:///{tmp_path}/dropcopy.db"
 
 
-async def trade(venue: VenueProcess, symbol: str = "ALFA") -> None:
+async def trade(venue: VenueProcess, symbol: str = "ALFA", session: str = "ACME-1") -> None:
     """Give ACME two fills, a cancel reject and a mass cancel report."""
-    acme, _ = await until_open(venue.order_entry_port, "ACME-1", 1, "98=0|108=30|141=Y|554=demo|")
+    acme, _ = await until_open(venue.order_entry_port, session, 1, "98=0|108=30|141=Y|554=demo|")
     name = time.time_ns()
     await acme.order(f"B{name}", f"buy 1 {symbol} 9.90")
     await acme.order(f"S{name}", f"sell 1 {symbol} 9.90")
@@ -101,6 +102,38 @@ async def test_recorder_heals_without_an_operator(
                 other.create(IDENTITY)
                 async with recording(other, address, "ordinal", fix_version=version):
                     await expect_healed(other, 10)
+
+
+async def start_proxy(port: int, is_hidden: Callable[[str], bool]) -> asyncio.Server:
+    """Forward FIX 4.4 connections. A Heartbeat replaces each hidden message, so that MsgSeqNums show no gap."""
+
+    async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(asyncio.IncompleteReadError, ConnectionError):
+            while frame := await reader.readuntil(b"\x0110=") + await reader.readexactly(4):
+                header = re.findall(r"\|(49=.*?\|52=[^|]+\|)", text(frame))[0]
+                writer.write(framed(f"35=0|{header}") if is_hidden(text(frame)) else frame)
+
+    async def connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        from_venue, to_venue = await asyncio.open_connection("127.0.0.1", port)
+        await asyncio.gather(forward(reader, to_venue), forward(from_venue, writer))
+
+    return await asyncio.start_server(connect, "127.0.0.1", 0)
+
+
+async def test_lost_fill_is_told_apart_from_events_outside_the_scope(scratch: Path, database: Database) -> None:
+    config = write_demo(scratch, ('comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\nscope_sessions = ["ACME-1"]'))
+    with running_venue(scratch, config) as venue:
+        await venue.wait_until_open()
+        proxy = await start_proxy(venue.drop_copy_port, re.compile(r"\|35=8\|.*\|150=F\|.*\|55=GAMA\|").search)
+        async with proxy, recording(database, f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}", "ordinal"):
+            for session in ("ACME-1", "ACME-2", "ACME-1"):
+                await trade(venue, session=session)
+            await expect_healed(database, 4)
+            assert read_holes(database) == []
+            for session in ("ACME-2", "ACME-1"):
+                await trade(venue, "GAMA", session)
+            await expect_healed(database, 6)
+    assert set(read_holes(database)) == {("totals_mismatch", "recovered")}
 
 
 @pytest.mark.soak

@@ -4,21 +4,20 @@ from pathlib import Path
 
 from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.hosting.history import open_local_history
-from ordinal.exchange.partitioners.projection import make_projection
-from ordinal.exchange.partitioners.projection_entry import SCOPE, ProjectionEntry
+from ordinal.exchange.partitioners.projection import Projection
+from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.decoder_commands import PositionQuarantined
 from ordinal.exchange.records.platform.projection import NotProjected
 from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
 from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
-from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.history.audit.replay import published_input_end
 from tests.kit.decoders import rederive
 from tests.kit.logs import write_log
 from tests.kit.records import new_order
 from tests.ordinal.derived_log import write_derived_log
 
-ENTRY = ProjectionEntry("user-1", "user-1", SCOPE, Scope.of(("ACME",), (), ()).encoded())
+ENTRY = ProjectionEntry("user-1", "user-1", "records", "order_accepted")
 SPECS = decoder_specs({"desk": ENTRY, "other": ENTRY})
 
 
@@ -48,21 +47,19 @@ async def test_feed_heartbeat_maps_to_its_matcher_heartbeat(tmp_path: Path) -> N
     assert ends(tmp_path) == (9, 13)
 
 
-async def test_scope_projection_output_maps_to_its_source_records(tmp_path: Path) -> None:
+async def test_projection_output_maps_to_its_source_records(tmp_path: Path) -> None:
     orders = [order(1, Side.SELL), order(2, Side.SELL)]
     await write_derived_log(tmp_path, [("sym-1", "orders/ACME/ACME-1", None, orders), ("sym-1", "clock", "a", [b""])])
     records = list(open_local_history(tmp_path).records("user-1"))
     reports = [(record.position, record.stream) for record in records if record.stream != "streams"]
     assert reports == [(1, "sym-1/ACME"), (2, "sym-1/ACME"), (4, "sym-1/*")]
-    derived = [
-        ("user-1", it.stream, "a", [it.payload]) for it in rederive(lambda: make_projection("desk", ENTRY), records)
-    ]
-    for count, end in ((1, 2), (2, 3), (3, 5)):
+    derived = [("user-1", it.stream, "a", [it.payload]) for it in rederive(lambda: Projection("desk", ENTRY), records)]
+    for count, end in ((1, 2), (2, 3)):
         await write_log(tmp_path, derived[:count])
         assert published_input_end(open_local_history(tmp_path), SPECS["projection.desk"], "user-1") == end
     unread = encode(NotProjected("user-1", "sym-1/ACME", 1))
     quarantined = encode(PositionQuarantined("projection.other", "user-1", 2, "ana", ""))
     await write_log(tmp_path, [("command", "operator", None, [quarantined])])
-    await write_log(tmp_path, [("user-1", "sym-1/ACME/other", "a", [*derived[0][3], unread])])
+    await write_log(tmp_path, [("user-1", "projection/user-1/other", "a", [*derived[0][3], unread])])
     assert published_input_end(open_local_history(tmp_path), SPECS["projection.other"], "user-1") == 3
     assert published_input_end(open_local_history(tmp_path), SPECS["partitioner"], "sym-1") == 15
