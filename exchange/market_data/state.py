@@ -10,6 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from ordinal.exchange.market_data.summary import Candle, TradeSummary
+from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.exchange.records.trading.market_data import (
     BookChanged,
     IndicationChanged,
@@ -111,7 +112,7 @@ class InstrumentState(msgspec.Struct):
 
     def format_trade_id(self, trade: PublicTrade) -> str:
         """Return the id that the trade has in execution reports, drop copies and the ledger."""
-        return f"{self.partition}-{trade.cause}-T{trade.number}"
+        return format_trade_id(self.partition, trade.cause, trade.number)
 
 
 class MarketState(msgspec.Struct):

@@ -24,6 +24,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     SECURITY_STATUS,
     SNAPSHOT_FULL_REFRESH,
     TRADING_SESSION_STATUS,
+    Tag,
 )
 from ordinal.gateway.fix.instant import MICROSECONDS
 from ordinal.gateway.market_data.requests import TRADING_SESSION_ID, EntryType, View
@@ -55,12 +56,14 @@ class MarketDataEncoder:
 
     def __init__(self, wire_format: WireFormat, entries_bytes: int) -> None:
         edition = BY_BEGIN_STRING[wire_format.begin_string], Dialect(wire_format.dialect)
-        tags = {message.msg_type: frozenset(walk_tags(message.parts)) for message in messages(*edition)}
+        tags = {it.msg_type: frozenset(b"%d" % tag for tag in walk_tags(it.parts)) for it in messages(*edition)}
         self._snapshot_tags, self._increment_tags, self._list_tags = tags["W"], tags["X"], tags.get("y", frozenset())
         self._status_tags = tags["f"]
-        values = {field.number: field.values for field in fields(*edition)}
-        self._previous_close_flag = "286=4\x01" if "4" in values[286] else ""
-        self.entry_types: Mapping[bytes, EntryType] = {value.encode(): EntryType(value) for value in values[269]}
+        values = {b"%d" % field.number: field.values for field in fields(*edition)}
+        self._previous_close_flag = "286=4\x01" if "4" in values[Tag.OPEN_CLOSE_SETTL_FLAG] else ""
+        self.entry_types: Mapping[bytes, EntryType] = {
+            value.encode(): EntryType(value) for value in values[Tag.MD_ENTRY_TYPE]
+        }
         """The entry types of this FIX version, by value."""
         self.entries_bytes = entries_bytes
         self._dropped_decimals = MICROSECONDS - wire_format.decimals
@@ -74,7 +77,7 @@ class MarketDataEncoder:
 
     def format_prefix(self, request_id: bytes, instrument: InstrumentState, previous: int | None) -> bytes:
         """Format the first fields of a W or X. `previous` is the book sequence number that an X continues."""
-        if 1181 not in self._snapshot_tags:
+        if Tag.APPL_SEQ_NUM not in self._snapshot_tags:
             return b"262=%b\x01" % request_id
         last = b"" if previous is None else b"1350=%d\x01" % previous
         symbol = instrument.definition.symbol.encode("latin-1")
@@ -92,7 +95,7 @@ class MarketDataEncoder:
     def _render_snapshot(self, instrument: InstrumentState, view: View, now_ns: int) -> list[Message]:
         texts, symbol = UNIT_TEXTS[instrument.definition.units], f"55={instrument.definition.symbol}\x01"
         head, summary = symbol, []
-        if 779 in self._snapshot_tags:
+        if Tag.LAST_UPDATE_TIME in self._snapshot_tags:
             head += f"779={self._format_time(instrument.time or now_ns)}\x01"
         if EntryType.TRADE in view.entry_types:
             head += _format_total_volume(instrument, self._snapshot_tags)
@@ -180,11 +183,13 @@ class MarketDataEncoder:
         price = UNIT_TEXTS[trade.units].prices[trade.price]
         return f"269=5\x01{symbol}270={price}\x01272={date}\x01273={time}\x01{flag}"
 
-    def _format_trade(self, instrument: InstrumentState, trade: PublicTrade, symbol: str, tags: frozenset[int]) -> str:
+    def _format_trade(
+        self, instrument: InstrumentState, trade: PublicTrade, symbol: str, tags: frozenset[bytes]
+    ) -> str:
         texts = UNIT_TEXTS[trade.units]
         date, _, time = self._format_time(trade.time).partition("-")
-        trade_id = f"278={instrument.format_trade_id(trade)}\x01" if 278 in tags else ""
-        aggressor = f"2446={trade.aggressor}\x01" if 2446 in tags and trade.aggressor else ""
+        trade_id = f"278={instrument.format_trade_id(trade)}\x01" if Tag.MD_ENTRY_ID in tags else ""
+        aggressor = f"2446={trade.aggressor}\x01" if Tag.AGGRESSOR_SIDE in tags and trade.aggressor else ""
         return (
             f"269=2\x01{trade_id}{symbol}270={texts.prices[trade.price]}\x01271={texts.quantities[trade.quantity]}\x01"
             f"272={date}\x01273={time}\x01{aggressor}"
@@ -217,7 +222,7 @@ class MarketDataEncoder:
         definition = instrument.definition
         texts = UNIT_TEXTS[definition.units]
         tick, largest = texts.prices[1], texts.quantities[definition.max_order_qty]
-        rules = f"969={tick}\x011140={largest}\x01" if 969 in self._list_tags else ""
+        rules = f"969={tick}\x011140={largest}\x01" if Tag.MIN_PRICE_INCREMENT in self._list_tags else ""
         text = f"tick size {tick}; largest order {largest}; quoted in {definition.quote_asset}"
         if definition.min_notional is not None:
             text += f"; minimum notional {decimal_text(*definition.min_notional).decode()}"
@@ -272,7 +277,7 @@ def _format_statistic(entry_type: EntryType, instrument: InstrumentState) -> str
     assert day is not None
     if entry_type is EntryType.VOLUME:
         return f"271={texts.quantities[day.volume]}\x01"
-    price = day.open if entry_type is EntryType.OPEN else day.high if entry_type is EntryType.HIGH else day.low
+    price = {EntryType.OPEN: day.open, EntryType.HIGH: day.high, EntryType.LOW: day.low}[entry_type]
     return f"270={texts.prices[price]}\x01"
 
 
@@ -287,9 +292,9 @@ def _format_indication(entry_type: EntryType, instrument: InstrumentState) -> st
     return f"271={texts.quantities[int(indication.imbalance)]}\x01{side}"
 
 
-def _format_total_volume(instrument: InstrumentState, tags: frozenset[int]) -> str:
+def _format_total_volume(instrument: InstrumentState, tags: frozenset[bytes]) -> str:
     """Format TotalVolumeTraded(387), which FIX 4.2 has instead of a volume entry."""
-    if 387 not in tags:
+    if Tag.TOTAL_VOLUME_TRADED not in tags:
         return ""
     day = instrument.summary.statistics
     volume, units = (0, instrument.definition.units) if day is None else (day.volume, instrument.summary.units)
@@ -331,21 +336,22 @@ _SESSION_STATUS: Final = {
 
 
 def render_security_status(
-    request_id: bytes, instrument: InstrumentState, is_unsolicited: bool, tags: frozenset[int]
+    request_id: bytes, instrument: InstrumentState, is_unsolicited: bool, tags: frozenset[bytes]
 ) -> Message:
     """Return a SecurityStatus(f). `tags` are those that the message has in the session's FIX version."""
     status, sub_id = _SECURITY_STATUS[instrument.phase]
     session = text = ""
-    if sub_id is not None and 625 in tags:
+    if sub_id is not None and Tag.TRADING_SESSION_SUB_ID in tags:
         session, text = f"336={TRADING_SESSION_ID.decode()}\x01625={sub_id}\x01", f"58={instrument.phase.name}\x01"
     elif sub_id is not None:  # FIX 4.2 has neither those tags nor the status Pre-open
-        session, status = f"336={instrument.phase.name}\x01", _PRICE_INDICATION if status == _PRE_OPEN else status
+        session = f"336={instrument.phase.name}\x01"
+        status = _PRICE_INDICATION if status == _PRE_OPEN else status
     body = f"55={instrument.definition.symbol}\x01{session}325={'Y' if is_unsolicited else 'N'}\x01326={status}\x01"
     if (indication := instrument.indication) is not None and indication.price is not None:
         texts = UNIT_TEXTS[instrument.definition.units]
-        for tag, side in ((330, Side.BUY), (331, Side.SELL)):
+        for tag, side in ((Tag.BUY_VOLUME, Side.BUY), (Tag.SELL_VOLUME, Side.SELL)):
             imbalance = int(indication.imbalance) if indication.imbalance_side is side else 0
-            body += f"{tag}={texts.quantities[int(indication.volume) + imbalance]}\x01"
+            body += f"{tag.decode()}={texts.quantities[int(indication.volume) + imbalance]}\x01"
         body += f"31={texts.prices[indication.price]}\x01"
     return SECURITY_STATUS, b"324=%b\x01%b" % (request_id, (body + text).encode("latin-1"))
 

@@ -17,18 +17,39 @@ from ordinal.gateway.messages.dictionary.inbound import ZERO
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 
 REQUEST_ID_TAGS: Final = {
-    MARKET_DATA_REQUEST: b"262",
-    SECURITY_STATUS_REQUEST: b"324",
-    SECURITY_LIST_REQUEST: b"320",
-    TRADING_SESSION_STATUS_REQUEST: b"335",
+    MARKET_DATA_REQUEST: Tag.MD_REQ_ID,
+    SECURITY_STATUS_REQUEST: Tag.SECURITY_STATUS_REQ_ID,
+    SECURITY_LIST_REQUEST: Tag.SECURITY_REQ_ID,
+    TRADING_SESSION_STATUS_REQUEST: Tag.TRAD_SES_REQ_ID,
 }
 """The tag that identifies a request, by MsgType."""
 TRADING_SESSION_ID: Final = b"1"
 """TradingSessionID(336) of the only trading session: the day."""
 
-_UNSUPPORTED_TAGS: Final = (b"286", b"386", b"546", b"812", b"815", b"1070", b"1310", b"2447")
+_UNSUPPORTED_TAGS: Final = (
+    Tag.OPEN_CLOSE_SETTL_FLAG,
+    Tag.NO_TRADING_SESSIONS,
+    Tag.SCOPE,
+    Tag.APPL_QUEUE_MAX,
+    Tag.APPL_QUEUE_ACTION,
+    Tag.MD_QUOTE_TYPE,
+    Tag.NO_MARKET_SEGMENTS,
+    Tag.FAST_MARKET_INDICATOR,
+)
 """Filters and instructions of a MarketDataRequest that the venue does not apply."""
-_QUALIFIER_TAGS: Final = (b"64", b"65", b"200", b"201", b"202", b"205", b"271", b"336", b"541", b"555", b"711")
+_QUALIFIER_TAGS: Final = (
+    Tag.SETTL_DATE,
+    Tag.SYMBOL_SFX,
+    Tag.MATURITY_MONTH_YEAR,
+    Tag.PUT_OR_CALL,
+    Tag.STRIKE_PRICE,
+    Tag.MATURITY_DAY,
+    Tag.MD_ENTRY_SIZE,
+    Tag.TRADING_SESSION_ID,
+    Tag.MATURITY_DATE,
+    Tag.NO_LEGS,
+    Tag.NO_UNDERLYINGS,
+)
 """Tags that select something other than the symbol's own market, such as a future, a size or a trading session."""
 
 
@@ -80,9 +101,9 @@ class RequestRejectedError(Exception):
 
 def parse_request_type(msg_type: bytes, fields: Fields) -> RequestType:
     """Return what a request asks for. Raises RequestRejectedError. Only a SecurityListRequest has a default."""
-    value = fields.get(b"263", b"0" if msg_type == SECURITY_LIST_REQUEST else None)
+    value = fields.get(Tag.SUBSCRIPTION_REQUEST_TYPE, b"0" if msg_type == SECURITY_LIST_REQUEST else None)
     if value is None:
-        raise _invalid(GatewayRejectReason.MD_REQUEST_TYPE_MISSING, fields, b"263", "0 1 2")
+        raise _invalid(GatewayRejectReason.MD_REQUEST_TYPE_MISSING, fields, Tag.SUBSCRIPTION_REQUEST_TYPE, "0 1 2")
     return RequestType(value.decode())  # the FIX engine has rejected any other value
 
 
@@ -93,23 +114,28 @@ def parse_book_request(
 
     `listed` has the venue's symbols, and `entry_types` the types that the session's FIX version defines.
     """
-    entries = group_entries(fields, b"146") or ({},)
+    entries = group_entries(fields, Tag.NO_RELATED_SYM) or ({},)
     symbols = tuple(dict.fromkeys(parse_symbol(entry, listed) for entry in entries))
-    depth = parse_unsigned(fields.get(b"264", b""), 9)
+    depth = parse_unsigned(fields.get(Tag.MARKET_DEPTH, b""), 9)
     if not 0 <= depth <= max_depth:
-        raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_DEPTH, fields, b"264", f"0 to {max_depth}")
-    update_type = fields.get(b"265", b"1")
+        raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_DEPTH, fields, Tag.MARKET_DEPTH, f"0 to {max_depth}")
+    update_type = fields.get(Tag.MD_UPDATE_TYPE, b"1")
     if update_type not in (b"0", b"1"):
-        raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_UPDATE_TYPE, fields, b"265", "0 1")
-    if fields.get(b"266", b"Y") != b"Y":
-        raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_AGGREGATION, fields, b"266", "Y")
-    if fields.get(b"1021", b"2") not in (b"1", b"2"):  # MDBookType: top of book and price depth follow from 264
-        raise _unsupported(b"1021")
+        raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_UPDATE_TYPE, fields, Tag.MD_UPDATE_TYPE, "0 1")
+    if fields.get(Tag.AGGREGATED_BOOK, b"Y") != b"Y":
+        raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_AGGREGATION, fields, Tag.AGGREGATED_BOOK, "Y")
+    if fields.get(Tag.MD_BOOK_TYPE, b"2") not in (
+        b"1",
+        b"2",
+    ):  # MDBookType: top of book and price depth follow from 264
+        raise _unsupported(Tag.MD_BOOK_TYPE)
     wanted = set()
-    for entry in group_entries(fields, b"267") or ({},):
-        if entry.get(b"269") not in entry_types:
-            raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_ENTRY_TYPE, entry, b"269", " ".join(entry_types.values()))
-        wanted.add(entry_types[entry[b"269"]])
+    for entry in group_entries(fields, Tag.NO_MD_ENTRY_TYPES) or ({},):
+        if entry.get(Tag.MD_ENTRY_TYPE) not in entry_types:
+            raise _invalid(
+                GatewayRejectReason.MD_UNSUPPORTED_ENTRY_TYPE, entry, Tag.MD_ENTRY_TYPE, " ".join(entry_types.values())
+            )
+        wanted.add(entry_types[entry[Tag.MD_ENTRY_TYPE]])
     for tag in _UNSUPPORTED_TAGS:
         if tag in fields:
             raise _unsupported(tag)
@@ -121,15 +147,19 @@ def parse_book_request(
 def validate_instrument(fields: Fields) -> None:
     """Raise RequestRejectedError if a message or group entry qualifies its symbol. Zero counts as absent."""
     for tag in _QUALIFIER_TAGS:
-        if tag in fields and not ZERO.fullmatch(fields[tag]) and (tag, fields[tag]) != (b"336", TRADING_SESSION_ID):
+        if (
+            tag in fields
+            and not ZERO.fullmatch(fields[tag])
+            and (tag, fields[tag]) != (Tag.TRADING_SESSION_ID, TRADING_SESSION_ID)
+        ):
             raise _unsupported(tag)
 
 
 def validate_session_request(fields: Fields) -> None:
     """Raise RequestRejectedError if a TradingSessionStatusRequest selects anything but the venue's trading session."""
-    if fields.get(b"336", TRADING_SESSION_ID) != TRADING_SESSION_ID:
-        raise _unsupported(b"336")
-    for tag in (b"625", b"1300", b"1301"):
+    if fields.get(Tag.TRADING_SESSION_ID, TRADING_SESSION_ID) != TRADING_SESSION_ID:
+        raise _unsupported(Tag.TRADING_SESSION_ID)
+    for tag in (Tag.TRADING_SESSION_SUB_ID, Tag.MARKET_SEGMENT_ID, Tag.MARKET_ID):
         if tag in fields:
             raise _unsupported(tag)
 

@@ -155,7 +155,9 @@ class FixSubscriber:
         elif (result := self._validate_list_request(fields)) is not ListResult.VALID:
             return _add_route(route, self._encoder.render_list(key[1], (), result, now_ns))
         else:
-            symbols = (parse_symbol(fields, listed) if fields[b"559"] == b"0" else _ALL_SYMBOLS,)
+            symbols = (
+                parse_symbol(fields, listed) if fields[Tag.SECURITY_LIST_REQUEST_TYPE] == b"0" else _ALL_SYMBOLS,
+            )
         if self.subscription_count + len(symbols) > (limit := self._limits.market_data_subscriptions):
             raise RequestRejectedError(GatewayRejectReason.MD_TOO_MANY_SUBSCRIPTIONS.format(limit))
         subscription = _Subscription(*key, route, request_type is RequestType.SUBSCRIBE, book, dict.fromkeys(symbols))
@@ -165,10 +167,10 @@ class FixSubscriber:
 
     def _validate_list_request(self, fields: Fields) -> ListResult:
         listed = self._market.listed
-        if fields.get(b"559") == b"0":
+        if fields.get(Tag.SECURITY_LIST_REQUEST_TYPE) == b"0":
             is_listed = fields.get(Tag.SYMBOL, b"").decode("latin-1") in listed
             return ListResult.VALID if is_listed else ListResult.NO_INSTRUMENTS
-        if fields.get(b"559") != b"4":
+        if fields.get(Tag.SECURITY_LIST_REQUEST_TYPE) != b"4":
             return ListResult.UNSUPPORTED
         return ListResult.VALID if self._market.is_loaded else ListResult.UNAVAILABLE
 
@@ -322,7 +324,8 @@ class FixSubscriber:
 
 def _select_definitions(symbol: str, updates: Mapping[str, InstrumentUpdate]) -> list[InstrumentState]:
     """Return the instruments of a security list subscription that were listed, changed or delisted."""
-    selected = updates.values() if symbol == _ALL_SYMBOLS else [updates[symbol]] if symbol in updates else []
+    symbols = updates if symbol == _ALL_SYMBOLS else (symbol,)
+    selected = (updates[each] for each in symbols if each in updates)
     return [update.instrument for update in selected if update.is_new_instrument or update.is_new_definition]
 
 
@@ -335,7 +338,9 @@ def render_reject(message: ApplicationMessage, reason: Reason) -> Message:
     request_id, code = message.fields[REQUEST_ID_TAGS[message.msg_type]], reason.code
     route = encode_reply_routing(message.fields)
     if message.msg_type == MARKET_DATA_REQUEST:
-        body = encode_fields((b"262", request_id), (b"281", None if code.reason == NO_REASON else code.reason))
+        body = encode_fields(
+            (Tag.MD_REQ_ID, request_id), (Tag.MD_REQ_REJ_REASON, None if code.reason == NO_REASON else code.reason)
+        )
         return MARKET_DATA_REQUEST_REJECT, route + body + encode_text(reason)
     body = encode_business_reject(message.msg_seq_num, message.fields, _BUSINESS_REJECT_REASONS.get(code, 0))
     return BUSINESS_MESSAGE_REJECT, route + body + encode_text(reason)

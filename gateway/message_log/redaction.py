@@ -2,7 +2,7 @@
 
 import re
 
-from ordinal.gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS
+from ordinal.gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS, Tag
 
 _MASK = b"*"
 _LENGTH_TAGS = {data: length for length, data in DATA_TAGS.items() if data in CREDENTIAL_TAGS}
@@ -31,8 +31,9 @@ def _compile_secret() -> re.Pattern[bytes]:
         for digits in (1, 2, 3)
     ]
     # One test of the last two digits rejects nearly every other field.
-    filter_ = b"|".join(sorted({tag[-2:] for tag in tags if not tag.endswith(b"54")}))
-    return re.compile(b"=(?<=(?:.(?:%b)|554)=)(?:%b)" % (filter_, b"|".join(endings)), re.DOTALL)
+    # Password(554) is tested whole, because every order has Side(54).
+    filter_ = b"|".join(sorted({tag[-2:] for tag in tags if tag != Tag.PASSWORD}))
+    return re.compile(b"=(?<=(?:.(?:%b)|%b)=)(?:%b)" % (filter_, Tag.PASSWORD, b"|".join(endings)), re.DOTALL)
 
 
 _SECRET = _compile_secret()

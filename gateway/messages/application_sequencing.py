@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from enum import Enum, IntEnum, unique
 from typing import Final, NamedTuple
 
-from ordinal.gateway.fix.codec.fields import Fields, group_entries, parse_unsigned
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from ordinal.gateway.fix.codec.fields import Fields, encode_fields, group_entries, parse_unsigned
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.dictionary.tags import (
     APPLICATION_MESSAGE_REPORT,
     APPLICATION_MESSAGE_REQUEST_ACK,
@@ -23,7 +23,17 @@ NOT_RESENT_AFTER_RESET: Final = frozenset((APPLICATION_MESSAGE_REQUEST_ACK, APPL
 """Replies that are not resent after a sequence reset. The messages that they announce are delivered separately."""
 
 _REQUEST_TYPES = frozenset((RETRANSMISSION, b"2", b"3"))
-_TAGS = HEADER_TAGS.union((b"1346", b"1347", Tag.NO_APPL_IDS, b"453", b"58", b"354", b"355"))
+_TAGS = HEADER_TAGS.union(
+    (
+        Tag.APPL_REQ_ID,
+        Tag.APPL_REQ_TYPE,
+        Tag.NO_APPL_IDS,
+        Tag.NO_PARTY_IDS,
+        Tag.TEXT,
+        Tag.ENCODED_TEXT_LEN,
+        Tag.ENCODED_TEXT,
+    )
+)
 _NUMBER_DIGITS = 18
 _MAX_RANGES = 1_000
 _MAX_APPL_ID_BYTES = 64
@@ -91,7 +101,7 @@ def parse_application_request(
     """Parse a BW that has its required tags. Return the request and the reject reason, if any."""
     fields = message.fields
     response_id = b"%d-%d" % (message.sequence_index, message.msg_seq_num)
-    request = ApplicationRequest(response_id, fields[b"1346"], fields[b"1347"])
+    request = ApplicationRequest(response_id, fields[Tag.APPL_REQ_ID], fields[Tag.APPL_REQ_TYPE])
     if request.request_type not in _REQUEST_TYPES:
         return request, ApplicationRejectReason.UNSUPPORTED_APPL_REQ_TYPE
     # Ignoring a filter would return messages that the client did not request.
@@ -118,8 +128,8 @@ def _parse_ranges(fields: Fields) -> tuple[SequenceRange, ...] | ApplicationReje
     return ApplicationRejectReason.MALFORMED_RANGE
 
 
-def build_request_reject(request: ApplicationRequest, reject_reason: ApplicationRejectReason) -> tuple[bytes, bytes]:
-    """Build the (MsgType, body) of a BX that rejects a whole request."""
+def build_request_reject(request: ApplicationRequest, reject_reason: ApplicationRejectReason) -> Message:
+    """Build a BX that rejects a whole request."""
     return build_request_ack(
         request, ResponseType.NOT_AVAILABLE, None, (), f"{reject_reason.name}: {reject_reason.sentence}"
     )
@@ -131,44 +141,44 @@ def build_request_ack(
     messages: int | None,
     results: Iterable[RangeResult],
     text: str = "",
-) -> tuple[bytes, bytes]:
-    """Build the (MsgType, body) of a BX. `messages` is the number to follow, or None if none were requested."""
+) -> Message:
+    """Build a BX. `messages` is the number to follow, or None if none were requested."""
     is_retransmission = request.request_type == RETRANSMISSION
-    return APPLICATION_MESSAGE_REQUEST_ACK, b"1353=%b\x011346=%b\x011347=%b\x011348=%d\x01%b%b%b" % (
-        request.response_id, request.request_id, request.request_type, response,
-        b"" if messages is None else b"1349=%d\x01" % messages,
-        _group(_encode_result(result, is_retransmission) for result in results),
-        _text(text),
-    )  # fmt: skip
+    body = encode_fields(
+        (Tag.APPL_RESPONSE_ID, request.response_id),
+        (Tag.APPL_REQ_ID, request.request_id),
+        (Tag.APPL_REQ_TYPE, request.request_type),
+        (Tag.APPL_RESPONSE_TYPE, response),
+        (Tag.APPL_TOTAL_MESSAGE_COUNT, messages),
+    )
+    ranges = _group(_encode_result(result, is_retransmission) for result in results)
+    return APPLICATION_MESSAGE_REQUEST_ACK, body + ranges + _text(text)
 
 
 def _encode_result(result: RangeResult, is_retransmission: bool) -> bytes:
     (appl_id, begin, end), last, error = result
-    return b"1355=%b\x01%b%b%b" % (
-        appl_id.encode("latin-1"),
-        b"1182=%d\x011183=%d\x01" % (begin, end) if is_retransmission else b"",
-        b"" if last is None else b"1357=%d\x01" % last,
-        b"" if error is None else b"1354=%d\x01" % error,
+    span = ((Tag.APPL_BEG_SEQ_NUM, begin), (Tag.APPL_END_SEQ_NUM, end)) if is_retransmission else ()
+    return encode_fields(
+        (Tag.REF_APPL_ID, appl_id.encode("latin-1")),
+        *span,
+        (Tag.REF_APPL_LAST_SEQ_NUM, last),
+        (Tag.APPL_RESPONSE_ERROR, error),
     )
 
 
-def build_resend_completed(request: ApplicationRequest, last: Iterable[tuple[str, int]]) -> tuple[bytes, bytes]:
-    """Build the (MsgType, body) of the BY that ends a replay, with the last ApplSeqNum covered for each ApplID."""
-    return APPLICATION_MESSAGE_REPORT, b"1356=%b\x011346=%b\x011426=3\x01%b" % (
-        request.response_id, request.request_id, _group(map(_encode_last_seq_num, last)),
-    )  # fmt: skip
+def build_resend_completed(request: ApplicationRequest, last: Iterable[tuple[str, int]]) -> Message:
+    """Build the BY that ends a replay, with the last ApplSeqNum covered for each ApplID."""
+    body = b"1356=%b\x011346=%b\x011426=3\x01" % (request.response_id, request.request_id)
+    return APPLICATION_MESSAGE_REPORT, body + _encode_last_seq_nums(last)
 
 
-def build_heartbeat_report(report_id: bytes, last: Iterable[tuple[str, int]], text: str) -> tuple[bytes, bytes]:
-    """Build the (MsgType, body) of a heartbeat BY, with the last ApplSeqNum covered for each ApplID."""
-    return APPLICATION_MESSAGE_REPORT, b"1356=%b\x011426=2\x01%b%b" % (
-        report_id, _group(map(_encode_last_seq_num, last)), _text(text),
-    )  # fmt: skip
+def build_heartbeat_report(report_id: bytes, last: Iterable[tuple[str, int]], text: str) -> Message:
+    """Build a heartbeat BY, with the last ApplSeqNum covered for each ApplID."""
+    return APPLICATION_MESSAGE_REPORT, b"1356=%b\x011426=2\x01" % report_id + _encode_last_seq_nums(last) + _text(text)
 
 
-def _encode_last_seq_num(last: tuple[str, int]) -> bytes:
-    appl_id, number = last
-    return b"1355=%b\x011357=%d\x01" % (appl_id.encode("latin-1"), number)
+def _encode_last_seq_nums(last: Iterable[tuple[str, int]]) -> bytes:
+    return _group(b"1355=%b\x011357=%d\x01" % (appl_id.encode("latin-1"), number) for appl_id, number in last)
 
 
 def _group(entries: Iterable[bytes]) -> bytes:

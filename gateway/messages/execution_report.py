@@ -3,15 +3,13 @@
 A body is everything after the header. It depends only on the record, unless one session cancels or replaces another's
 order: the requester then gets a reply, and the order's own session gets a report that names the requester.
 
-IDs derive from log positions: OrderID is `<symbol partition>-<position>`, ExecID is `<symbol
-partition>-<cause>-<ordinal>`, and the trade ID (527) is `<symbol partition>-<cause>-T<number>`. All values are valid in
-a stock FIX 4.4 dictionary.
-
-A body is built as text and encoded as Latin-1, which restores the bytes that the member sent.
+All values are valid in a stock FIX 4.4 dictionary. A body is built as text and encoded as Latin-1, which restores the
+bytes that the member sent.
 """
 
 from typing import Final
 
+from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
 from ordinal.exchange.records.trading.order_entry import SIDE_CODES, OrderAttributes
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS
 from ordinal.exchange.records.trading.trade_tape import (
@@ -43,6 +41,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_CANCEL_REJECT,
     ORDER_CANCEL_REPLACE_REQUEST,
     ORDER_CANCEL_REQUEST,
+    Tag,
 )
 from ordinal.gateway.fix.reject_reasons import OTHER
 from ordinal.gateway.messages.rejects import REJECT_MAPPINGS, UNKNOWN_ORDER, format_request_reject
@@ -115,7 +114,7 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
     has no message of its own.
     """
     msg_type = EXECUTION_REPORT
-    # Acknowledgements and fills are formatted inline: `_format_order` would make them a third slower.
+    # Acknowledgements and fills are formatted inline, with their IDs: `_format_order` would make them a third slower.
     if type(report) is OrderAccepted:
         order, texts = report.attributes, UNIT_TEXTS[report.units]
         shared = order.account, order.symbol, order.side, order.order_type, order.time_in_force, order.options
@@ -181,14 +180,16 @@ def _format_order(report: OrderReport, partition: str, event: str, priority: str
     if report.cum_qty:
         avg_px = average_price(report.notional, report.cum_qty, report.units)
         totals = f"14={texts.quantities[report.cum_qty]}\x016={avg_px}"
+    order_id = format_order_id(partition, report.order_position)
     return (
-        f"37={partition}-{report.order_position}\x01{event}{_format_attributes(report.attributes, texts)}"
+        f"37={order_id}\x01{event}{_format_attributes(report.attributes, texts)}"
         f"151={texts.quantities[report.leaves_qty]}\x01{totals}\x01{priority}60={TIME_TEXTS[report.transact_time]}\x01"
     )
 
 
 def _format_event(report: Report, partition: str, exec_type: str, ord_status: str, cl_ord_id: str) -> str:
-    return f"17={partition}-{report.cause}-{report.ordinal}\x01150={exec_type}\x0139={ord_status}\x0111={cl_ord_id}\x01"
+    exec_id = format_exec_id(partition, report.cause, report.ordinal)
+    return f"17={exec_id}\x01150={exec_type}\x0139={ord_status}\x0111={cl_ord_id}\x01"
 
 
 def derive_ord_status(report: OrderReport) -> str:
@@ -227,16 +228,19 @@ def _format_amended(report: FillAmended, partition: str, dates: TradeDates) -> s
     """Format a trade correct or trade cancel. TradeDate(75) is that of the trade."""
     texts, exec_type = UNIT_TEXTS[report.units], "G" if report.quantity else "H"
     event = _format_event(report, partition, exec_type, _DIGITS[report.ord_status], report.cl_ord_id)
+    ref_exec_id = format_exec_id(partition, report.ref_cause, report.ref_ordinal)
+    trade_id = format_trade_id(partition, report.trade_cause, report.trade_number)
     return (
-        f"{_format_order(report, partition, event)}19={partition}-{report.ref_cause}-{report.ref_ordinal}\x01"
-        f"527={partition}-{report.trade_cause}-T{report.trade_number}\x0132={texts.quantities[report.last_qty]}\x01"
-        f"31={texts.prices[report.price]}\x01{_LIQUIDITY_FIELDS[report.liquidity]}"
-        f"75={dates.format(report.trade_time)}\x01"
+        f"{_format_order(report, partition, event)}19={ref_exec_id}\x01527={trade_id}\x01"
+        f"32={texts.quantities[report.last_qty]}\x0131={texts.prices[report.price]}\x01"
+        f"{_LIQUIDITY_FIELDS[report.liquidity]}75={dates.format(report.trade_time)}\x01"
     )
 
 
 def _format_status(report: StatusReport, partition: str) -> str:
-    request_id = format_optional("584" if type(report) is OrderListed else "790", report.request_id)
+    request_id = format_optional(
+        Tag.MASS_STATUS_REQ_ID if type(report) is OrderListed else Tag.ORD_STATUS_REQ_ID, report.request_id
+    )
     # ExecID is 0 in a status report (FIX 4.4 vol. 4, ExecutionReport).
     event = f"17=0\x01150=I\x0139={_DIGITS[report.ord_status]}\x0111={report.cl_ord_id}\x01{request_id}"
     return _format_order(report, partition, event)
@@ -258,20 +262,24 @@ def _format_reject(report: Report, partition: str) -> tuple[bytes, str]:
 def _format_status_unknown(report: StatusUnknown) -> str:
     return (
         f"37=NONE\x0117=0\x01150=I\x0139=8\x01103={UNKNOWN_ORDER}\x0111={report.cl_ord_id}\x01"
-        f"{format_optional('790', report.request_id)}{_format_symbol_and_side(report)}"
+        f"{format_optional(Tag.ORD_STATUS_REQ_ID, report.request_id)}{_format_symbol_and_side(report)}"
         f"151=0\x0114=0\x016=0\x0160={TIME_TEXTS[report.transact_time]}\x01"
     )
 
 
 def _format_order_rejected(report: OrderRejected, partition: str) -> str:
     if report.attributes is None or report.units is None:
-        attributes = format_optional("1", report.account) + _format_symbol_and_side(report)
+        attributes = format_optional(Tag.ACCOUNT, report.account) + _format_symbol_and_side(report)
         attributes += report.amounts.decode("latin-1")
     else:
         attributes = _format_attributes(report.attributes, UNIT_TEXTS[report.units])
     reason = REJECT_MAPPINGS[report.reject_reason].ord_rej_reason
+    order_id, exec_id = (
+        format_order_id(partition, report.cause),
+        format_exec_id(partition, report.cause, report.ordinal),
+    )
     return (
-        f"37={partition}-{report.cause}\x0117={partition}-{report.cause}-{report.ordinal}\x01150=8\x0139=8\x01"
+        f"37={order_id}\x0117={exec_id}\x01150=8\x0139=8\x01"
         f"103={OTHER if reason is None else reason}\x0111={report.cl_ord_id}\x01{attributes}"
         f"151=0\x0114=0\x016=0\x0160={TIME_TEXTS[report.transact_time]}\x01"
     )
@@ -280,12 +288,12 @@ def _format_order_rejected(report: OrderRejected, partition: str) -> str:
 def _format_request_rejected(report: RequestRejected, partition: str) -> str:
     # An unknown order has OrderID NONE and OrdStatus 8 (FIX 4.4 vol. 4, OrderCancelReject). OrigClOrdID is required
     # there, also in the response to a request that had only an OrderID.
-    order_id = "NONE" if report.order_position is None else f"{partition}-{report.order_position}"
+    order_id = "NONE" if report.order_position is None else format_order_id(partition, report.order_position)
     ord_status = "8" if report.ord_status is None else _DIGITS[report.ord_status]
     reason = REJECT_MAPPINGS[report.reject_reason].cxl_rej_reason
     return (
         f"37={order_id}\x0111={report.cl_ord_id}\x0141={report.orig_cl_ord_id or 'NONE'}\x0139={ord_status}\x01"
-        f"{format_optional('1', report.account)}434={'2' if type(report) is ReplaceRejected else '1'}\x01"
+        f"{format_optional(Tag.ACCOUNT, report.account)}434={'2' if type(report) is ReplaceRejected else '1'}\x01"
         f"102={OTHER if reason is None else reason}\x0160={TIME_TEXTS[report.transact_time]}\x01"
     )
 

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.records.trading.ids import format_exec_id
 from ordinal.exchange.records.trading.trade_tape import CancelRejected, ReplaceRejected, Report
 from ordinal.exchange.records.trading.user_feed import Fill
 from ordinal.gateway.fix.codec.fields import timestamp_text
@@ -48,7 +49,7 @@ class RunningTotals:
     __slots__ = ("_day_end", "_symbol_partition", "day", "digest", "end", "fills", "first", "reports")
 
     def __init__(self, stream: str, state: TotalsState = TotalsState()) -> None:  # noqa: B008 (frozen)
-        self._symbol_partition = stream.partition("/")[0].encode("latin-1")
+        self._symbol_partition = stream.partition("/")[0]
         self.end, self.day, self.first, self.reports, self.fills, self.digest = state
         self._day_end = self.day + _DAY if self.day else 0
 
@@ -67,7 +68,7 @@ class RunningTotals:
         if type(copied) is Fill:
             self.fills += 1
         if type(copied) not in _WITHOUT_EXEC_ID:
-            exec_id = b"%b-%d-%d" % (self._symbol_partition, copied.cause, copied.ordinal)
+            exec_id = format_exec_id(self._symbol_partition, copied.cause, copied.ordinal).encode("latin-1")
             self.digest = (self.digest + crc32(exec_id)) & 0xFFFF_FFFF
 
     def state(self) -> TotalsState:

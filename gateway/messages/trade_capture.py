@@ -1,12 +1,18 @@
 """Parses TradeCaptureReportRequest(AD), and builds its acknowledgement (AQ) and TradeCaptureReports(AE)."""
 
-import re
 from collections.abc import Sequence
 from enum import Enum, unique
 from typing import Final, NamedTuple
 
+from ordinal.exchange.records.trading.ids import (
+    format_exec_id,
+    format_order_id,
+    format_trade_id,
+    split_exec_id,
+    split_trade_id,
+)
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
-from ordinal.gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, group_entries, parse_timestamp
+from ordinal.gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, encode_fields, group_entries, parse_timestamp
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE_CAPTURE_REPORT_REQUEST_ACK, Tag
 from ordinal.gateway.fix.reject_reasons import OTHER
@@ -24,11 +30,22 @@ from ordinal.gateway.messages.value_texts import (
 FOREVER: Final = 2**63
 """A time later than that of any record, in nanoseconds UTC."""
 
-_CRITERIA = frozenset((b"568", b"569", b"263", b"17", b"880", b"55", Tag.NO_DATES, b"58", b"354", b"355"))
+_CRITERIA = frozenset(
+    (
+        Tag.TRADE_REQUEST_ID,
+        Tag.TRADE_REQUEST_TYPE,
+        Tag.SUBSCRIPTION_REQUEST_TYPE,
+        Tag.EXEC_ID,
+        Tag.TRD_MATCH_ID,
+        Tag.SYMBOL,
+        Tag.NO_DATES,
+        Tag.TEXT,
+        Tag.ENCODED_TEXT_LEN,
+        Tag.ENCODED_TEXT,
+    )
+)
 _ACCEPTED, _COMPLETED, _REJECTED = 0, 1, 2
 _SUCCESSFUL = 0
-_EXEC_ID = re.compile(rb"([^\x01]+)-(\d{1,18})-(\d{1,18})").fullmatch
-_TRADE_ID = re.compile(rb"([^\x01]+)-(\d{1,18})-T(\d{1,18})").fullmatch
 
 
 @unique
@@ -82,10 +99,10 @@ class TradeRequest(NamedTuple):
 
 def parse_trade_request(fields: Fields, dates: TradeDates) -> TradeRequest | TradeRejectReason:
     """Parse an AD that has its required tags. Return the request or the reject reason."""
-    request = TradeRequest(fields[b"568"], fields[b"569"])
+    request = TradeRequest(fields[Tag.TRADE_REQUEST_ID], fields[Tag.TRADE_REQUEST_TYPE])
     if request.request_type not in (b"0", b"1"):
         return TradeRejectReason.UNSUPPORTED_TRADE_REQUEST_TYPE
-    if fields.get(b"263", b"0") != b"0":
+    if fields.get(Tag.SUBSCRIPTION_REQUEST_TYPE, b"0") != b"0":
         return TradeRejectReason.NO_SUBSCRIPTION
     # Ignoring a filter would return trades that the client did not request.
     if not (_CRITERIA | HEADER_TAGS).issuperset(fields):
@@ -95,10 +112,10 @@ def parse_trade_request(fields: Fields, dates: TradeDates) -> TradeRequest | Tra
         if span is None:
             return TradeRejectReason.MALFORMED_DATES
         request = request._replace(since=span[0], until=span[1])
-    if b"55" in fields:
-        request = request._replace(symbol=fields[b"55"].decode("latin-1"))
-    if b"17" in fields or b"880" in fields:
-        return _add_id_filter(request, fields.get(b"17"), fields.get(b"880"))
+    if Tag.SYMBOL in fields:
+        request = request._replace(symbol=fields[Tag.SYMBOL].decode("latin-1"))
+    if Tag.EXEC_ID in fields or Tag.TRD_MATCH_ID in fields:
+        return _add_id_filter(request, fields.get(Tag.EXEC_ID), fields.get(Tag.TRD_MATCH_ID))
     return request
 
 
@@ -111,16 +128,16 @@ def _parse_time_range(entries: Sequence[Fields], dates: TradeDates) -> tuple[int
     spans: list[tuple[int, int]] = []
     previous = b""
     for tag, value in (field for entry in entries for field in entry.items()):
-        begin = parse_timestamp(value + b"-00:00:00" if tag == b"75" else value)
+        begin = parse_timestamp(value + b"-00:00:00" if tag == Tag.TRADE_DATE else value)
         if begin < 0:
             return None
-        span = dates.find_span(begin) if tag == b"75" else (begin, begin + TIMESTAMP_UNITS[len(value)])
-        if tag == b"60" and previous == b"75":
+        span = dates.find_span(begin) if tag == Tag.TRADE_DATE else (begin, begin + TIMESTAMP_UNITS[len(value)])
+        if tag == Tag.TRANSACT_TIME and previous == Tag.TRADE_DATE:
             spans[-1] = span  # the time narrows the date in the same entry
         else:
             spans.append(span)
         previous = tag
-    if len(spans) == 1 and previous == b"60":
+    if len(spans) == 1 and previous == Tag.TRANSACT_TIME:
         return spans[0][0], FOREVER
     return (spans[0][0], spans[-1][1]) if 1 <= len(spans) <= 2 else None
 
@@ -128,36 +145,35 @@ def _parse_time_range(entries: Sequence[Fields], dates: TradeDates) -> tuple[int
 def _add_id_filter(
     request: TradeRequest, exec_id: bytes | None, trade_id: bytes | None
 ) -> TradeRequest | TradeRejectReason:
-    """Restrict a request to an ExecID `<symbol partition>-<cause>-<ordinal>` or a trade ID `...-T<number>`."""
-    match = None
-    if trade_id is None:
-        match = _EXEC_ID(exec_id or b"")
-    elif exec_id is None:
-        match = _TRADE_ID(trade_id)
-    if match is None:
-        return TradeRejectReason.MALFORMED_ID
-    partition, cause, last = match.groups()
-    request = request._replace(symbol_partition=partition.decode("latin-1"), cause=int(cause))
-    return request._replace(ordinal=int(last)) if trade_id is None else request._replace(number=int(last))
+    """Restrict a request to either an ExecID or a trade ID."""
+    if exec_id and not trade_id and (parts := split_exec_id(exec_id.decode("latin-1"))):
+        return request._replace(symbol_partition=parts[0], cause=parts[1], ordinal=parts[2])
+    if trade_id and not exec_id and (parts := split_trade_id(trade_id.decode("latin-1"))):
+        return request._replace(symbol_partition=parts[0], cause=parts[1], number=parts[2])
+    return TradeRejectReason.MALFORMED_ID
 
 
 def build_request_reject(request: TradeRequest, reject_reason: TradeRejectReason) -> Message:
-    """Build the (MsgType, body) of an AQ that rejects a request."""
+    """Build an AQ that rejects a request."""
     text = f"{reject_reason.name}: {reject_reason.sentence}"
-    return _acknowledgement(request, reject_reason.result, _REJECTED, b"", text)
+    return _acknowledgement(request, reject_reason.result, _REJECTED, None, text)
 
 
 def build_request_ack(request: TradeRequest, trades: int, text: str) -> Message:
-    """Build the (MsgType, body) of the AQ that precedes `trades` reports. `text` may be empty."""
+    """Build the AQ that precedes `trades` reports. `text` may be empty."""
     status = _ACCEPTED if trades else _COMPLETED
-    return _acknowledgement(request, _SUCCESSFUL, status, b"748=%d\x01" % trades, text)
+    return _acknowledgement(request, _SUCCESSFUL, status, trades, text)
 
 
-def _acknowledgement(request: TradeRequest, result: int, status: int, total: bytes, text: str) -> Message:
-    return TRADE_CAPTURE_REPORT_REQUEST_ACK, b"568=%b\x01569=%b\x01%b749=%d\x01750=%d\x01%b" % (
-        request.request_id, request.request_type, total, result, status,
-        b"58=%b\x01" % text.encode("latin-1") if text else b"",
-    )  # fmt: skip
+def _acknowledgement(request: TradeRequest, result: int, status: int, trades: int | None, text: str) -> Message:
+    return TRADE_CAPTURE_REPORT_REQUEST_ACK, encode_fields(
+        (Tag.TRADE_REQUEST_ID, request.request_id),
+        (Tag.TRADE_REQUEST_TYPE, request.request_type),
+        (Tag.TOT_NUM_TRADE_REPORTS, trades),
+        (Tag.TRADE_REQUEST_RESULT, result),
+        (Tag.TRADE_REQUEST_STATUS, status),
+        (Tag.TEXT, text.encode("latin-1")),
+    )
 
 
 def trade_capture_report(
@@ -168,7 +184,7 @@ def trade_capture_report(
     is_last: bool,
     dates: TradeDates = UTC_DATES,
 ) -> Message:
-    """Build the (MsgType, body) of an AE for a fill, bust or correction. `trades` is the total in the reply.
+    """Build an AE for a fill, bust or correction. `trades` is the total in the reply.
 
     The IDs and values equal those in the fill's ExecutionReport.
     """
@@ -178,9 +194,12 @@ def trade_capture_report(
         trade_cause, trade_time, price = fill.cause, fill.transact_time, fill.last_px
     else:
         trans_type, exec_type = ("2", "G") if fill.quantity else ("1", "H")
-        reference, ord_status = f"572={partition}-{fill.ref_cause}-{fill.ref_ordinal}\x01", f"{fill.ord_status:X}"
+        reference = f"572={format_exec_id(partition, fill.ref_cause, fill.ref_ordinal)}\x01"
+        ord_status = f"{fill.ord_status:X}"
         trade_cause, trade_time, price = fill.trade_cause, fill.trade_time, fill.price
-    exec_id, trade_id = f"{partition}-{fill.cause}-{fill.ordinal}", f"{partition}-{trade_cause}-T{fill.trade_number}"
+    order_id = format_order_id(partition, fill.order_position)
+    exec_id = format_exec_id(partition, fill.cause, fill.ordinal)
+    trade_id = format_trade_id(partition, trade_cause, fill.trade_number)
     trade_date = dates.format(trade_time)
     avg_px = average_price(fill.notional, fill.cum_qty, fill.units) if fill.cum_qty else "0"
     last = "912=Y\x01" if is_last else ""
@@ -192,7 +211,7 @@ def trade_capture_report(
         f"55={attributes.symbol}\x0138={texts.quantities[attributes.quantity]}\x01"
         f"32={texts.quantities[fill.last_qty]}\x0131={texts.prices[price]}\x0175={trade_date}\x01"
         f"6={avg_px}\x0160={time}\x01"
-        f"552=1\x0154={attributes.side}\x0137={partition}-{fill.order_position}\x0111={fill.cl_ord_id}\x01"
-        f"{format_optional('1', attributes.account)}40={ORDER_TYPE_CODES[attributes.order_type]}\x01"
+        f"552=1\x0154={attributes.side}\x0137={order_id}\x0111={fill.cl_ord_id}\x01"
+        f"{format_optional(Tag.ACCOUNT, attributes.account)}40={ORDER_TYPE_CODES[attributes.order_type]}\x01"
         f"58=LIQUIDITY_{fill.liquidity.name}\x01"
     ).encode("latin-1")

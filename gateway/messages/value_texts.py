@@ -9,6 +9,7 @@ from ordinal.exchange.records.trading.reference_data import CalendarSet, Units
 from ordinal.exchange.records.trading.trade_tape import Notional
 from ordinal.exchange.reference.trading_calendar import DAY, TradingCalendar
 from ordinal.gateway.fix.codec.fields import timestamp_text
+from ordinal.gateway.fix.dictionary.tags import Tag
 
 AVG_PX_DECIMALS: Final = 8
 """AvgPx(6) is rounded once, half up, to this many decimals, or to those of the tick size if it has more."""
@@ -61,7 +62,7 @@ class UnitTexts:
         """Format the attributes that precede OrderQty(38) in every type of ExecutionReport, including any options."""
         account, symbol, side, order_type, time_in_force, options = shared
         code = ORDER_TYPE_CODES.get(order_type, order_type)
-        text = f"{format_optional('1', account)}55={symbol}\x0154={side}\x0140={code}\x0159={time_in_force}\x01"
+        text = f"{format_optional(Tag.ACCOUNT, account)}55={symbol}\x0154={side}\x0140={code}\x0159={time_in_force}\x01"
         if options is not None:
             text += self._format_options(options)
         # WorkingIndicator(636): a triggered stop order has another order type.
@@ -70,14 +71,14 @@ class UnitTexts:
     def _format_options(self, options: OrderOptions) -> str:
         """Format the options, except those of self-trade prevention, for which FIX 4.4 has no tags (decision 91)."""
         fields = (
-            ("110", options.min_qty and self.quantities[options.min_qty]),
-            ("99", options.stop_price and self.prices[options.stop_price]),
-            ("111", options.max_floor and self.quantities[options.max_floor]),
-            ("18", options.post_only and "6"),
-            ("126", options.expire_time and timestamp_text(options.expire_time).decode()),
-            ("432", options.expire_date),
+            (Tag.MIN_QTY, options.min_qty and self.quantities[options.min_qty]),
+            (Tag.STOP_PX, options.stop_price and self.prices[options.stop_price]),
+            (Tag.MAX_FLOOR, options.max_floor and self.quantities[options.max_floor]),
+            (Tag.EXEC_INST, options.post_only and "6"),
+            (Tag.EXPIRE_TIME, options.expire_time and timestamp_text(options.expire_time).decode()),
+            (Tag.EXPIRE_DATE, options.expire_date),
         )
-        return "".join(f"{tag}={value}\x01" for tag, value in fields if value)
+        return "".join(f"{tag.decode()}={value}\x01" for tag, value in fields if value)
 
 
 UNIT_TEXTS: Final = _Cache(UnitTexts)
@@ -102,9 +103,9 @@ def average_price(notional: Notional, cum_qty: int, units: Units) -> str:
     return text.rstrip(b"0").rstrip(b".").decode()
 
 
-def format_optional(tag: str, value: str | None) -> str:
+def format_optional(tag: bytes, value: str | None) -> str:
     """Format a field, or return an empty string if the value is None."""
-    return "" if value is None else f"{tag}={value}\x01"
+    return "" if value is None else f"{tag.decode()}={value}\x01"
 
 
 class TradeDates:

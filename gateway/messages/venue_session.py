@@ -11,7 +11,6 @@ from ordinal.gateway.fix.session.handshake import describe_invalid_option
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.gateway.messages.dictionary.field_table import CANCEL_ON_DISCONNECT
 from ordinal.gateway.messages.dictionary.inbound import (
     VALUE_DEPENDENT_TAGS,
     VENUE_DICTIONARIES,
@@ -81,13 +80,13 @@ class _VenuePolicy:
             return GatewayRejectReason.TEST_MESSAGE.format()
         if fields.get(Tag.TEST_MESSAGE_INDICATOR, b"N") != b"N":
             return describe_invalid_option("TestMessageIndicator", Tag.TEST_MESSAGE_INDICATOR, fields, "N")
-        if fields.get(CANCEL_ON_DISCONNECT, b"N") not in (b"Y", b"N"):
-            return describe_invalid_option("CancelOnDisconnect", CANCEL_ON_DISCONNECT, fields, "Y or N")
+        if fields.get(Tag.CANCEL_ON_DISCONNECT, b"N") not in (b"Y", b"N"):
+            return describe_invalid_option("CancelOnDisconnect", Tag.CANCEL_ON_DISCONNECT, fields, "Y or N")
         if first is None:
             return None
         if Tag.NEW_PASSWORD in fields:  # a mid-session Logon is not authenticated
             return GatewayRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.format(detail="connect again to change it")
-        if fields.get(CANCEL_ON_DISCONNECT) not in (None, first.get(CANCEL_ON_DISCONNECT)):
+        if fields.get(Tag.CANCEL_ON_DISCONNECT) not in (None, first.get(Tag.CANCEL_ON_DISCONNECT)):
             allowed = "the value in the first Logon of the connection"
-            return describe_invalid_option("CancelOnDisconnect", CANCEL_ON_DISCONNECT, fields, allowed)
+            return describe_invalid_option("CancelOnDisconnect", Tag.CANCEL_ON_DISCONNECT, fields, allowed)
         return None

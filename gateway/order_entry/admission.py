@@ -11,14 +11,15 @@ from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.records.trading.order_entry import OrderStreamPayload
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message, encode_reply_routing
-from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST
+from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST, Tag
+from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS, GatewayLimits
 from ordinal.gateway.order_entry.converter import MASS_REQUEST_TYPES, RequestConverter, SessionReject
 from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
+from ordinal.gateway.transport.allowance import Allowance
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
 _MILLISECOND = 1_000_000
-_SECOND = 1_000_000_000
 
 
 class Verdict(Enum):
@@ -29,27 +30,6 @@ class Verdict(Enum):
     """The message goes to the matcher, to be rejected as THROTTLED."""
     REJECTED_WITH_LOGOUT = auto()
     """As REJECTED, and the session is logged out with TOO_MANY_BREACHES."""
-
-
-class _LeakyBucket:
-    """A leaky bucket that admits `count` messages per `window`, in bursts of up to `burst`."""
-
-    __slots__ = ("_burst_tolerance", "_empty_at", "_interval")
-
-    def __init__(self, count: int, burst: int, window: int) -> None:
-        self._interval = window // count
-        self._burst_tolerance = self._interval * (burst - 1)
-        self._empty_at = 0
-        """The time at which the bucket will be empty."""
-
-    def try_acquire(self, now: int) -> bool:
-        empty_at = self._empty_at
-        if empty_at < now:
-            empty_at = now
-        elif empty_at - now > self._burst_tolerance:
-            return False
-        self._empty_at = empty_at + self._interval
-        return True
 
 
 class Throttle:
@@ -63,18 +43,22 @@ class Throttle:
 
     def __init__(self, limits: GatewayLimits = DEFAULT_GATEWAY_LIMITS) -> None:
         self._window = limits.throttle_window_ms * _MILLISECOND
-        self._orders = _LeakyBucket(limits.throttle_orders, limits.throttle_burst, self._window)
+        interval = self._window // limits.throttle_orders
+        self._orders = Allowance(limits.throttle_orders, self._window, burst_ns=interval * (limits.throttle_burst - 1))
         self._breaches_allowed = limits.throttle_breaches
-        self._ban = limits.throttle_ban_s * _SECOND
+        self._ban = limits.throttle_ban_s * NANOSECONDS_PER_SECOND
         self._breaches = 0
         self._last_breach = 0
         self._ban_ends = 0
 
     def check(self, msg_type: bytes, is_resend: bool, now: int) -> Verdict:
         """Count a message and return the decision. `is_resend` means that it has PossDupFlag(43)=Y."""
-        if is_resend or msg_type not in _ORDERS or self._orders.try_acquire(now):
+        if is_resend or msg_type not in _ORDERS:
             return Verdict.ADMITTED
-        return self._breach(now)
+        if self._orders.wait_ns(now):
+            return self._breach(now)
+        self._orders.charge(1, now)
+        return Verdict.ADMITTED
 
     def _breach(self, now: int) -> Verdict:
         if now - self._last_breach > self._window:
@@ -89,7 +73,7 @@ class Throttle:
 
     def ban_left_s(self, now: int) -> int:
         """Return the seconds, rounded up, for which a Logon is still rejected as BANNED_FOR_BREACHES, or 0."""
-        return max(0, -(-(self._ban_ends - now) // _SECOND))
+        return max(0, self._ban_ends - now + NANOSECONDS_PER_SECOND - 1) // NANOSECONDS_PER_SECOND
 
 
 STALL_CHECK_MS = 250
@@ -167,23 +151,25 @@ def admit(
     verdict = Verdict.ADMITTED
     if throttle is not None:
         # Check the range too, or a client could bypass the throttle by setting PossDupFlag(43).
-        is_resend = message.msg_seq_num <= resend_end and message.fields.get(b"43") == b"Y"
+        is_resend = message.msg_seq_num <= resend_end and message.fields.get(Tag.POSS_DUP_FLAG) == b"Y"
         verdict = throttle.check(message.msg_type, is_resend, now)
-    reject_reason = None if verdict is Verdict.ADMITTED else RejectReason.THROTTLED
+    must_log_out = verdict is Verdict.REJECTED_WITH_LOGOUT
     home, route = entry.home_partition, encode_reply_routing(message.fields)
-    routing_reject = converter.validate_routing(message.fields) if route else None
+    request: RoutedRequest | SessionReject
     if message.msg_type in MASS_REQUEST_TYPES:
-        whole_participant = entry.options.mass_cancel == "participant"
-        request = converter.convert_mass_request(home, message, whole_participant, route)
-        if isinstance(request, SessionReject) or routing_reject is None:
-            return request, False
-        return routing_reject, False
-    if stalled and reject_reason is None and message.msg_type in (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST):
-        routed = converter.convert(home, message)
-        if not isinstance(routed, SessionReject) and routed[0] in stalled:
-            reject_reason = RejectReason.GATE_CLOSED
-    outcome = converter.convert_slow_path(home, message, entry.options.stale_after_s, reject_reason, route)
-    if isinstance(outcome, SessionReject):
-        return outcome, False
-    partition, record = outcome
-    return routing_reject or ((partition,), record), verdict is Verdict.REJECTED_WITH_LOGOUT
+        request = converter.convert_mass_request(home, message, entry.options.mass_cancel == "participant", route)
+    else:
+        reject_reason = None
+        if verdict is not Verdict.ADMITTED:
+            reject_reason = RejectReason.THROTTLED
+        elif stalled and message.msg_type in _ORDERS:
+            routed = converter.convert(home, message)
+            if not isinstance(routed, SessionReject) and routed[0] in stalled:
+                reject_reason = RejectReason.GATE_CLOSED
+        outcome = converter.convert_slow_path(home, message, entry.options.stale_after_s, reject_reason, route)
+        request = outcome if isinstance(outcome, SessionReject) else ((outcome[0],), outcome[1])
+    if isinstance(request, SessionReject):
+        return request, False
+    if route and (routing_reject := converter.validate_routing(message.fields)):
+        return routing_reject, must_log_out
+    return request, must_log_out

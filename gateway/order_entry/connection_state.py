@@ -13,6 +13,7 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.order_entry import DisconnectCompleted, SessionConnected, SessionDisconnected
 from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported
 from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.sessions.handler import ConnectionEnd
 
 
@@ -31,7 +32,8 @@ class DisconnectSettings:
 
     def at_logon(self, fields: Fields) -> "DisconnectSettings":
         """Return the settings for one connection. CancelOnDisconnect(8013) in the Logon overrides `cancels`."""
-        return replace(self, cancels=fields[b"8013"] == b"Y") if b"8013" in fields else self
+        choice = fields.get(Tag.CANCEL_ON_DISCONNECT)
+        return self if choice is None else replace(self, cancels=choice == b"Y")
 
 
 class SessionConnectionState:
@@ -50,12 +52,17 @@ class SessionConnectionState:
     def begin(self, gateway: str, instance_id: int, sequence_index: int, last_number: int) -> bytes:
         """Return the connect record, which goes to every partition before the Logon is answered."""
         settings = self._settings
-        return encode(
-            SessionConnected(
-                sequence_index, last_number, self._fencing_token, gateway, instance_id, settings.cancels,
-                settings.grace_ticks, settings.good_till_cancel,
-            )
-        )  # fmt: skip
+        connected = SessionConnected(
+            sequence_index=sequence_index,
+            msg_seq_num=last_number,
+            fencing_token=self._fencing_token,
+            gateway=gateway,
+            instance_id=instance_id,
+            cancels=settings.cancels,
+            grace_ticks=settings.grace_ticks,
+            good_till_cancel=settings.good_till_cancel,
+        )
+        return encode(connected)
 
     def extend(self, symbol_partition: str) -> None:
         """Track a new partition. The caller sends it the record from `begin`."""

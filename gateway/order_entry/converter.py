@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from ordinal.exchange.records.trading.ids import split_order_id
 from ordinal.exchange.records.trading.order_entry import (
     NO_ORDER,
     SIDE_CODES,
@@ -32,14 +33,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, Listings
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, RejectReason
-from ordinal.gateway.fix.codec.fields import (
-    DECIMAL_DIGITS,
-    MAX_ECHO_BYTES,
-    Fields,
-    encode_fields,
-    parse_timestamp,
-    parse_unsigned,
-)
+from ordinal.gateway.fix.codec.fields import MAX_ECHO_BYTES, Fields, encode_fields, parse_timestamp
 from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, SlowPathRequest
 from ordinal.gateway.fix.dictionary.tags import (
     NEW_ORDER_SINGLE,
@@ -48,6 +42,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_MASS_CANCEL_REQUEST,
     ORDER_MASS_STATUS_REQUEST,
     ORDER_STATUS_REQUEST,
+    Tag,
 )
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
@@ -102,13 +97,21 @@ class ReferenceView(Protocol):
         """The listed and the delisted instruments."""
 
 
-_WRONG_SIDE = SessionReject(SessionRejectReason.VALUE_INCORRECT, b"54", "Side must be 1, 2, 5 or 6")
+_WRONG_SIDE = SessionReject(SessionRejectReason.VALUE_INCORRECT, Tag.SIDE, "Side must be 1, 2, 5 or 6")
 _SCOPES = {
-    ORDER_MASS_CANCEL_REQUEST: (b"530", {b"%X" % scope: scope for scope in range(1, 13)}),
-    ORDER_MASS_STATUS_REQUEST: (b"585", {b"%d" % scope: scope for scope in range(1, 11)}),
+    ORDER_MASS_CANCEL_REQUEST: (Tag.MASS_CANCEL_REQUEST_TYPE, {b"%X" % scope: scope for scope in range(1, 13)}),
+    ORDER_MASS_STATUS_REQUEST: (Tag.MASS_STATUS_REQ_TYPE, {b"%d" % scope: scope for scope in range(1, 11)}),
 }
 """The tag with the scope of a mass request, and a map from its FIX values to the integers stored in records."""
-_REQUEST_IDENTIFIERS = (b"11", b"41", b"55", b"37", b"1", b"790", b"2362")
+_REQUEST_IDENTIFIERS = (
+    Tag.CL_ORD_ID,
+    Tag.ORIG_CL_ORD_ID,
+    Tag.SYMBOL,
+    Tag.ORDER_ID,
+    Tag.ACCOUNT,
+    Tag.ORD_STATUS_REQ_ID,
+    Tag.SELF_MATCH_PREVENTION_ID,
+)
 
 
 _SIDES = SupportedValues(RejectReason.UNSUPPORTED_SIDE, {b"%d" % side: side for side in Side})
@@ -122,9 +125,10 @@ _ON_CLOSE_TIMES_IN_FORCE = SupportedValues(
     RejectReason.UNSUPPORTED_TIME_IN_FORCE, dict.fromkeys((b"0", b"7"), int(TimeInForce.AT_THE_CLOSE))
 )
 _TIMES_IN_FORCE = SupportedValues(RejectReason.UNSUPPORTED_TIME_IN_FORCE, {b"%d" % it: int(it) for it in TimeInForce})
+_IMMEDIATE = (TimeInForce.IMMEDIATE_OR_CANCEL, TimeInForce.FILL_OR_KILL)
 # A live limit order is never IOC or FOK. Checking this here gives it precedence over price errors (rules.md).
 _RESTING_TIMES_IN_FORCE = SupportedValues(
-    RejectReason.UNSUPPORTED_TIME_IN_FORCE, {code: it for code, it in _TIMES_IN_FORCE.items() if code not in b"34"}
+    RejectReason.UNSUPPORTED_TIME_IN_FORCE, {code: it for code, it in _TIMES_IN_FORCE.items() if it not in _IMMEDIATE}
 )
 
 
@@ -179,12 +183,12 @@ class RequestConverter:
         reject = self._validate_request(msg_type, fields)
         if reject is not None:
             return reject
-        listing = self._find_listing(fields[b"55"])
+        listing = self._find_listing(fields[Tag.SYMBOL])
         partition = self._partition_of(fields, home_partition if listing is None else listing.partition)
         if msg_type == ORDER_STATUS_REQUEST:
             return partition, _build_status_request(partition, message, route)
         try:
-            listing = listing or self._require_listing(fields[b"55"])
+            listing = listing or self._require_listing(fields[Tag.SYMBOL])
             return partition, _build_change_request(partition, message, route, listing, unsupported)
         except InvalidRequestError as error:
             return partition, _build_invalid_request(partition, message, route, error.reject_reason, error.detail)
@@ -217,11 +221,13 @@ class RequestConverter:
             request = _build_invalid_request(partition, message, route, reject_reason, "")
         if not is_slow_path or isinstance(request, CancelOrder | InvalidCancel | StatusRequest):
             return partition, request
-        orig_sending_time = parse_timestamp(fields[b"122"]) if fields.get(b"43") == b"Y" else None
-        poss_resend = msg_type == NEW_ORDER_SINGLE and fields.get(b"97") == b"Y"
+        orig_sending_time = (
+            parse_timestamp(fields[Tag.ORIG_SENDING_TIME]) if fields.get(Tag.POSS_DUP_FLAG) == b"Y" else None
+        )
+        poss_resend = msg_type == NEW_ORDER_SINGLE and fields.get(Tag.POSS_RESEND) == b"Y"
         if orig_sending_time is None and not poss_resend:
             return partition, request
-        sending_time, stale_after = parse_timestamp(fields[b"52"]), stale_after_s * NANOSECONDS_PER_SECOND
+        sending_time, stale_after = parse_timestamp(fields[Tag.SENDING_TIME]), stale_after_s * NANOSECONDS_PER_SECOND
         return partition, PossDupRequest(orig_sending_time, sending_time, stale_after, poss_resend, request)
 
     def convert_mass_request(
@@ -243,76 +249,72 @@ class RequestConverter:
         cancels = msg_type == ORDER_MASS_CANCEL_REQUEST
         scope_tag, scopes = _SCOPES[msg_type]
         scope = scopes[fields[scope_tag]]
-        symbol = fields[b"55"].decode("latin-1") if scope == MassScope.SYMBOL else None
-        side = _SIDES.get(fields.get(b"54", b""))
+        symbol = fields[Tag.SYMBOL].decode("latin-1") if scope == MassScope.SYMBOL else None
+        side = _SIDES.get(fields.get(Tag.SIDE, b""))
         targets, reject_reason, detail = tuple(self._references), None, ""
         try:
             if scope not in tuple(MassScope):
                 raise InvalidRequestError(RejectReason.UNSUPPORTED_SCOPE, fields[scope_tag])
             if symbol is not None:
-                targets = (self._require_listing(fields[b"55"]).partition,)
-            if b"54" in fields:
-                side = _SIDES[fields[b"54"]]
+                targets = (self._require_listing(fields[Tag.SYMBOL]).partition,)
+            if Tag.SIDE in fields:
+                side = _SIDES[fields[Tag.SIDE]]
             if unsupported := describe_unsupported_field(msg_type, fields):
                 raise InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=unsupported)
         except InvalidRequestError as error:
             targets, reject_reason, detail = (home_partition,), error.reject_reason, error.detail
         schema: type[MassCancel | MassStatusRequest] = MassCancel if cancels else MassStatusRequest
         return targets, schema(
-            message.sequence_index,
-            message.msg_seq_num,
-            route,
-            fields[b"11" if cancels else b"584"].decode("latin-1"),
-            scope,
-            symbol,
-            side,
-            whole_participant,
-            targets,
-            reject_reason,
-            detail,
+            sequence_index=message.sequence_index,
+            msg_seq_num=message.msg_seq_num,
+            route=route,
+            request_id=fields[Tag.CL_ORD_ID if cancels else Tag.MASS_STATUS_REQ_ID].decode("latin-1"),
+            scope=scope,
+            symbol=symbol,
+            side=side,
+            whole_participant=whole_participant,
+            targets=targets,
+            reject_reason=reject_reason,
+            detail=detail,
         )
 
     def _validate_mass_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
         tag, scopes = _SCOPES[msg_type]
         if fields[tag] not in scopes:
             return SessionReject(SessionRejectReason.VALUE_INCORRECT, tag, "1 or 7")
-        if b"54" in fields and fields[b"54"] not in _FIX_SIDES:
+        if Tag.SIDE in fields and fields[Tag.SIDE] not in _FIX_SIDES:
             return _WRONG_SIDE
-        if scopes[fields[tag]] == MassScope.SYMBOL and b"55" not in fields:
-            return SessionReject(SessionRejectReason.REQUIRED_TAG_MISSING, b"55", "")
-        return self._validate_lengths(fields, (b"11", b"584", b"55"))
+        if scopes[fields[tag]] == MassScope.SYMBOL and Tag.SYMBOL not in fields:
+            return SessionReject(SessionRejectReason.REQUIRED_TAG_MISSING, Tag.SYMBOL, "")
+        return self._validate_lengths(fields, (Tag.CL_ORD_ID, Tag.MASS_STATUS_REQ_ID, Tag.SYMBOL))
 
     def _convert_order(
         self, home_partition: str, message: ApplicationMessage, route: Route, unsupported: bytes | None
     ) -> tuple[str, SingleRequest] | SessionReject:
         """Convert a NewOrderSingle(D). A limit order with a cached price and quantity needs no further Python call."""
         fields = message.fields
-        cl_ord_id, account, symbol = fields[b"11"], fields.get(b"1"), fields[b"55"]
-        if fields[b"54"] not in _FIX_SIDES:
+        cl_ord_id, account, symbol = fields[Tag.CL_ORD_ID], fields.get(Tag.ACCOUNT), fields[Tag.SYMBOL]
+        if fields[Tag.SIDE] not in _FIX_SIDES:
             return _WRONG_SIDE
         limit = self._identifier_bytes
         is_too_long = len(cl_ord_id) > limit or len(symbol) > limit or (account is not None and len(account) > limit)
-        if is_too_long and (reject := self._validate_lengths(fields, (b"11", b"55", b"1"))):
+        if is_too_long and (reject := self._validate_lengths(fields, (Tag.CL_ORD_ID, Tag.SYMBOL, Tag.ACCOUNT))):
             return reject
         is_plain = lacks_options(fields)
-        if (
-            not is_plain
-            and len(fields.get(b"2362", b"")) > limit
-            and (reject := self._validate_lengths(fields, (b"2362",)))
-        ):
-            return reject
+        if not is_plain and len(fields.get(Tag.SELF_MATCH_PREVENTION_ID, b"")) > limit:
+            return _build_too_long(Tag.SELF_MATCH_PREVENTION_ID, limit)
         try:
             listing = self._listings.get(symbol) or self._require_listing(symbol)
-            side = _SIDES[fields[b"54"]]
-            order_type = _ORDER_TYPES[fields[b"40"]]
+            side = _SIDES[fields[Tag.SIDE]]
+            order_type = _ORDER_TYPES[fields[Tag.ORD_TYPE]]
             # TimeInForce absent means day (FIX 4.4 vol. 3, TimeInForce).
-            times_in_force = _ON_CLOSE_TIMES_IN_FORCE if fields[b"40"] in _ON_CLOSE_TYPES else _TIMES_IN_FORCE
-            time_in_force = times_in_force[fields.get(b"59", b"0")]
-            if unsupported or order_type != _LIMIT or (listing.base_currency and b"15" in fields):
+            times_in_force = _ON_CLOSE_TIMES_IN_FORCE if fields[Tag.ORD_TYPE] in _ON_CLOSE_TYPES else _TIMES_IN_FORCE
+            time_in_force = times_in_force[fields.get(Tag.TIME_IN_FORCE, b"0")]
+            if unsupported or order_type != _LIMIT or (listing.base_currency and Tag.CURRENCY in fields):
                 _check_supported(fields, listing, order_type in _PRICED_TYPES, unsupported)
             instructions = None if is_plain else parse_instructions(fields)
-            price = listing.ticks[fields.get(b"44")] if order_type in _PRICED_TYPES else None
-            quantity = listing.lots[fields.get(b"38")]
+            price = listing.ticks[fields.get(Tag.PRICE)] if order_type in _PRICED_TYPES else None
+            quantity = listing.lots[fields.get(Tag.ORDER_QTY)]
             options = None if is_plain else listing.option_values.add_to(instructions, fields)
         except InvalidRequestError as error:
             partition = home_partition
@@ -331,21 +333,21 @@ class RequestConverter:
 
     def _validate_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
         """Validate the fields of a cancel, replace or status request that do not depend on the order."""
-        if fields[b"54"] not in _FIX_SIDES:
+        if fields[Tag.SIDE] not in _FIX_SIDES:
             return _WRONG_SIDE
         if reject := self._validate_lengths(fields, _REQUEST_IDENTIFIERS):
             return reject
         # FIX 4.4 requires OrigClOrdID, but an OrderID is enough to identify the order.
-        if msg_type != ORDER_STATUS_REQUEST and b"41" not in fields and b"37" not in fields:
-            return SessionReject(SessionRejectReason.REQUIRED_TAG_MISSING, b"41", "")
+        if msg_type != ORDER_STATUS_REQUEST and Tag.ORIG_CL_ORD_ID not in fields and Tag.ORDER_ID not in fields:
+            return SessionReject(SessionRejectReason.REQUIRED_TAG_MISSING, Tag.ORIG_CL_ORD_ID, "")
         return None
 
     def _partition_of(self, fields: Fields, otherwise: str) -> str:
         """Return the partition named in the request's OrderID, which holds the order's state, or `otherwise`."""
-        order_id = fields.get(b"37")
+        order_id = fields.get(Tag.ORDER_ID)
         if order_id is None:
             return otherwise
-        named = order_id.rpartition(b"-")[0].decode("latin-1")
+        named = split_order_id(order_id.decode("latin-1"))[0]
         return named if named in self._references else otherwise
 
     def validate_routing(self, fields: Fields) -> SessionReject | None:
@@ -356,7 +358,7 @@ class RequestConverter:
         limit = self._identifier_bytes
         for tag in tags:
             if len(fields.get(tag, b"")) > limit:
-                return SessionReject(SessionRejectReason.VALUE_INCORRECT, tag, f"longer than {limit} bytes")
+                return _build_too_long(tag, limit)
         return None
 
     def _find_listing(self, symbol: bytes) -> _Listing | None:
@@ -382,6 +384,10 @@ class RequestConverter:
         raise InvalidRequestError(RejectReason.UNKNOWN_SYMBOL, symbol)
 
 
+def _build_too_long(tag: bytes, limit: int) -> SessionReject:
+    return SessionReject(SessionRejectReason.VALUE_INCORRECT, tag, f"longer than {limit} bytes")
+
+
 def _rank_listing(listings: Listings, symbol: str) -> tuple[bool, bool]:
     """Rank a partition that lists a symbol above one that delisted it, and that above one from which it moved."""
     delisting = listings.delisted.get(symbol)
@@ -394,24 +400,26 @@ def _build_change_request(
     """Build the record of a cancel or replace. Raises InvalidRequestError."""
     fields = message.fields
     shared = _parse_change_fields(partition, message, route)
-    side = _SIDES[fields[b"54"]]
+    side = _SIDES[fields[Tag.SIDE]]
     if message.msg_type == ORDER_CANCEL_REQUEST:
         return CancelOrder(*shared, side)
-    order_type = _ORDER_TYPES[fields[b"40"]]
+    order_type = _ORDER_TYPES[fields[Tag.ORD_TYPE]]
     times_in_force = _RESTING_TIMES_IN_FORCE if order_type == _LIMIT else _TIMES_IN_FORCE
-    if fields[b"40"] in _ON_CLOSE_TYPES:
-        time_in_force: int | None = _ON_CLOSE_TIMES_IN_FORCE[fields.get(b"59", b"0")]
+    if fields[Tag.ORD_TYPE] in _ON_CLOSE_TYPES:
+        time_in_force: int | None = _ON_CLOSE_TIMES_IN_FORCE[fields.get(Tag.TIME_IN_FORCE, b"0")]
     else:
-        time_in_force = times_in_force[fields[b"59"]] if b"59" in fields else None
+        time_in_force = times_in_force[fields[Tag.TIME_IN_FORCE]] if Tag.TIME_IN_FORCE in fields else None
     is_priced, is_plain = order_type in _PRICED_TYPES_IN_REPLACE, lacks_options(fields)
     _check_supported(fields, listing, is_priced, unsupported)
     instructions = None if is_plain else parse_instructions(fields)
     # A market-to-limit order can be entered with Price(44)=0, which a replace then repeats.
-    has_price = is_priced and b"44" in fields and (order_type in _PRICED_TYPES or not ZERO.fullmatch(fields[b"44"]))
-    price = listing.ticks[fields[b"44"]] if has_price else None
-    quantity = listing.lots[fields[b"38"]] if b"38" in fields else None
+    has_price = (
+        is_priced and Tag.PRICE in fields and (order_type in _PRICED_TYPES or not ZERO.fullmatch(fields[Tag.PRICE]))
+    )
+    price = listing.ticks[fields[Tag.PRICE]] if has_price else None
+    quantity = listing.lots[fields[Tag.ORDER_QTY]] if Tag.ORDER_QTY in fields else None
     options = None if is_plain else listing.option_values.add_to(instructions, fields, is_replace=True)
-    account = _get_text(fields, b"1")
+    account = _get_text(fields, Tag.ACCOUNT)
     return ReplaceOrder(*shared, account, side, order_type, time_in_force, quantity, price, listing.units, options)
 
 
@@ -420,9 +428,20 @@ def _parse_change_fields(
 ) -> tuple[int, int, Route, str, str, int | None, str]:
     """Return the constructor arguments that all subclasses of ChangeRequest share."""
     fields = message.fields
-    cl_ord_id, orig_cl_ord_id = fields[b"11"].decode("latin-1"), fields.get(b"41", b"").decode("latin-1")
-    position, symbol = order_position(fields.get(b"37"), partition), fields[b"55"].decode("latin-1")
+    cl_ord_id, orig_cl_ord_id = (
+        fields[Tag.CL_ORD_ID].decode("latin-1"),
+        fields.get(Tag.ORIG_CL_ORD_ID, b"").decode("latin-1"),
+    )
+    position, symbol = _parse_order_position(fields, partition), fields[Tag.SYMBOL].decode("latin-1")
     return message.sequence_index, message.msg_seq_num, route, cl_ord_id, orig_cl_ord_id, position, symbol
+
+
+def _parse_order_position(fields: Fields, partition: str) -> int | None:
+    """Return the position in OrderID(37): None if it is absent, NO_ORDER if it names no order of `partition`."""
+    if Tag.ORDER_ID not in fields:
+        return None
+    named, position = split_order_id(fields[Tag.ORDER_ID].decode("latin-1"))
+    return position if named == partition else NO_ORDER
 
 
 def _build_status_request(partition: str, message: ApplicationMessage, route: Route) -> StatusRequest:
@@ -431,11 +450,11 @@ def _build_status_request(partition: str, message: ApplicationMessage, route: Ro
         message.sequence_index,
         message.msg_seq_num,
         route,
-        request_id=_get_text(fields, b"790"),
-        cl_ord_id=fields[b"11"].decode("latin-1"),
-        order_position=order_position(fields.get(b"37"), partition),
-        symbol=fields[b"55"].decode("latin-1"),
-        side=_FIX_SIDES[fields[b"54"]],
+        request_id=_get_text(fields, Tag.ORD_STATUS_REQ_ID),
+        cl_ord_id=fields[Tag.CL_ORD_ID].decode("latin-1"),
+        order_position=_parse_order_position(fields, partition),
+        symbol=fields[Tag.SYMBOL].decode("latin-1"),
+        side=_FIX_SIDES[fields[Tag.SIDE]],
     )
 
 
@@ -444,22 +463,24 @@ def _build_invalid_request(
 ) -> InvalidOrder | InvalidCancel | InvalidReplace:
     """Build the record of an order, cancel or replace for the matcher of `partition` to reject."""
     msg_type, fields = message.msg_type, message.fields
-    side = _FIX_SIDES[fields[b"54"]]
+    side = _FIX_SIDES[fields[Tag.SIDE]]
     if msg_type == ORDER_CANCEL_REQUEST:
         return InvalidCancel(*_parse_change_fields(partition, message, route), side, reject_reason, detail)
     if msg_type == ORDER_CANCEL_REPLACE_REQUEST:
         return InvalidReplace(*_parse_change_fields(partition, message, route), side, reject_reason, detail)
     assert msg_type == NEW_ORDER_SINGLE, "a status request is not subject to admission"
-    cl_ord_id, symbol = fields[b"11"].decode("latin-1"), fields[b"55"].decode("latin-1")
+    cl_ord_id, symbol = fields[Tag.CL_ORD_ID].decode("latin-1"), fields[Tag.SYMBOL].decode("latin-1")
     header = message.sequence_index, message.msg_seq_num, route
     # An admission reject is no ExecutionReport, and repeats nothing.
     amounts = b"" if reject_reason in ADMISSION_REJECTS else _encode_amounts(fields)
-    return InvalidOrder(*header, cl_ord_id, _get_text(fields, b"1"), symbol, side, reject_reason, detail, amounts)
+    return InvalidOrder(
+        *header, cl_ord_id, _get_text(fields, Tag.ACCOUNT), symbol, side, reject_reason, detail, amounts
+    )
 
 
 def _encode_amounts(fields: Fields) -> bytes:
     """Encode OrderQty(38), Price(44) and StopPx(99) as received. Omit any that an engine might not parse."""
-    amounts = ((tag, fields.get(tag, b"")) for tag in (b"38", b"44", b"99"))
+    amounts = ((tag, fields.get(tag, b"")) for tag in (Tag.ORDER_QTY, Tag.PRICE, Tag.STOP_PX))
     return encode_fields(*((tag, value) for tag, value in amounts if _ECHOED_AMOUNT.fullmatch(value)))
 
 
@@ -472,23 +493,13 @@ def _check_supported(fields: Fields, listing: _Listing, is_priced: bool, unsuppo
     base = listing.base_currency
     if unsupported:
         explanation = unsupported
-    elif not is_priced and b"44" in fields and not ZERO.fullmatch(fields[b"44"]):
-        kind, remedy = (b"stop", b"stop-limit") if fields[b"40"] == b"3" else (b"market", b"limit")
-        price = fields[b"44"][:MAX_ECHO_BYTES]
+    elif not is_priced and Tag.PRICE in fields and not ZERO.fullmatch(fields[Tag.PRICE]):
+        kind, remedy = (b"stop", b"stop-limit") if fields[Tag.ORD_TYPE] == b"3" else (b"market", b"limit")
+        price = fields[Tag.PRICE][:MAX_ECHO_BYTES]
         explanation = b"Price(44)=%b on a %b order; omit it or send a %b order" % (price, kind, remedy)
-    elif base and fields.get(b"15", base) != base:
+    elif base and fields.get(Tag.CURRENCY, base) != base:
         # For a currency pair, Currency(15) is the currency of OrderQty(38) (FIX 4.4 vol. 7, Foreign Exchange).
-        explanation = b"Currency(15)=%b; omit it or send %b" % (fields[b"15"][:MAX_ECHO_BYTES], base)
+        explanation = b"Currency(15)=%b; omit it or send %b" % (fields[Tag.CURRENCY][:MAX_ECHO_BYTES], base)
     else:
         return
     raise InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=explanation)
-
-
-def order_position(order_id: bytes | None, symbol_partition: str) -> int | None:
-    """Parse the position from OrderID(37), `<symbol partition>-<position>`: None if absent, NO_ORDER if invalid."""
-    if order_id is None:
-        return None
-    partition, _, position = order_id.rpartition(b"-")
-    if partition.decode("latin-1") != symbol_partition or (position.startswith(b"0") and position != b"0"):
-        return NO_ORDER
-    return parse_unsigned(position, DECIMAL_DIGITS)

@@ -25,6 +25,7 @@ from ordinal.gateway.fix.codec.fields import (
     parse_timestamp,
     parse_units,
 )
+from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.messages.dictionary.inbound import ZERO
 
 _ALLOWED_NUMBERS_TEXT = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
@@ -102,7 +103,19 @@ class UnitParser(dict[bytes | None, int]):
         return number
 
 
-lacks_options: Final = frozenset(b"18 99 110 111 126 432 1138 2362 2964".split()).isdisjoint
+lacks_options: Final = frozenset(
+    (
+        Tag.EXEC_INST,
+        Tag.STOP_PX,
+        Tag.MIN_QTY,
+        Tag.MAX_FLOOR,
+        Tag.EXPIRE_TIME,
+        Tag.EXPIRE_DATE,
+        Tag.DISPLAY_QTY,
+        Tag.SELF_MATCH_PREVENTION_ID,
+        Tag.SELF_MATCH_PREVENTION_INSTRUCTION,
+    )
+).isdisjoint
 """Return whether a message's fields include no optional attribute. There is no wrapper: this runs for every order."""
 
 _SELF_TRADE_MODES: Final = {b"%d" % mode: mode for mode in SelfTradeMode}
@@ -110,6 +123,9 @@ _SELF_TRADE_CODES: Final = {mode.name.lower(): code for code, mode in _SELF_TRAD
 _POST_ONLY: Final = b"6"
 _EXEC_INSTS: Final = frozenset((b"1", b"5", _POST_ONLY))
 """Not held (1) and held (5) are instructions to a broker, and have no effect."""
+_STOP_TYPES: Final = (b"3", b"4")
+_RESTING_TYPES: Final = (b"2", b"4", b"K")  # limit, stop limit and market to limit
+_RESTING_TIMES_IN_FORCE: Final = (b"0", b"1", b"6")  # day, GTC and GTD
 _NO_OPTIONS: Final = OrderOptions()
 
 
@@ -117,15 +133,19 @@ def list_default_fields(options: SessionOptions) -> list[tuple[bytes, bytes]]:
     """Return the (tag, value) pairs that a session adds to its new orders unless they have the tag."""
     defaults = []
     if options.default_account is not None:
-        defaults.append((b"1", options.default_account.encode("latin-1")))
+        defaults.append((Tag.ACCOUNT, options.default_account.encode("latin-1")))
     if options.self_trade_prevention is not None:
-        defaults.append((b"2964", _SELF_TRADE_CODES[options.self_trade_prevention]))
+        defaults.append((Tag.SELF_MATCH_PREVENTION_INSTRUCTION, _SELF_TRADE_CODES[options.self_trade_prevention]))
     return defaults
 
 
 def parse_instructions(fields: Fields) -> OrderOptions | None:
     """Parse ExecInst and self-trade prevention; None if neither is given. Raises InvalidRequestError."""
-    return _parse_instructions(fields.get(b"18"), fields.get(b"2964"), fields.get(b"2362"))
+    return _parse_instructions(
+        fields.get(Tag.EXEC_INST),
+        fields.get(Tag.SELF_MATCH_PREVENTION_INSTRUCTION),
+        fields.get(Tag.SELF_MATCH_PREVENTION_ID),
+    )
 
 
 @lru_cache(maxsize=1_024)
@@ -154,11 +174,11 @@ class ValueParser:
 
     def add_to(self, options: OrderOptions | None, fields: Fields, is_replace: bool = False) -> OrderOptions | None:
         """Add these to the instructions of an otherwise valid order or replace. Raises InvalidRequestError."""
-        min_qty = self._parse_min_qty(fields, is_replace) if b"110" in fields else 0
-        time = _parse_expire_time(fields[b"126"]) if b"126" in fields else 0
-        date = _parse_expire_date(fields[b"432"]) if b"432" in fields else 0
-        stop_price = self._parse_stop_price(fields) if b"99" in fields else 0
-        max_floor = self._parse_max_floor(fields) if b"111" in fields or b"1138" in fields else 0
+        min_qty = self._parse_min_qty(fields, is_replace) if Tag.MIN_QTY in fields else 0
+        time = _parse_expire_time(fields[Tag.EXPIRE_TIME]) if Tag.EXPIRE_TIME in fields else 0
+        date = _parse_expire_date(fields[Tag.EXPIRE_DATE]) if Tag.EXPIRE_DATE in fields else 0
+        stop_price = self._parse_stop_price(fields) if Tag.STOP_PX in fields else 0
+        max_floor = self._parse_max_floor(fields) if Tag.MAX_FLOOR in fields or Tag.DISPLAY_QTY in fields else 0
         if not (min_qty or time or date or stop_price or max_floor):
             return options
         return replace(
@@ -171,30 +191,35 @@ class ValueParser:
         )
 
     def _parse_min_qty(self, fields: Fields, is_replace: bool) -> int:
-        text = fields[b"110"]
+        text = fields[Tag.MIN_QTY]
         if ZERO.fullmatch(text):
             return 0
         # A replace may repeat the minimum of an untriggered stop, which only the matcher knows.
-        may_repeat = is_replace and fields[b"40"] in (b"3", b"4")
-        if not may_repeat and fields[b"40"] in (b"2", b"4", b"K") and fields.get(b"59", b"0") in (b"0", b"1", b"6"):
+        may_repeat = is_replace and fields[Tag.ORD_TYPE] in _STOP_TYPES
+        can_rest = (
+            fields[Tag.ORD_TYPE] in _RESTING_TYPES and fields.get(Tag.TIME_IN_FORCE, b"0") in _RESTING_TIMES_IN_FORCE
+        )
+        if can_rest and not may_repeat:
             # Smaller orders could not trade with a resting minimum, so the book could become crossed.
             raise _build_unsupported(b"MinQty(110)=%b on an order that can rest; omit it or send an IOC order", text)
         with suppress(InvalidRequestError):
-            if may_repeat or self._lots[text] <= self._lots[fields.get(b"38", text)]:
+            if may_repeat or self._lots[text] <= self._lots[fields.get(Tag.ORDER_QTY, text)]:
                 return self._lots[text]
         raise _build_unsupported(b"MinQty(110)=%b; send a multiple of the lot size, at most OrderQty(38)", text)
 
     def _parse_stop_price(self, fields: Fields) -> int:
-        if fields[b"40"] not in (b"3", b"4") and ZERO.fullmatch(fields[b"99"]):
+        if fields[Tag.ORD_TYPE] not in _STOP_TYPES and ZERO.fullmatch(fields[Tag.STOP_PX]):
             return 0
-        return self._stop_prices[fields[b"99"]]
+        return self._stop_prices[fields[Tag.STOP_PX]]
 
     def _parse_max_floor(self, fields: Fields) -> int:
         # Unlike StopPx, zero is not taken for an absent field: it asks for a hidden order.
-        max_floor, *others = {self._max_floors[fields[tag]] for tag in (b"111", b"1138") if tag in fields}
+        max_floor, *others = {
+            self._max_floors[fields[tag]] for tag in (Tag.MAX_FLOOR, Tag.DISPLAY_QTY) if tag in fields
+        }
         if others:
             explanation = b"DisplayQty(1138) differs; send one of them"
-            raise InvalidRequestError(RejectReason.INVALID_MAX_FLOOR, fields[b"111"], explanation)
+            raise InvalidRequestError(RejectReason.INVALID_MAX_FLOOR, fields[Tag.MAX_FLOOR], explanation)
         return max_floor
 
 

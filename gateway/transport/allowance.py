@@ -33,16 +33,22 @@ _MIN_SLICE_BYTES = 1_024
 
 
 class Allowance:
-    """A leaky bucket of messages. Times are monotonic nanoseconds."""
+    """A leaky bucket that allows `messages` per `period_ns`, and saves up to `burst_ns` of that.
 
-    def __init__(self, messages_per_s: int) -> None:
-        self._messages_per_s = messages_per_s
+    The order throttle uses one too. Times are monotonic nanoseconds.
+    """
+
+    def __init__(self, messages: int, period_ns: int = NANOSECONDS_PER_SECOND, burst_ns: int = _BURST_NS) -> None:
+        self._messages = messages
+        self._period_ns = period_ns
+        self._burst_ns = burst_ns
+        self._max_debt_ns = max(_MAX_DEBT_NS, burst_ns + period_ns)
         self._empty_at = 0
 
     def charge(self, messages: int, now: int) -> None:
         """Use up the allowance for a number of messages."""
-        empty_at = max(self._empty_at, now) + messages * NANOSECONDS_PER_SECOND // self._messages_per_s
-        self._empty_at = min(empty_at, now + _MAX_DEBT_NS)
+        empty_at = max(self._empty_at, now) + messages * self._period_ns // self._messages
+        self._empty_at = min(empty_at, now + self._max_debt_ns)
 
     def charge_input(self, data: bytes, now: int) -> None:
         """Charge for the messages that end in `data`, or for its size if that is more, and at least for one."""
@@ -50,15 +56,15 @@ class Allowance:
 
     def wait_ns(self, now: int) -> int:
         """Return how long a connection that has just been charged must pause, or 0."""
-        return min(max(0, self._empty_at - now - _BURST_NS), _MAX_WAIT_NS)
+        return min(max(0, self._empty_at - now - self._burst_ns), _MAX_WAIT_NS)
 
     def is_overdrawn(self, now: int) -> bool:
         """Return whether the longest pause would not make up for what has been charged."""
-        return self._empty_at - now > _BURST_NS + _MAX_WAIT_NS
+        return self._empty_at - now > self._burst_ns + _MAX_WAIT_NS
 
     def slice_bytes(self, now: int) -> int:
         """Return the most input to process before the next check.
 
         That is about a hundredth of a second's worth of short messages or, if the allowance is overdrawn, one cancel.
         """
-        return BYTES_PER_MESSAGE if self.is_overdrawn(now) else max(self._messages_per_s, _MIN_SLICE_BYTES)
+        return BYTES_PER_MESSAGE if self.is_overdrawn(now) else max(self._messages, _MIN_SLICE_BYTES)

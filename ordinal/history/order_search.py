@@ -11,6 +11,7 @@ from ordinal.exchange.records.codec import encode, try_decode
 from ordinal.exchange.records.positions import End, Position, skip_lost
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading import trade_tape
+from ordinal.exchange.records.trading.ids import format_order_id
 from ordinal.exchange.records.trading.order_entry import InvalidOrder, NewOrder, PossDupRequest
 from ordinal.exchange.records.trading.trade_tape import (
     OrderCanceled,
@@ -87,7 +88,9 @@ def _find_by_position(log: History, partition: str, position: Position) -> Order
     for record in log.records(partition, position, End(position + 1)):
         payload = try_decode(decode_record, record.payload)
         if isinstance(payload.request if isinstance(payload, PossDupRequest) else payload, NewOrder | InvalidOrder):
-            return OrderMatch(record.sequencing_time, f"{partition}-{position}", record.stream.rpartition("/")[2])
+            return OrderMatch(
+                record.sequencing_time, format_order_id(partition, position), record.stream.rpartition("/")[2]
+            )
     return None
 
 
@@ -136,7 +139,7 @@ def _list_cl_ord_ids(report: TapeRecord) -> tuple[str, ...]:
 
 def _match_order(partition: str, report: TapeRecord) -> OrderMatch | None:
     if isinstance(report, OrderRejected):
-        return OrderMatch(report.transact_time, f"{partition}-{report.cause}", report.session)
+        return OrderMatch(report.transact_time, format_order_id(partition, report.cause), report.session)
     if isinstance(report, OrderReport | RequestRejected) and report.order_position is not None:
-        return OrderMatch(report.transact_time, f"{partition}-{report.order_position}", report.session)
+        return OrderMatch(report.transact_time, format_order_id(partition, report.order_position), report.session)
     return None

@@ -24,6 +24,7 @@ from ordinal.exchange.records.partitions import CLEARING, SESSION
 from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading import operator_commands, trade_tape
+from ordinal.exchange.records.trading.ids import format_exec_id
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     ChangeRequest,
@@ -306,7 +307,7 @@ class _Search:
             self._trades.add((response.cause, response.trade_number))
             self._add_needle(response.cause)  # finds the operator's AmendTrade
         has_exec_id = isinstance(response, OrderReport | OrderRejected) and not isinstance(response, StatusReport)
-        exec_id = f"{self._partition}-{response.cause}-{response.ordinal}" if has_exec_id else None
+        exec_id = format_exec_id(self._partition, response.cause, response.ordinal) if has_exec_id else None
         entry = TraceEntry(partition, record, kind, exec_id, _originating_request(response), response)
         self._found[key := (partition, record.position)] = entry
         if record.stream == self._user_stream:

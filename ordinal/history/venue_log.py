@@ -1,6 +1,5 @@
 """Reads the log of a running or stopped venue without taking a lock."""
 
-import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -16,6 +15,7 @@ from ordinal.exchange.hosting.status_client import StatusClient, open_status_cli
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.records.trading import reference_data
+from ordinal.exchange.records.trading.ids import split_order_id, split_trade_id
 from ordinal.exchange.records.trading.order_entry import NO_ORDER
 from ordinal.exchange.records.trading.reference_data import Listing, Listings, decode_reference_data
 from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
@@ -135,11 +135,8 @@ def check_symbol_partitions(venue: VenueLayout, log: History) -> None:
 
 def parse_order_id(venue: VenueLayout, order_id: str) -> tuple[str, Position]:
     """Split an OrderID(37) into symbol partition and position. Raise UsageError if it is invalid for this venue."""
-    from ordinal.gateway.order_entry.converter import order_position  # the supervisor does not need the FIX dictionary
-
-    partition = order_id.rpartition("-")[0]
-    position = order_position(order_id.encode("utf-8", "replace"), partition)
-    if partition not in venue.symbol_partitions or position is None or position == NO_ORDER:
+    partition, position = split_order_id(order_id)
+    if partition not in venue.symbol_partitions or position == NO_ORDER:
         partitions = ", ".join(venue.symbol_partitions)
         raise UsageError(f"{order_id} is not an OrderID; expected PARTITION-POSITION with one of {partitions}")
     return partition, Position(position)
@@ -147,13 +144,14 @@ def parse_order_id(venue: VenueLayout, order_id: str) -> tuple[str, Position]:
 
 def parse_trade_id(venue: VenueLayout, trade_id: str) -> tuple[str, Position, int]:
     """Split a trade ID into symbol partition, position and number. Raise UsageError if it is invalid for this venue."""
-    match = re.fullmatch(r"(.+)-([0-9]{1,18})-T([0-9]{1,18})", trade_id)
-    if match is None or match[1] not in venue.symbol_partitions:
+    parts = split_trade_id(trade_id)
+    if parts is None or parts[0] not in venue.symbol_partitions:
         expected = (
             f"PARTITION-POSITION-TNUMBER, as in SecondaryExecID(527), with one of {', '.join(venue.symbol_partitions)}"
         )
         raise UsageError(f"{trade_id} is not a trade ID; expected {expected}")
-    return match[1], Position(int(match[2])), int(match[3])
+    partition, cause, number = parts
+    return partition, Position(cause), number
 
 
 def read_listings(log: History, partition: str) -> Listings:

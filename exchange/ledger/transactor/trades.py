@@ -36,6 +36,7 @@ from ordinal.exchange.records.ledger.trades import (
     TradeNotCleared,
 )
 from ordinal.exchange.records.ledger.transactions import AccountOpened, Alert, AlertReason, AssetDefined, Status
+from ordinal.exchange.records.trading.ids import format_trade_id
 
 
 def book_market_record(builder: TransactionBuilder, partition: str, record: MarketRecord) -> None:
@@ -71,7 +72,7 @@ def _amend_trade(builder: TransactionBuilder, partition: str, trade: TradeBusted
     """Reverse what stands of a trade, and book a correction. The matcher spends no budget, so no hold changes."""
     booked = builder.ledger.trades.find(trades_stream(partition), trade)
     if booked is None:
-        trade_id = f"{partition}-{trade.cause}-T{trade.number}"
+        trade_id = format_trade_id(partition, trade.cause, trade.number)
         text = f"{trade_id} cannot be amended, because its entries are unknown; settle it with transfers"
         raise RejectedError(Status.UNKNOWN_TRANSACTION, text)
     trade = replace(trade, base=booked.base, quote=booked.quote)  # the instrument may have other assets by now

@@ -11,6 +11,7 @@ from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.exchange.records.trading.operator_commands import (
     AmendTrade,
     CancelOnBehalf,
@@ -127,7 +128,7 @@ class AmendmentHandler:
 
     def _try_amend(self, command: AmendTrade) -> Reject | None:
         history, key = self._market.trades, (command.trade_cause, command.trade_number)
-        trade_id = f"{self._partition}-{command.trade_cause}-T{command.trade_number}"
+        trade_id = format_trade_id(self._partition, command.trade_cause, command.trade_number)
         if history.is_too_old(key):
             return Reject(RejectReason.TRADE_TOO_OLD, f"{trade_id} precedes the window of remembered_trades")
         found = history.find(key)

@@ -18,6 +18,7 @@ from ordinal.exchange.records.ledger.operations import LedgerRefdata, Leg, Opera
 from ordinal.exchange.records.ledger.trades import MarketRecord, Remainder, TradeCorrected, TradeExecuted
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
+from ordinal.exchange.records.trading.ids import format_trade_id
 
 ENTRIES_BEFORE_FEES = 4
 MAX_ENTRIES = 256
@@ -270,7 +271,7 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
         """The SecondaryExecID(527) of a trade, bust or correction, or None for any other operation."""
         if not isinstance(self.operation, TradeExecuted):
             return None
-        return f"{self.source.removeprefix(TRADES_PREFIX)}-{self.operation.cause}-T{self.operation.number}"
+        return format_trade_id(self.source.removeprefix(TRADES_PREFIX), self.operation.cause, self.operation.number)
 
     def is_fee(self, index: int) -> bool:
         """Return whether `entries[index]` is a trade fee."""

@@ -26,9 +26,10 @@ class InboundMessage(NamedTuple):
     @property
     def size(self) -> int:
         """The size on the wire, in bytes."""
-        return len(self.frame) or 2 * len(self.fields) + sum(map(len, self.fields)) + sum(
-            map(len, self.fields.values())
-        )
+        if self.frame:
+            return len(self.frame)
+        delimiters = 2 * len(self.fields)
+        return delimiters + sum(map(len, self.fields)) + sum(map(len, self.fields.values()))
 
 
 class InboundGap:

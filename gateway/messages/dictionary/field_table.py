@@ -396,5 +396,3 @@ _TABLE: Final = """
 FIELDS: Final = {
     tag.encode(): FieldDefinition(name, type_, tuple(values)) for tag, name, type_, *values in split_rows(_TABLE)
 }
-
-CANCEL_ON_DISCONNECT: Final = b"8013"

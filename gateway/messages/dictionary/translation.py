@@ -13,9 +13,11 @@ from ordinal.gateway.fix.codec.fields import SOH
 from ordinal.gateway.fix.dictionary.tags import (
     BY_BEGIN_STRING,
     INCREMENTAL_REFRESH,
+    NEWS,
     SECURITY_LIST,
     SNAPSHOT_FULL_REFRESH,
     TRADE_CAPTURE_REPORT,
+    Tag,
     Version,
 )
 from ordinal.gateway.fix.instant import MICROSECONDS
@@ -31,8 +33,6 @@ from ordinal.gateway.messages.dictionary.message_table import (
 )
 from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, Dialect, WireFormat
 
-_NEWS: Final = b"B"
-_NO_SIDES: Final = 552
 _RENDERED_TYPES: Final = frozenset(
     message.msg_type.encode()
     for message in messages(Version.FIX_4_4, Dialect.EXTENDED)
@@ -75,7 +75,8 @@ class Translation:
         self._rules: dict[bytes, list[_Rule]] = {}
         for msg_type, rule in derived(version, dialect):
             self._rules.setdefault(msg_type.encode(), []).append(_encode_rule(rule))
-        sides = (part for message in messages(version, dialect) for part in message.parts if part.tag == _NO_SIDES)
+        no_sides = int(Tag.NO_SIDES)
+        sides = (part for message in messages(version, dialect) for part in message.parts if part.tag == no_sides)
         self._side_tags = [b"%d" % member.tag for group in sides for member in group.parts]
         """The members of a TradeCaptureReport's side, whose order depends on the version."""
         self._dropped_decimals = MICROSECONDS - wire_format.decimals
@@ -88,7 +89,7 @@ class Translation:
         if tags is None:
             fields = body.split(SOH)[:-1]
             header = list(takewhile(lambda field: field.partition(b"=")[0] in self._header, fields))
-            return self.translate(_NEWS, _as_news(msg_type, header, fields[len(header) :]))
+            return self.translate(NEWS, _as_news(msg_type, header, fields[len(header) :]))
         body_fields = [(tag, value) for tag, _, value in (field.partition(b"=") for field in body.split(SOH)[:-1])]
         rules = self._rules.get(msg_type)
         if rules is not None:

@@ -17,6 +17,7 @@ from collections.abc import Mapping
 import msgspec
 
 from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.ids import format_order_id
 from ordinal.exchange.records.trading.order_entry import MassCancel, MassScope, MassStatusRequest
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import MassCanceled, MassStatusReported
@@ -101,7 +102,7 @@ class _OpenRequest:
         self, responses: list[tuple[str, _Response]], orders: int, reject_reason: int | None
     ) -> bytes:
         request = self.request
-        report_id = f"{responses[0][0]}-{responses[0][1].cause}" if responses else "NONE"
+        report_id = format_order_id(responses[0][0], responses[0][1].cause) if responses else "NONE"
         done = reject_reason is None and not self.pending
         reason = b"" if done else b"532=%d\x01" % _MASS_CANCEL_REJECT_REASONS.get(reject_reason, OTHER)
         return b"37=%b\x0111=%b\x01530=%X\x01531=%d\x01%b533=%d\x01%b%b" % (

@@ -12,6 +12,7 @@ import msgspec
 
 from ordinal.exchange.partitioners.user_partitioner import split_amendment, split_trade
 from ordinal.exchange.record_text import price_text, quantity_text, value_text
+from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Side
 from ordinal.exchange.records.trading.reference_data import Units
 from ordinal.exchange.records.trading.trade_tape import (
@@ -153,7 +154,8 @@ def _build_order_event(event: TapeEvent, report: OrderReport) -> OrderRow:
         live = OrdStatus.PARTLY_FILLED if report.cum_qty else OrdStatus.NEW
         status = live if report.leaves_qty else OrdStatus.FILLED
     row, units = _start_row(event, report, name), report.units
-    row.order_id, row.exec_id = f"{event.partition}-{report.order_position}", _format_exec_id(event.partition, report)
+    row.order_id = format_order_id(event.partition, report.order_position)
+    row.exec_id = _format_exec_id(event.partition, report)
     row.cl_ord_id, row.status = report.cl_ord_id, status.name
     row.cum_quantity = _format_quantity(report.cum_qty, units)
     row.leaves_quantity = _format_quantity(report.leaves_qty, units)
@@ -181,7 +183,7 @@ def _name_amendment(report: FillAmended) -> str:
 
 def _build_order_reject(event: TapeEvent, reject: OrderRejected) -> OrderRow:
     row = _start_row(event, reject, "REJECTED")
-    row.order_id, row.exec_id = f"{event.partition}-{reject.cause}", _format_exec_id(event.partition, reject)
+    row.order_id, row.exec_id = format_order_id(event.partition, reject.cause), _format_exec_id(event.partition, reject)
     row.cl_ord_id, row.account, row.symbol = reject.cl_ord_id, reject.account, reject.symbol
     row.side, row.status = _format_enum("side", reject.side), "REJECTED"
     row.reason, row.detail = reject.reject_reason.name, reject.detail or None
@@ -192,7 +194,7 @@ def _build_order_reject(event: TapeEvent, reject: OrderRejected) -> OrderRow:
 
 def _build_request_reject(event: TapeEvent, reject: RequestRejected) -> OrderRow:
     row = _start_row(event, reject, "CANCEL_REJECTED" if isinstance(reject, CancelRejected) else "REPLACE_REJECTED")
-    row.order_id = None if reject.order_position is None else f"{event.partition}-{reject.order_position}"
+    row.order_id = None if reject.order_position is None else format_order_id(event.partition, reject.order_position)
     row.cl_ord_id, row.orig_cl_ord_id, row.account = reject.cl_ord_id, reject.orig_cl_ord_id or None, reject.account
     row.status = None if reject.ord_status is None else reject.ord_status.name
     row.reason, row.detail = reject.reject_reason.name, reject.detail or None
@@ -215,13 +217,13 @@ def _set_attributes(row: OrderRow, order: OrderAttributes, units: Units) -> None
 
 
 def _describe_side(partition: str, fill: Fill | FillAmended) -> tuple[str, str, str | None, str, str, str]:
-    order_id, exec_id = f"{partition}-{fill.order_position}", _format_exec_id(partition, fill)
+    order_id, exec_id = format_order_id(partition, fill.order_position), _format_exec_id(partition, fill)
     return fill.participant, fill.session, fill.attributes.account, order_id, exec_id, fill.cl_ord_id
 
 
 def _format_exec_id(partition: str, report: Report) -> str:
-    return f"{partition}-{report.cause}-{report.ordinal}"
+    return format_exec_id(partition, report.cause, report.ordinal)
 
 
 def _format_trade_id(partition: str, fill: Fill | FillAmended) -> str:
-    return f"{partition}-{fill.cause if isinstance(fill, Fill) else fill.trade_cause}-T{fill.trade_number}"
+    return format_trade_id(partition, fill.cause if isinstance(fill, Fill) else fill.trade_cause, fill.trade_number)

@@ -17,6 +17,7 @@ from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.positions import End, Position, StreamPosition
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading import trade_tape
+from ordinal.exchange.records.trading.ids import format_order_id
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, TimeInForce
 from ordinal.exchange.records.trading.reference_data import Units
 from ordinal.exchange.streams.api import History, LogError
@@ -97,7 +98,7 @@ class _SettledLog:
             if isinstance(order, trade_tape.OrderAccepted) and record.position < self.ends[partition]:
                 attributes = order.attributes
                 yield OrderRow(
-                    order_id=f"{partition}-{order.order_position}",
+                    order_id=format_order_id(partition, order.order_position),
                     time=time_text(order.transact_time),
                     session=order.session,
                     cl_ord_id=printable(order.cl_ord_id),

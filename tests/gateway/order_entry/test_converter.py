@@ -25,7 +25,7 @@ from ordinal.exchange.records.trading.reference_data import InstrumentAdded, Lis
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject, order_position
+from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject
 from tests.kit.records import UNITS, new_order
 
 Units = tuple[int, int, int, int]
@@ -273,7 +273,10 @@ def test_identifier_length_is_limited(msg_type: str, tag: str) -> None:
     ],
 )  # fmt: skip
 def test_order_id_is_parsed_to_a_position(order_id: bytes | None, position: int | None) -> None:
-    assert order_position(order_id, "sym-1") == position
+    fields = {b"11": b"B", b"41": b"A", b"54": b"1", b"55": b"ALFA"} | ({} if order_id is None else {b"37": order_id})
+    outcome = RequestConverter({"sym-1": Reference()}).convert("sym-1", ApplicationMessage(2, b"H", fields, 0))
+    assert not isinstance(outcome, SessionReject) and isinstance(outcome[1], StatusRequest)
+    assert outcome[1].order_position == position
 
 
 def test_new_instrument_is_found_and_unknown_symbols_are_not_cached() -> None:

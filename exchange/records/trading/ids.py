@@ -1,0 +1,47 @@
+"""Formats and parses the IDs of orders, reports and trades. They derive from log positions, so they need no counter.
+
+OrderID(37)                       sym-1-812       the symbol partition, and the position of the order
+ExecID(17)                        sym-1-940-2     the position of the cause, and the report's ordinal
+Trade ID (tags 527, 880 and 278)  sym-1-940-T1    the position of the cause, and the trade's number
+"""
+
+import re
+
+from ordinal.exchange.records.trading.order_entry import NO_ORDER
+
+_ORDER_POSITION = re.compile(r"0|[1-9][0-9]{0,17}")
+_EXEC_ID = re.compile(r"(.+)-([0-9]{1,18})-([0-9]{1,18})", re.DOTALL)
+_TRADE_ID = re.compile(r"(.+)-([0-9]{1,18})-T([0-9]{1,18})", re.DOTALL)
+
+
+def format_order_id(partition: str, position: int) -> str:
+    """Return the OrderID of the request at a position of a symbol partition."""
+    return f"{partition}-{position}"
+
+
+def format_exec_id(partition: str, cause: int, ordinal: int) -> str:
+    """Return the ExecID of a report."""
+    return f"{partition}-{cause}-{ordinal}"
+
+
+def format_trade_id(partition: str, cause: int, number: int) -> str:
+    """Return the ID of a trade. A bust or correction keeps it."""
+    return f"{partition}-{cause}-T{number}"
+
+
+def split_order_id(order_id: str) -> tuple[str, int]:
+    """Return the partition and the position in an OrderID. The position is NO_ORDER if it is malformed."""
+    partition, _, position = order_id.rpartition("-")
+    return partition, int(position) if _ORDER_POSITION.fullmatch(position) else NO_ORDER
+
+
+def split_exec_id(exec_id: str) -> tuple[str, int, int] | None:
+    """Return the partition, the cause and the ordinal in an ExecID; None if it is malformed."""
+    match = _EXEC_ID.fullmatch(exec_id)
+    return None if match is None else (match[1], int(match[2]), int(match[3]))
+
+
+def split_trade_id(trade_id: str) -> tuple[str, int, int] | None:
+    """Return the partition, the cause and the number in a trade ID; None if it is malformed."""
+    match = _TRADE_ID.fullmatch(trade_id)
+    return None if match is None else (match[1], int(match[2]), int(match[3]))
