@@ -46,7 +46,7 @@ from ordinal.gateway.order_entry.converter import (
     SessionReject,
 )
 from tests.fuzzing.frames import Member
-from tests.gateway.order_entry.test_converter import Reference
+from tests.gateway.order_entry.requests import Reference
 from tests.kit.records import new_order
 from tests.kit.wire import FIX44, ORDER, Venue, at, code_of, from_client, from_venue, stamp, text
 

@@ -20,7 +20,7 @@ from ordinal.gateway.fix.session.events import Event, LoggedOn, MessageReceived
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.initiator import Initiator
-from tests.gateway.fix.test_counterparty_dictionaries import SPECS
+from tests.kit.dictionaries import SPECS
 from tests.kit.wire import ORDER, framed, frames, soh, text
 from tests.tidy.sources import ROOT
 

@@ -10,12 +10,11 @@ from ordinal.exchange.records.trading import reference_data
 from ordinal.exchange.records.trading.reference_data import AccountAdded
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT, REJECT
-from ordinal.gateway.fix.limits import Limits
 from ordinal.gateway.fix.reject_reasons import NO_REPLY, SessionRejectReason
 from ordinal.gateway.messages.rejects import CODES, REJECT_MAPPINGS, GatewayRejectReason
-from tests.gateway.order_entry.test_order_types import ORDER_TYPE_REJECTS
+from tests.gateway.rejects import LOGONS, LOGOUTS, ORDER_TYPE_REJECTS, REJECTS, small_venue
 from tests.kit.sans_io_venue import SansIoVenue
-from tests.kit.wire import ORDER, Venue, at, code_of, framed, from_client, from_venue, soh, text
+from tests.kit.wire import Venue, code_of, framed, from_client, from_venue, text
 
 TIME = "60=20260105-09:00:00|"
 AT = "60=20260105-09:00:00.000000|"
@@ -242,19 +241,6 @@ def test_quarantined_request_is_rejected_without_effect(msg_type: str, body: str
     assert "|150=0|39=0|11=X1|" in venue.send("CL1", "D", f"11=X1|{A}38=10|44=9.90|")[0], "the id was not used"
 
 
-LOGON = "98=0|108=30|"
-LOGONS = [
-    (
-        SessionRejectReason.INVALID_LOGON_OPTION,
-        2,
-        "98=1|108=30|",
-        "unsupported value (EncryptMethod(98)=1; allowed: 0)",
-    ),
-    (SessionRejectReason.RESET_NEEDS_34_1, 2, f"{LOGON}141=Y|", "ResetSeqNumFlag(141)=Y needs MsgSeqNum(34)=1"),
-    (SessionRejectReason.MSG_SEQ_NUM_TOO_LOW, 1, LOGON, "MsgSeqNum too low, expecting 2 but received 1"),
-]
-
-
 @pytest.mark.parametrize(("reject_reason", "number", "body", "sentence"), LOGONS)
 def test_logon_reject_carries_its_code(
     reject_reason: SessionRejectReason, number: int, body: str, sentence: str
@@ -268,32 +254,12 @@ def test_logon_reject_carries_its_code(
 
 
 DUP = "43=Y|122=20260105-09:00:01|"
-SIZE = "MESSAGE_TOO_LONG: a message is longer than 400 bytes"
-BEGIN = "INCORRECT_BEGIN_STRING: BeginString(8) differs from the Logon"
-LOGOUTS = [
-    (from_client("0", 1), 0, "MSG_SEQ_NUM_TOO_LOW: MsgSeqNum too low, expecting 2 but received 1"),
-    (framed("35=0|49=CL1|56=XCHG|52=20260105-09:00:00|"), 0,
-     "MSG_SEQ_NUM_MISSING: MsgSeqNum(34) is missing or invalid"),
-    (framed("35=0|49=CL1|56=XCHG|34=2|52=20260105-09:00:00|", "FIX.4.2"), 0, BEGIN),
-    (from_client("B", 2, "58=" + "x" * 400 + "|"), 0, SIZE),
-    (soh("8=FIX.4.4|9=x|") * 2, 0, "TOO_MANY_GARBLED: more than 1 messages were garbled"),
-]  # fmt: skip
 DISCONNECTS = [
     (b"", 72, "PEER_SILENT: no message for 2.4 times HeartBtInt(108) of 30 s"),
     (from_client("0", 3), 30, "RESEND_UNANSWERED: no answer to the ResendRequest from 2"),
     (b"".join(from_client("2", number, "7=3|16=0|") for number in (2, 3, 4)), 0,
      "TOO_MANY_RESEND_REQUESTS: more than 1 ResendRequests are waiting"),
 ]  # fmt: skip
-
-
-def small_venue() -> Venue:
-    """Return a venue with small limits that has sent three reports, with MsgSeqNum 2 to 4."""
-    venue = Venue(Limits(message_bytes=400, garbled_messages=1, resend_requests=1))
-    venue.log_on()
-    for _ in range(3):
-        venue.session.send_stored(b"8", b"17=E\x01", at(0))
-    venue.take()
-    return venue
 
 
 @pytest.mark.parametrize(("data", "seconds", "reject_text"), LOGOUTS)
@@ -315,27 +281,6 @@ def test_silent_disconnect_counts_its_code(data: bytes, seconds: int, reject_tex
         venue.on_time(seconds)
     assert not [frame for frame in venue.take() if "|35=5|" in frame]
     assert (venue.session.close_reason, dict(venue.session.rejections)) == (reject_text, {code_of(reject_text): 1})
-
-
-SYMBOL = "55=ABC|"
-REJECTS = [
-    ("D", ORDER + "x=1|", "373=0", "INVALID_TAG_NUMBER: no such tag in this FIX version"),
-    ("D", ORDER.replace(SYMBOL, ""), "371=55|373=1", "REQUIRED_TAG_MISSING: a required tag is missing"),
-    ("D", ORDER + "112=x|", "371=112|373=2", "TAG_NOT_DEFINED: tag not defined for this message type"),
-    ("D", "1=|" + ORDER, "371=1|373=4", "TAG_WITHOUT_VALUE: a tag has no value"),
-    ("4", "123=X|36=9|", "371=123|373=5", "VALUE_INCORRECT: value is incorrect for this tag (neither Y nor N)"),
-    ("D", ORDER.replace("60=20260105", "60=2026-01-05"), "371=60|373=6",
-     "INCORRECT_DATA_FORMAT: incorrect data format for value "
-     "(tag 60 is 2026-01-05-09:00:00; expected YYYYMMDD-HH:MM:SS[.sss])"),
-    ("Z9", "", "373=11", "INVALID_MSG_TYPE: no such MsgType(35) in this FIX version"),
-    ("G", "41=A0|" + ORDER + "38=1000|", "371=38|373=13", "TAG_REPEATED: a tag appears more than once"),
-    ("D", ORDER + "10=000|", "371=10|373=14", "TAG_OUT_OF_ORDER: tag is out of the required order"),
-    ("D", ORDER + "453=1|447=D|448=A|", "371=447|373=15",
-     "GROUP_FIELDS_OUT_OF_ORDER: tags of a repeating group are out of order"),
-    ("D", ORDER + "453=2|448=A|", "371=453|373=16",
-     "GROUP_COUNT_MISMATCH: incorrect NumInGroup count for repeating group"),
-    ("A", LOGON, "373=99", "LOGON_IN_SESSION: the session is already logged on"),
-]  # fmt: skip
 
 
 @pytest.mark.parametrize(("msg_type", "body", "tags", "reject_text"), REJECTS)

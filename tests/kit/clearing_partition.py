@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.records.codec import Payload, encode
@@ -12,11 +12,12 @@ from ordinal.exchange.records.ledger.operations import (
     Deposit,
     OpenAccount,
     Operation,
+    RegisterFunction,
     Reversal,
     Submission,
 )
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
+from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
+from ordinal.exchange.records.ledger.transactions import Status, Transaction, decode_transaction
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading.reference_data import LimitSet
@@ -106,3 +107,26 @@ def funded(**cents: int) -> ClearingPartition:
         if amount:
             partition.submit(Deposit(account, "USD", amount))
     return partition
+
+
+def with_function(binary: bytes, name: str = "f", cents: int = 10_000) -> ClearingPartition:
+    partition = funded(ACME=cents, BOLT=0, CRUX=0)
+    for operation in DefineAsset("ALFA", 0), Deposit("BOLT", "ALFA", 10**9), RegisterFunction(name, binary):
+        assert partition.submit(operation).status is Status.OK
+    return partition
+
+
+def amounts(transaction: Transaction) -> list[tuple[str, int]]:
+    return [(entry.account, int(entry.amount)) for entry in transaction.entries]
+
+
+def alerts(transaction: Transaction) -> list[tuple[str, str, str]]:
+    return [(alert.reason.name, alert.account, alert.asset) for alert in transaction.details.alerts]
+
+
+def amend_trade(
+    partition: ClearingPartition, schema: type[TradeBusted | TradeCorrected], **changes: object
+) -> Transaction:
+    partition.restart()
+    (transaction,) = partition.put(TRADES, schema(*astuple(replace(TRADE, **changes))))
+    return transaction

@@ -14,6 +14,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.venue import Venue
 
 CONFIGS = Path(__file__).parents[2] / "config"
+SCENARIOS = Path(__file__).parents[1] / "scenarios"
 CLEARING_DEMO = CONFIGS / "demo.toml"
 """The demo as shipped."""
 LEDGER = CONFIGS / "ledger.toml"
@@ -26,6 +27,64 @@ DISTANT_DAY_END = ('day_end = "00:00"', f'day_end = "{(time.gmtime().tm_hour + 1
 _CREDENTIALS = "demo.credentials.toml"
 _FAST_CLOCK = "[limits]\ntick_interval_ms = 100\n"
 _SECTION = "\n# --- "
+NO_SERVERS = [(f"nats_port = 904{n}\nroute_port = 905{n}\n", "") for n in (1, 2, 3)]
+EXTERNAL_SERVERS = '\n[jetstream]\nservers = ["nats://127.0.0.1:4222"]\n'
+SYM_3 = """
+[partition.sym-3]
+home = "sequencer"
+
+[process.matcher-3a]
+runs = ["matcher:sym-3:a", "clock:sym-3:a"]
+
+[process.matcher-3b]
+runs = ["matcher:sym-3:b", "clock:sym-3:b"]
+
+[projection.hotl]
+partition = "sym-3"
+records = "trade"
+
+[process.projector]
+runs = ["projection:hotl:a"]
+
+[[instrument]]
+symbol = "HOTL"
+partition = "sym-3"
+tick = "0.01"
+lot = "1"
+largest_order = 1000
+"""
+PROJECTIONS = """
+[projection.alfa]
+partition = "sym-1"
+instrument = "ALFA"
+
+[projection.acme]
+partition = "user-1"
+fills_of = "ACME"
+
+[projection.trades]
+partition = "sym-2"
+into = "user-2"
+records = "trade"
+
+[process.projector-a]
+runs = ["projection:alfa:a", "projection:acme:a", "projection:trades:a"]
+
+[process.projector-b]
+runs = ["projection:alfa:b", "projection:acme:b", "projection:trades:b"]
+"""
+SEQUENCER_2 = """
+[process.sequencer-2]
+runs = ["sequencer"]
+
+[process.auditor-1]
+runs = ["auditor:sym-1", "auditor:sym-2", "auditor:user-1", "auditor:user-2"]
+"""
+SPREAD = tuple(
+    (f'[partition.{name}]\nhome = "sequencer"', f'[partition.{name}]\nhome = "sequencer-2"')
+    for name in ("sym-2", "user-1")
+)
+"""Places the partitions so that one side of every trade is matched on one sequencer and reported on the other."""
 
 
 def write_demo(

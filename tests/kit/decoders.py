@@ -1,10 +1,13 @@
 """Replays a decoder one record at a time, to compute the output that tests expect."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from ordinal.exchange.decoding.decoder import Decoder
+import msgspec
+
+from ordinal.exchange.decoding.decoder import Decoder, Part
 from ordinal.exchange.decoding.runner import DecoderCrashedError
+from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import Destination, Position, Record, StreamPosition
 
 
@@ -39,3 +42,13 @@ def rederive(
             count = emitted.get((partition, stream), 0)
             emitted[partition, stream] = count + 1
             yield Derived(partition, stream, StreamPosition(count), payload, record.position)
+
+
+def encode_snapshot(parts: Iterable[Part]) -> bytes:
+    """Encode all parts of a snapshot as one canonical byte string."""
+    return encode([(part.name, part.immutable, part.encode()) for part in parts])
+
+
+def decode_snapshot(snapshot: bytes) -> Mapping[str, bytes]:
+    """Decode the result of `encode_snapshot` for `Decoder.restore`."""
+    return {name: part for name, _, part in msgspec.msgpack.decode(snapshot, type=list[tuple[str, bool, bytes]])}

@@ -197,3 +197,18 @@ def numbers(frames: list[str]) -> list[int]:
 def values(frames: list[str], tag: int) -> list[str]:
     """Return the values of a tag in the frames that have it."""
     return [match for text in frames for match in re.findall(rf"\|{tag}=([^|]*)\|", text)]
+
+
+def summarize_reports(frames: list[str]) -> list[tuple[str, str]]:
+    """Return the ExecType(150) and the code in Text(58) of each report."""
+    texts = [text.split(":")[0] if (text := "".join(values([frame], 58))) else "" for frame in frames]
+    return list(zip(values(frames, 150), texts, strict=True))
+
+
+async def trade_once(seller: FixClient, buyer: FixClient, number: int, symbol: str) -> None:
+    """Execute one trade, and check that both sides get all their reports in order."""
+    await seller.order(f"S{number}", f"sell 1 {symbol} 9.90")
+    assert summarize_reports(await seller.frames(1)) == [("0", "")]
+    await buyer.order(f"B{number}", f"buy 1 {symbol} 9.90")
+    assert summarize_reports(await buyer.frames(2)) == [("0", ""), ("F", "")]
+    assert summarize_reports(await seller.frames(1)) == [("F", "")]

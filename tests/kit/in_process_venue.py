@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import argon2
+import trustme
 import uvloop
 
 from ordinal.config.limits import DEFAULTS
@@ -32,11 +33,13 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import SESSION, VENUE_PARTITIONS
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading import reference_data
+from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
 from ordinal.exchange.records.trading.reference_data import (
     CONFIG,
     DropCopyScopeSet,
     InstrumentAdded,
     ParticipantAdded,
+    ResetScheduleSet,
     SessionOptions,
 )
 from ordinal.exchange.streams.access import Access, AccessTable
@@ -68,6 +71,8 @@ COPIES = {"ACME-DC": ("ACME",), "ALL-DC": ("ACME", "BOLT")}
 """The drop copy sessions, all owned by ACME, and the participants in their scopes."""
 CENTS = (1, 2, 1, 0)
 PASSWORD_HASH = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash("demo")
+NEVER_STALE_MS = 2**52
+"""This venue has no clock ticks, so its market data would always be stale."""
 
 
 def access(market_data: bool = False) -> list[Access]:
@@ -428,3 +433,49 @@ def on_uvloop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., N
         uvloop.run(test(*arguments, **named))
 
     return run
+
+
+def session_with(running: Venue, **options: object) -> None:
+    """Set the session options of ACME-1."""
+    session = running.session()
+    session.entry = replace(session.entry, options=SessionOptions(**options))
+
+
+async def tick(running: Venue, count: int) -> None:
+    for partition in SYMBOL_PARTITIONS:
+        await running.command(partition, "clock", [TICK_PAYLOAD] * count)
+
+
+def rejected_logons(running: Venue) -> list[tuple[object, object]]:
+    """Return (session, reason) for each rejected logon in the gateway's status."""
+    return [(entry.session, entry.reason) for entry in running.gateway.status().rejected_logons]
+
+
+@asynccontextmanager
+async def blocked_password_checks(running: Venue) -> AsyncIterator[threading.Event]:
+    """Block all password threads until the event is set."""
+    resume = threading.Event()
+    try:
+        for _ in range(running.gateway._limits.credential_checks):
+            running.fix_port().authenticator.executor.submit(resume.wait)
+        yield resume
+    finally:
+        resume.set()
+
+
+async def set_schedule(running: Venue, schedule: str = "daily 17:00 UTC") -> None:
+    """Set the schedule of the sessions homed in sym-1, as `ordinal run` or `reload` does."""
+    end = await running.command("sym-1", "refdata", [encode(ResetScheduleSet(schedule))])
+    await until(lambda: running.gateway.status().refdata["sym-1"] == end)
+
+
+async def enable_mutual_tls(running: Venue) -> Path:
+    """Restart the gateway with mutual TLS, and return the path of the CA certificate."""
+    authority, path = trustme.CA(), running.directory / "authority.pem"
+    authority.cert_pem.write_to_path(path)
+    certificate = running.directory / "venue.pem"
+    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(certificate)
+    running.tls = TlsEntry(str(certificate), str(certificate), str(path))
+    await running.stop_gateway()
+    await running.start_gateway()
+    return path

@@ -1,7 +1,6 @@
 """An in-process sequencer on a real Unix socket, with test clients."""
 
 import asyncio
-import threading
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -10,7 +9,7 @@ from pathlib import Path
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.streams.access import Access, AccessTable
 from ordinal.exchange.streams.address import SequencerAddress
-from ordinal.exchange.streams.api import ReadRun, StreamClient
+from ordinal.exchange.streams.api import Publication, ReadRun, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
@@ -19,7 +18,7 @@ from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, mark
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.sequencer_peer import Peer
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log_reader import load_log
+from ordinal.exchange.streams.local.storage.log_reader import load_log, open_log
 from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
 
 ACCESS = (
@@ -101,18 +100,6 @@ def written_size(segment: Path) -> int:
     """Return the size of a log's active segment file without its preallocated space."""
     loaded = load_log(segment.parent)
     return SEGMENT_HEADER_SIZE + loaded.end - loaded.segments[-1].base
-
-
-class HeldDisk(Disk):
-    """A disk whose syncs block until `may_sync` is set."""
-
-    def __init__(self) -> None:
-        self.may_sync = threading.Event()
-        self.may_sync.set()
-
-    def sync(self, descriptor: int) -> None:
-        assert self.may_sync.wait(10)
-        super().sync(descriptor)
 
 
 class IdleConnection:
@@ -200,3 +187,16 @@ async def until(condition: Callable[[], object]) -> None:
     async with asyncio.timeout(30):
         while not condition():  # noqa: ASYNC110 - conditions are plain attributes with no event to await
             await asyncio.sleep(0.001)
+
+
+async def publish(writer: StreamClient, *payloads: bytes) -> Publication:
+    """Publish on the tape and wait until it is settled."""
+    tape = writer.publication("sym-1", "tape", None, from_end=True)
+    await tape.wait_open()
+    tape.stage(list(payloads))
+    await until(lambda: tape.settled == tape.next)
+    return tape
+
+
+def tape_of(data_dir: Path) -> list[bytes]:
+    return [record.payload for record in open_log(data_dir).records("sym-1") if record.stream == "tape"]

@@ -4,6 +4,7 @@ import asyncio
 import compileall
 import json
 import os
+import re
 import select
 import shutil
 import signal
@@ -16,8 +17,12 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from subprocess import CompletedProcess
 from typing import Any
 
+from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.record_text import describe_payload
+from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.telemetry.status_socket import read_status
 from tests.kit.configs import CLUSTER_PORT_OFFSETS, DEMO
 from tests.kit.load.config import PORT_OFFSETS
@@ -151,3 +156,43 @@ def wait_until_healthy(port: int) -> None:
         assert time.monotonic() < deadline, answer
         time.sleep(0.05)
         status, answer = http(port, "/health/ready")
+
+
+async def is_ready(venue: RunningVenue, name: str) -> bool:
+    try:
+        return json.loads(await read_status(venue.data / "run" / f"{name}.sock"))["ready"]
+    except (OSError, ValueError):
+        return False
+
+
+def run_admin(venue: RunningVenue, *arguments: str, stdin: str | None = None) -> CompletedProcess[str]:
+    return ordinal("admin", str(venue.config), *arguments, "--data", str(venue.data), "--by", "ana", stdin=stdin)
+
+
+def admin(venue: RunningVenue, *arguments: str, stdin: str | None = None) -> tuple[int, str]:
+    """Run an admin command. Return its exit code and output, with positions replaced by N."""
+    done = run_admin(venue, *arguments, stdin=stdin)
+    return done.returncode, re.sub(r"position \d+", "position N", done.stdout + done.stderr)
+
+
+def records(venue: RunningVenue, partition: str, stream: str) -> list[tuple[int, str, dict[str, Any]]]:
+    """Return the position, kind and fields of each record in a stream."""
+    found = (record for record in open_local_history(venue.data).records(partition) if record.stream == stream)
+    return [(record.position, *describe_payload(record.payload)) for record in found]
+
+
+def read_transactions(venue: RunningVenue) -> list[Transaction]:
+    records = open_local_history(venue.data).stream_records("clearing", "transactions")
+    return [decode_transaction(record.payload) for record in records]
+
+
+def read_totals(venue: RunningVenue) -> dict[str, int | str]:
+    """Return ACME's totals in minor units."""
+    entries = (entry for transaction in read_transactions(venue) for entry in transaction.entries)
+    return {entry.asset: entry.total for entry in entries if entry.account == "ACME"}
+
+
+def run_tool(venue: RunningVenue, command: str, *arguments: str) -> str:
+    done = ordinal(command, str(venue.config), *arguments, "--data", str(venue.data))
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout

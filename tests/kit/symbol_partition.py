@@ -7,10 +7,13 @@ from typing import Any
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.ledger.credit import GrantBudget
 from ordinal.exchange.records.positions import Outputs, Record
+from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
+    MassCancel,
     NewOrder,
     OrderAttributes,
     ReplaceOrder,
@@ -22,16 +25,20 @@ from ordinal.exchange.records.trading.reference_data import (
     InstrumentOptions,
     LimitSet,
     ParticipantAdded,
+    ParticipantOptions,
     Units,
 )
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
-from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
+from tests.kit.decoders import decode_snapshot, encode_snapshot
 
 BUY, SELL = 1, 2
 MARKET, LIMIT = 1, 2
 DAY, GTC, IOC, FOK = 0, 1, 3, 4
 UNITS = (1, 2, 1, 0)
 SEQ_INDEX = 7
+CHECKED = ParticipantOptions(credit_check=True)
+TARGETS = ("sym-1", "sym-2")
 
 
 def time_of(position: int) -> int:
@@ -214,3 +221,64 @@ def make_order(cl_ord_id: str, price: int, quantity: int, position: int = 0) -> 
     return Order(
         "ACME", "ACME-1", b"", position, cl_ord_id, OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, quantity, price)
     )
+
+
+class CreditPartition(SymbolPartition):
+    """DUNE is credit-checked, with 100.00 USD and 10 ALFA. The matcher is restored after every record."""
+
+    def __init__(self, price_band: int | None = None) -> None:
+        self.reports: list[Any] = []
+        super().__init__(price_band=price_band)
+        self.put("refdata", ParticipantAdded("DUNE", "user-1", options=CHECKED))
+        self.put("credit", GrantBudget("DUNE", "USD", 10_000, 2))
+        self.put("credit", GrantBudget("DUNE", "ALFA", 10, 0))
+
+    def put(self, stream: str, request: Any) -> list[Any]:
+        """Return the tape records, and keep the budget reports in `reports`."""
+        outputs = self.put_bytes(stream, b"" if request is None else encode(request))
+        budgets = [each.by_asset for each in self.matcher.budgets.values()]
+        self.restart()  # computes the reservations from the book
+        assert [each.by_asset for each in self.matcher.budgets.values()] == budgets
+        self.reports = [decode_record(payload) for (_, to), payload in outputs if to == "budgets"]
+        return [decode_record(payload) for (_, to), payload in outputs if to == "tape"]
+
+    def budget(self, asset: str = "USD") -> tuple[int, int]:
+        budget = self.matcher.budgets["DUNE"].by_asset[asset]
+        return budget.amount, budget.reserved
+
+
+def shortfall(records: list[Any]) -> str:
+    (reject,) = records
+    assert reject.reject_reason is RejectReason.INSUFFICIENT_CREDIT
+    return reject.detail
+
+
+class MassRequestPartition(SymbolPartition):
+    """A partition with helpers for mass requests."""
+
+    def send(
+        self, make: Any, session: str, request_id: str, symbol: str | None = None, side: int | None = None,
+        whole_participant: bool = False, reject_reason: RejectReason | None = None, detail: str = "",
+    ) -> list[Any]:  # fmt: skip
+        scope = 7 if symbol is None else 1
+        request = make(
+            SEQ_INDEX,
+            self.next_position,
+            b"",
+            request_id,
+            scope,
+            symbol,
+            side,
+            whole_participant,
+            TARGETS,
+            reject_reason,
+            detail,
+        )
+        return self.put(order_stream(session.split("-")[0], session), request)
+
+    def canceled(self, session: str, request_id: str, **filters: Any) -> list[str]:
+        """Send a mass cancel, check the reported count and return the canceled ClOrdIDs."""
+        *orders, response = self.send(MassCancel, session, request_id, **filters)
+        assert response.reject_reason is None
+        assert response.orders == len(orders)
+        return [order.cl_ord_id for order in orders]

@@ -146,3 +146,7 @@ async def generated_venue(scratch: Path, layout: VenueLayout) -> AsyncIterator[V
     with TemporaryDirectory(dir=scratch) as directory, running_venue(scratch, layout.write(Path(directory))) as venue:
         await venue.wait_until_open()
         yield venue
+
+
+async def kill_gateway(venue: VenueProcess) -> None:
+    venue.kill((await venue.processes())["gateway-1"])

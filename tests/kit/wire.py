@@ -182,3 +182,7 @@ class Venue:
     def numbers(self) -> tuple[int, int]:
         """Return the next inbound and outbound sequence numbers."""
         return self.session.next_in, self.session.next_out
+
+
+def fields_of(body: str) -> dict[bytes, bytes]:
+    return dict(field.split(b"=", 1) for field in body.encode().split(b"|")[:-1])  # type: ignore[misc]

@@ -2,7 +2,7 @@
 
 from hashlib import sha256
 
-from tests.exchange.decoding.snapshot_bytes import encode_snapshot
+from tests.kit.decoders import encode_snapshot
 from tests.laws.programs import CASES, apply_all, small_pages
 
 

@@ -27,8 +27,8 @@ from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
 from ordinal.gateway.sessions.delivery.recipients import recipients
-from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
 from tests.kit.clearing_partition import funded
+from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program

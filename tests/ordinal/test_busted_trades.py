@@ -8,12 +8,10 @@ import pytest
 
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.fix_client import values
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import running_demo
-from tests.ordinal.admin.test_admin import admin
+from tests.kit.logons import logged_on, wait_for
+from tests.kit.running_demo import admin, read_totals, run_tool, running_demo
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
-from tests.ordinal.test_clearing_venue import read_totals, run_tool, wait_for
 
 
 @pytest.mark.long

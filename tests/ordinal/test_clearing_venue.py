@@ -1,10 +1,9 @@
 """Clearing in a running venue: earlier trades, outages, operator commands and the inspection tools."""
 
-import asyncio
 import json
 import os
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -13,25 +12,26 @@ import pytest
 from ordinal.admin.activation import check_input_retained
 from ordinal.client.ledger import connect
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.hosting.history import open_local_history
-from ordinal.exchange.records.ledger.transactions import AlertReason, Transaction, decode_transaction
+from ordinal.exchange.records.ledger.transactions import AlertReason
 from ordinal.exchange.streams.retention import REMOVE
 from ordinal.gateway.ledger_api.operations import CallFunction, Chain, RegisterFunction
 from tests.exchange.ledger.functions.modules import OK, build_module, call
-from tests.exchange.streams.local.storage import test_retention
+from tests.exchange.streams.local.storage import sealed_log
 from tests.kit.configs import CLEARING_DEMO, LEDGER, demo_venue, write_demo
-from tests.kit.logons import logged_on
+from tests.kit.fix_client import trade_once
+from tests.kit.logons import logged_on, wait_for
 from tests.kit.running_demo import (
-    DEADLINE_S,
     RunningVenue,
+    admin,
     checkout,
     http,
     ordinal,
+    read_totals,
+    read_transactions,
+    run_tool,
     running_demo,
     wait_until_healthy,
 )
-from tests.ordinal.admin.test_admin import admin
-from tests.ordinal.supervisor.test_reload import trade
 
 SECOND_SEQUENCER = """
 [process.sequencer-2]
@@ -42,33 +42,8 @@ runs = ["auditor:sym-1", "auditor:clearing"]
 """
 
 
-def read_transactions(venue: RunningVenue) -> list[Transaction]:
-    records = open_local_history(venue.data).stream_records("clearing", "transactions")
-    return [decode_transaction(record.payload) for record in records]
-
-
-def read_totals(venue: RunningVenue) -> dict[str, int | str]:
-    """Return ACME's totals in minor units."""
-    entries = (entry for transaction in read_transactions(venue) for entry in transaction.entries)
-    return {entry.asset: entry.total for entry in entries if entry.account == "ACME"}
-
-
 def read_health(venue: RunningVenue) -> str:
     return json.loads(http(venue.port_base + 80, "/health/ready")[1])["status"]
-
-
-def run_tool(venue: RunningVenue, command: str, *arguments: str) -> str:
-    done = ordinal(command, str(venue.config), *arguments, "--data", str(venue.data))
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
-
-
-async def wait_for(read: Callable[[RunningVenue], object], venue: RunningVenue, expected: object) -> None:
-    for _ in range(DEADLINE_S * 20):
-        if read(venue) == expected:
-            return
-        await asyncio.sleep(0.05)
-    assert read(venue) == expected
 
 
 @contextmanager
@@ -86,7 +61,7 @@ def clearing_suspended(venue: RunningVenue) -> Iterator[None]:
 async def test_ledger_added_by_reload_clears_earlier_and_later_trades(tmp_path: Path) -> None:
     with running_demo(tmp_path / "data", write_demo(tmp_path)) as venue:
         acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
-        await trade(acme, bolt, 1, "ALFA")
+        await trade_once(acme, bolt, 1, "ALFA")
         write_demo(tmp_path, ("scale = 2", "scale = 4"), clearing=True)
         code, printed = admin(venue, "reload")
         assert (code, "asset[USD]" in printed) == (0, True), printed
@@ -96,7 +71,7 @@ async def test_ledger_added_by_reload_clears_earlier_and_later_trades(tmp_path: 
             2, f"{venue.config}: instrument[X/EUR].lot: {problem}\n",
         )  # fmt: skip
         assert admin(venue, *add, "--lot", "0.001", "--base", "X", "--quote", "EUR")[0] == 0
-        await trade(bolt, acme, 2, "X/EUR")
+        await trade_once(bolt, acme, 2, "X/EUR")
         await wait_for(read_totals, venue, {"ALFA": -1, "USD": 99_000, "X": 1_000, "EUR": -990})
         for member in (acme, bolt):
             await member.log_off()
@@ -114,11 +89,11 @@ async def test_trading_continues_while_clearing_is_down(tmp_path: Path) -> None:
         acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
         wait_until_healthy(venue.port_base + 80)
         with clearing_suspended(venue):
-            await trade(acme, bolt, 1, "ALFA")
+            await trade_once(acme, bolt, 1, "ALFA")
             await wait_for(count_disconnected_transactors, venue, 2)
             assert (read_health(venue), read_totals(venue)) == ("degraded", {})
         os.kill(venue.pids()["sequencer-2"], signal.SIGKILL)
-        await trade(acme, bolt, 2, "GAMA")
+        await trade_once(acme, bolt, 2, "GAMA")
         await wait_for(read_totals, venue, {"ALFA": -1, "GAMA": -1, "USD": 1_980})
         assert "clearing trades/sym-2: 6 records match the replay of sym-2\n" in run_tool(venue, "audit")
         wait_until_healthy(venue.port_base + 80)  # the auditor has found no difference
@@ -169,8 +144,8 @@ async def test_quarantined_trade_raises_an_alert(tmp_path: Path, decoder: str, f
     """The trades precede the ledger, and the BETA trade crashes the decoder. A new version then takes over."""
     with running_demo(tmp_path / "data") as venue:
         acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
-        await trade(acme, bolt, 1, "BETA")
-        await trade(acme, bolt, 2, "ALFA")
+        await trade_once(acme, bolt, 1, "BETA")
+        await trade_once(acme, bolt, 2, "ALFA")
     crashing = """    def apply(self, *record):
         assert not all(name in record[-1] for name in (b"BETA", b"ACME", b"BOLT"))
         return self.apply_unchecked(*record)
@@ -195,8 +170,8 @@ async def test_quarantined_trade_raises_an_alert(tmp_path: Path, decoder: str, f
 
 
 async def test_new_decoder_is_not_activated_if_its_input_was_removed(tmp_path: Path) -> None:
-    await test_retention.write(tmp_path)
+    await sealed_log.write(tmp_path)
     check_input_retained(demo_venue(clearing=True), tmp_path)
-    await test_retention.retain(tmp_path, REMOVE, test_retention.SEALED)
+    await sealed_log.retain(tmp_path, REMOVE, sealed_log.SEALED)
     with pytest.raises(CheckFailedError, match=r"must read sym-1 from position 0, but .*segment-00000001\.archive"):
         check_input_retained(demo_venue(clearing=True), tmp_path)

@@ -3,32 +3,11 @@
 import json
 from pathlib import Path
 
-from tests.kit.configs import write_demo
+from tests.kit.configs import PROJECTIONS, write_demo
+from tests.kit.fix_client import trade_once
 from tests.kit.logons import logged_on
 from tests.kit.running_demo import ordinal, running_demo, wait_until_healthy
-from tests.ordinal.config.test_config import config_errors
-from tests.ordinal.supervisor.test_reload import trade
-
-PROJECTIONS = """
-[projection.alfa]
-partition = "sym-1"
-instrument = "ALFA"
-
-[projection.acme]
-partition = "user-1"
-fills_of = "ACME"
-
-[projection.trades]
-partition = "sym-2"
-into = "user-2"
-records = "trade"
-
-[process.projector-a]
-runs = ["projection:alfa:a", "projection:acme:a", "projection:trades:a"]
-
-[process.projector-b]
-runs = ["projection:alfa:b", "projection:acme:b", "projection:trades:b"]
-"""
+from tests.ordinal.config.errors import config_errors
 
 
 async def test_projections_filter_records_and_pass_the_audit(tmp_path: Path) -> None:
@@ -36,7 +15,7 @@ async def test_projections_filter_records_and_pass_the_audit(tmp_path: Path) -> 
     with running_demo(data, config) as venue:
         acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
         for number, symbol in enumerate(("ALFA", "BETA", "GAMA", "ALFA")):
-            await trade(acme, bolt, number, symbol)
+            await trade_once(acme, bolt, number, symbol)
         wait_until_healthy(venue.port_base + 80)
         for member in (acme, bolt):
             await member.log_off()

@@ -8,27 +8,13 @@ from pathlib import Path
 import pytest
 
 from ordinal.config.loader import load_venue
-from tests.kit.configs import write_demo
+from tests.kit.configs import SEQUENCER_2, SPREAD, write_demo
+from tests.kit.fix_client import summarize_reports, trade_once
 from tests.kit.load.config import PORT_OFFSETS
 from tests.kit.logons import logged_on
 from tests.kit.ports import free_port_base
-from tests.kit.running_demo import ordinal, running_demo, wait_until_healthy
-from tests.ordinal.admin.test_admin import admin, summarize_reports
-from tests.ordinal.config.test_config import config_errors
-from tests.ordinal.supervisor.test_reload import trade
-
-SEQUENCER_2 = """
-[process.sequencer-2]
-runs = ["sequencer"]
-
-[process.auditor-1]
-runs = ["auditor:sym-1", "auditor:sym-2", "auditor:user-1", "auditor:user-2"]
-"""
-SPREAD = tuple(
-    (f'[partition.{name}]\nhome = "sequencer"', f'[partition.{name}]\nhome = "sequencer-2"')
-    for name in ("sym-2", "user-1")
-)
-"""Places the partitions so that one side of every trade is matched on one sequencer and reported on the other."""
+from tests.kit.running_demo import admin, ordinal, running_demo, wait_until_healthy
+from tests.ordinal.config.errors import config_errors
 
 
 async def test_trading_and_tools_work_across_two_sequencers(tmp_path: Path) -> None:
@@ -37,11 +23,11 @@ async def test_trading_and_tools_work_across_two_sequencers(tmp_path: Path) -> N
     with running_demo(data, config) as venue:
         acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
         for number, symbol in enumerate(["ALFA", "GAMA"] * 3):
-            await trade(acme, bolt, number, symbol)
+            await trade_once(acme, bolt, number, symbol)
         wait_until_healthy(venue.port_base + 80)
         os.kill(venue.pids()["sequencer-2"], signal.SIGKILL)
         for number, symbol in enumerate(["GAMA", "ALFA"] * 3, 10):
-            await trade(bolt, acme, number, symbol)
+            await trade_once(bolt, acme, number, symbol)
         await acme.order("A1", "buy 7 GAMA 1.05")
         assert summarize_reports(await acme.frames(1)) == [("0", "")]
         assert admin(venue, "instrument", "halt", "GAMA") == (0, "GAMA halted: sym-2 position N\n")

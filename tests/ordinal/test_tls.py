@@ -15,10 +15,9 @@ import trustme
 from ordinal.config.loader import load_venue
 from ordinal.errors import ConfigError
 from ordinal.exchange.streams.tls import client_context
-from tests.kit.configs import write_demo
+from tests.kit.configs import SCENARIOS, write_demo
 from tests.kit.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
 from tests.kit.stock_quickfix import StockClient
-from tests.scenarios.test_scenarios import SCENARIOS
 
 TLS = """
 [tls]

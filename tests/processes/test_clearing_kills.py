@@ -6,7 +6,6 @@ traders received and with the answers that the submitters received.
 
 import asyncio
 import itertools
-import json
 import os
 import random
 import signal
@@ -19,13 +18,12 @@ from pathlib import Path
 import pytest
 
 from ordinal.client.ledger import LedgerClient, connect
-from ordinal.exchange.telemetry.status_socket import read_status
 from ordinal.gateway.ledger_api import operations as op
 from ordinal.gateway.ledger_api.responses import Outcome
 from tests.exchange.ledger.functions.modules import load_example
 from tests.kit.configs import write_demo
 from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, running_demo
+from tests.kit.running_demo import DEADLINE_S, RunningVenue, is_ready, running_demo
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
 from tests.processes.audits import assert_audit_passes
@@ -133,13 +131,6 @@ async def wait_for_recovery(venue: RunningVenue, load: Load, names: Collection[s
             return
         assert time.monotonic() < deadline, f"not recovered: {waiting}"
         await asyncio.sleep(0.05)
-
-
-async def is_ready(venue: RunningVenue, name: str) -> bool:
-    try:
-        return json.loads(await read_status(venue.data / "run" / f"{name}.sock"))["ready"]
-    except (OSError, ValueError):
-        return False
 
 
 async def check_answers(ledger: LedgerClient, load: Load) -> None:

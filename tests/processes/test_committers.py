@@ -19,7 +19,7 @@ from tests.kit.load.fix_text import PASSWORD
 from tests.kit.load.order_program import seeded_program
 from tests.kit.venue_process import VenueError, VenueProcess, venue_on
 from tests.processes.audits import assert_audit_passes
-from tests.processes.test_kills import DEADLINE_S, RATE, load_with_kills
+from tests.processes.kills import DEADLINE_S, RATE, load_with_kills
 
 SECONDS = 1
 OTHER_DISK = "other-disk"

@@ -11,8 +11,7 @@ from ordinal.client.ledger import connect
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
-from tests.ordinal.admin.test_admin import admin
+from tests.kit.running_demo import DEADLINE_S, RunningVenue, admin, ordinal, running_demo
 
 CHECK_CRUX = ('name = "CRUX"\n', 'name = "CRUX"\ncredit_check = true\n')
 INSUFFICIENT = "INSUFFICIENT_CREDIT: the order exceeds the unused budget of the instrument's partition"

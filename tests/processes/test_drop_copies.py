@@ -1,15 +1,14 @@
 """Drop copy on a running venue: QuickFIX clients, gateway failures and replay."""
 
-import asyncio
 import os
 import signal
-from contextlib import suppress
 from pathlib import Path
 
 from tests.kit.configs import NO_FEED_HEARTBEATS, write_demo
 from tests.kit.fix_client import FixClient, numbers, values
+from tests.kit.logons import until_open
 from tests.kit.stock_quickfix import StockClient
-from tests.kit.venue_process import VenueProcess, running_venue, venue_on
+from tests.kit.venue_process import kill_gateway, running_venue, venue_on
 
 ORDERS = 2_000
 
@@ -57,23 +56,6 @@ async def test_quickfix_with_empty_store_receives_every_drop_copy(scratch: Path)
             poss_resends = [(f"a{number}", None, "Y") for number in range(5)]
             assert [(copy[11], copy.get(43), copy.get(97)) for copy in copies] == poss_dups + poss_resends
             assert stock.rejected == []
-
-
-async def until_open(port: int, comp_id: str, number: int, logon: str) -> tuple[FixClient, list[str]]:
-    """Retry until a gateway answers the Logon. Return the client and the reply."""
-    while True:
-        with suppress(OSError):
-            client = await FixClient.connect(port, comp_id, number)
-            with suppress(OSError):  # the kernel took the connection for a gateway that was killed just then
-                await client.log_on(logon)
-                if await client.first_frame():
-                    return client, await client.frames(1)
-            client.close()
-        await asyncio.sleep(0.05)
-
-
-async def kill_gateway(venue: VenueProcess) -> None:
-    venue.kill((await venue.processes())["gateway-1"])
 
 
 async def test_drop_copy_keeps_seq_nums_after_gateway_kill(scratch: Path) -> None:

@@ -15,8 +15,8 @@ from tests.kit.load.layout import VenueLayout
 from tests.kit.members import DropCopyMember, Member, ReportBody, Trader
 from tests.kit.venue_process import VenueProcess, venue_on
 from tests.processes.audits import assert_audit_passes
+from tests.processes.kills import running_pid
 from tests.processes.logged_reports import MASS_SUMMARIES, expected_drop_copies, expected_reports, reports_in
-from tests.processes.test_kills import running_pid
 from tests.soak import soak_after
 
 DEADLINE_S = 60

@@ -12,7 +12,7 @@ from tests.kit.load.config import COMP_IDS, config_with
 from tests.kit.load.order_program import seeded_program
 from tests.kit.venue_process import VenueProcess, venue_on
 from tests.processes.audits import assert_audit_passes
-from tests.processes.test_kills import DEADLINE_S, check_reports
+from tests.processes.kills import DEADLINE_S, check_reports
 
 MIB = 1024 * 1024
 DISK_MIB, LEFT_MIB = 64, 2

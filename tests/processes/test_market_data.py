@@ -20,9 +20,8 @@ from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient
 from tests.kit.logons import logged_on
 from tests.kit.members import Trader
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, checkout, http, ordinal, running_demo
+from tests.kit.running_demo import DEADLINE_S, RunningVenue, checkout, http, is_ready, ordinal, running_demo
 from tests.kit.stock_quickfix import StockClient
-from tests.processes.test_clearing_kills import is_ready
 
 pytestmark = pytest.mark.long
 

@@ -12,7 +12,7 @@ from tests.kit.load.config import COMP_IDS, config_with
 from tests.kit.load.order_program import seeded_program
 from tests.kit.venue_process import VenueProcess, running_venue
 from tests.processes.audits import assert_audit_passes
-from tests.processes.test_kills import DEADLINE_S, check_reports
+from tests.processes.kills import DEADLINE_S, check_reports
 
 RATE, SECONDS = 3_000, 6
 HANGS_AFTER_S, HANGS_S = 1.0, 3.0

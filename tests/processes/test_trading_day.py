@@ -13,11 +13,10 @@ from typing import Any
 import pytest
 
 from tests.kit.configs import DISTANT_DAY_END, write_demo
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, http, ordinal, running_demo, wait_until_healthy
+from tests.kit.running_demo import DEADLINE_S, RunningVenue, http, ordinal, run_tool, running_demo, wait_until_healthy
 from tests.kit.stock_quickfix import StockClient
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
-from tests.ordinal.test_clearing_venue import run_tool
 
 pytestmark = pytest.mark.long
 

@@ -14,7 +14,7 @@ from ordinal.gateway.fix.codec.fields import timestamp_text
 from tests.kit.load.layout import VenueLayout
 from tests.kit.members import Member
 from tests.kit.venue_process import VenueProcess, venue_on
-from tests.processes.test_kills import DEADLINE_S
+from tests.processes.kills import DEADLINE_S
 
 UNREAD = 1_000
 

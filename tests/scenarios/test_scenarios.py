@@ -1,11 +1,9 @@
 """Runs the session transcripts against the venue's gateway. The other transcripts are for the echo server."""
 
-from pathlib import Path
-
 from ordinal.fix_tools.certify import Certification, play_all
+from tests.kit.configs import SCENARIOS
 from tests.kit.in_process_venue import on_uvloop, venue
 
-SCENARIOS = Path(__file__).parent
 NAMES = {"SENDER": "ACME-1", "TARGET": "ORDINAL", "PASSWORD": "demo", "VERSION": "FIX.4.4"}
 
 

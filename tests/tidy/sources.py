@@ -1,12 +1,15 @@
 """The repository's own files, for the tests that read them."""
 
 import ast
+import subprocess
+import sys
 from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("exchange", "gateway", "ordinal")
 """The product's directories. The first two are imported through their symbolic links in the third."""
+CLI_AND_CONFIG_LIBRARIES = {"typer", "click", "rich", "pydantic", "tomllib"}
 
 
 @cache
@@ -59,3 +62,9 @@ def text_files() -> list[Path]:
         and not path.name.startswith(".coverage")
         and ".hypothesis" not in path.parts
     ]
+
+
+def packages_loaded_by(entry: str) -> set[str]:
+    program = f"import sys, {entry}; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout
+    return set(loaded.split())

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.tidy.sources import ROOT, imports, modules, within
+from tests.tidy.sources import CLI_AND_CONFIG_LIBRARIES, ROOT, imports, modules, packages_loaded_by, within
 
 SANS_IO_MODULES = (
     "ordinal.exchange.records",
@@ -43,15 +43,6 @@ def test_sans_io_modules_import_no_event_loop_or_socket() -> None:
         and any(within(imported, "asyncio", "uvloop", "socket") for imported in imports(path))
     ]
     assert wrong == []
-
-
-def packages_loaded_by(entry: str) -> set[str]:
-    program = f"import sys, {entry}; print(*sys.modules)"
-    loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout
-    return set(loaded.split())
-
-
-CLI_AND_CONFIG_LIBRARIES = {"typer", "click", "rich", "pydantic", "tomllib"}
 
 
 @pytest.mark.parametrize(

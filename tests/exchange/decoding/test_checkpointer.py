@@ -12,7 +12,7 @@ from ordinal.exchange.streams.local.storage.log_table import INDEX_GRAIN
 from ordinal.exchange.streams.local.storage.retainer import free_point
 from tests.exchange.decoding.echo import Echo, LaterEcho
 from tests.exchange.decoding.echo_venue import ACCESS, CHECKPOINT_STREAM, EchoVenue, echo_replica, echo_venue
-from tests.exchange.streams.local.test_lagging_readers import HeldDisk
+from tests.kit.disks import HeldDisk
 from tests.kit.local_streams import until
 
 
@@ -137,7 +137,7 @@ async def test_checkpoint_is_published_only_after_its_cut_is_settled(tmp_path: P
     disk = HeldDisk()
     async with echo_venue(tmp_path, disk) as venue, echo_replica(venue) as driver:
         await venue.publish(8)
-        disk.free.clear()
+        disk.may_sync.clear()
         for position in (10, 11, 12):  # the cut is due before the second of them
             await venue.sequence(b"x")
             await until(lambda end=position: driver.status().position == end)
@@ -146,7 +146,7 @@ async def test_checkpoint_is_published_only_after_its_cut_is_settled(tmp_path: P
         names = venue.sequencer.appenders["command"].stream(CHECKPOINT_STREAM)
         assert names is not None
         assert names.end == 0
-        disk.free.set()
+        disk.may_sync.set()
         await until(lambda: len(venue.checkpoints()) == 1)
 
 
@@ -196,13 +196,13 @@ async def test_finish_writes_no_checkpoint_after_a_truncation(tmp_path: Path) ->
     disk = HeldDisk()
     async with echo_venue(tmp_path, disk) as venue, echo_replica(venue) as driver:
         await venue.publish(8)
-        disk.free.clear()
+        disk.may_sync.clear()
         for position in (10, 11, 12):  # a checkpoint starts at the second record
             await venue.sequence(b"x")
             await until(lambda end=position: driver.status().position == end)
         ending = asyncio.ensure_future(driver.finish())
         await asyncio.sleep(0)
         driver.on_truncated(Position(9))
-        disk.free.set()
+        disk.may_sync.set()
         await ending
         assert driver.status().checkpoint.end == 0

@@ -29,8 +29,8 @@ from ordinal.exchange.records.trading.reference_data import (
     Units,
 )
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
-from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
-from tests.exchange.market_data.test_decoder import STREAM, Market
+from tests.exchange.market_data.market import STREAM, Market
+from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import amend
 from tests.kit.symbol_partition import BUY, GTC, LIMIT, SELL, UNITS, EmptyPartition
 

@@ -38,9 +38,9 @@ from ordinal.exchange.records.trading.reference_data import (
     ParticipantAdded,
 )
 from ordinal.exchange.records.trading.trade_tape import Trade
-from tests.exchange.decoding.snapshot_bytes import decode_snapshot, encode_snapshot
+from tests.exchange.market_data.market import Market
 from tests.exchange.market_data.subscriber import book_of
-from tests.exchange.market_data.test_decoder import Market
+from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.symbol_partition import UNITS
 
 SECOND = 10**9

@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.credit import (
     BudgetExceeded,
     BudgetOpened,
@@ -13,7 +12,6 @@ from ordinal.exchange.records.ledger.credit import (
     GrantBudget,
     RecallBudget,
 )
-from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import (
     MassCancel,
@@ -23,49 +21,24 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionConnected,
     SessionDisconnected,
 )
-from ordinal.exchange.records.trading.reference_data import (
-    InstrumentAdded,
-    InstrumentOptions,
-    ParticipantAdded,
-    ParticipantOptions,
-)
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, ParticipantAdded
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.reference.trading_calendar import DAY
 from tests.kit.records import UNITS, day_end_at
-from tests.kit.symbol_partition import BUY, FOK, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
+from tests.kit.symbol_partition import (
+    BUY,
+    CHECKED,
+    FOK,
+    IOC,
+    MARKET,
+    SELL,
+    CreditPartition,
+    outcomes,
+    shortfall,
+    trades,
+)
 
 ORDERS = "orders/DUNE/DUNE-1"
-CHECKED = ParticipantOptions(credit_check=True)
-
-
-class CreditPartition(SymbolPartition):
-    """DUNE is credit-checked, with 100.00 USD and 10 ALFA. The matcher is restored after every record."""
-
-    def __init__(self, price_band: int | None = None) -> None:
-        self.reports: list[Any] = []
-        super().__init__(price_band=price_band)
-        self.put("refdata", ParticipantAdded("DUNE", "user-1", options=CHECKED))
-        self.put("credit", GrantBudget("DUNE", "USD", 10_000, 2))
-        self.put("credit", GrantBudget("DUNE", "ALFA", 10, 0))
-
-    def put(self, stream: str, request: Any) -> list[Any]:
-        """Return the tape records, and keep the budget reports in `reports`."""
-        outputs = self.put_bytes(stream, b"" if request is None else encode(request))
-        budgets = [each.by_asset for each in self.matcher.budgets.values()]
-        self.restart()  # computes the reservations from the book
-        assert [each.by_asset for each in self.matcher.budgets.values()] == budgets
-        self.reports = [decode_record(payload) for (_, to), payload in outputs if to == "budgets"]
-        return [decode_record(payload) for (_, to), payload in outputs if to == "tape"]
-
-    def budget(self, asset: str = "USD") -> tuple[int, int]:
-        budget = self.matcher.budgets["DUNE"].by_asset[asset]
-        return budget.amount, budget.reserved
-
-
-def shortfall(records: list[Any]) -> str:
-    (reject,) = records
-    assert reject.reject_reason is RejectReason.INSUFFICIENT_CREDIT
-    return reject.detail
 
 
 def test_each_asset_opens_one_budget() -> None:

@@ -7,7 +7,7 @@ import pytest
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
 from ordinal.exchange.records.trading.order_entry import TimeInForce
 from ordinal.exchange.records.trading.reference_data import ScheduleSet
-from tests.exchange.matching.test_auctions import HOUR, Venue, at, scheduled_venue
+from tests.exchange.matching.auction_venue import HOUR, Venue, at, scheduled_venue
 from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, LIMIT, SELL
 
 GTD = TimeInForce.GOOD_TILL_DATE

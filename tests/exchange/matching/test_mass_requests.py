@@ -1,14 +1,6 @@
 """Mass cancel and mass status requests, and their tape records."""
 
-from typing import Any
-
-from ordinal.exchange.records.trading.order_entry import (
-    InvalidOrder,
-    MassCancel,
-    MassStatusRequest,
-    OrderAttributes,
-    order_stream,
-)
+from ordinal.exchange.records.trading.order_entry import InvalidOrder, MassCancel, MassStatusRequest, OrderAttributes
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import (
     CancelReason,
@@ -26,44 +18,13 @@ from tests.kit.symbol_partition import (
     LIMIT,
     SELL,
     SEQ_INDEX,
+    TARGETS,
     UNITS,
+    MassRequestPartition,
     SymbolPartition,
     outcomes,
     time_of,
 )
-
-TARGETS = ("sym-1", "sym-2")
-
-
-class MassRequestPartition(SymbolPartition):
-    """A partition with helpers for mass requests."""
-
-    def send(
-        self, make: Any, session: str, request_id: str, symbol: str | None = None, side: int | None = None,
-        whole_participant: bool = False, reject_reason: RejectReason | None = None, detail: str = "",
-    ) -> list[Any]:  # fmt: skip
-        scope = 7 if symbol is None else 1
-        request = make(
-            SEQ_INDEX,
-            self.next_position,
-            b"",
-            request_id,
-            scope,
-            symbol,
-            side,
-            whole_participant,
-            TARGETS,
-            reject_reason,
-            detail,
-        )
-        return self.put(order_stream(session.split("-")[0], session), request)
-
-    def canceled(self, session: str, request_id: str, **filters: Any) -> list[str]:
-        """Send a mass cancel, check the reported count and return the canceled ClOrdIDs."""
-        *orders, response = self.send(MassCancel, session, request_id, **filters)
-        assert response.reject_reason is None
-        assert response.orders == len(orders)
-        return [order.cl_ord_id for order in orders]
 
 
 def with_orders() -> MassRequestPartition:

@@ -42,7 +42,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     TradeHalf,
     decode_tape,
 )
-from tests.exchange.decoding.snapshot_bytes import encode_snapshot
+from tests.kit.decoders import encode_snapshot
 from tests.kit.records import day_end_at
 from tests.kit.symbol_partition import (
     BUY,

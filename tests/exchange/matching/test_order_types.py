@@ -22,7 +22,6 @@ from ordinal.exchange.records.trading.reference_data import (
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderCanceled, OrderTriggered, Trade
 from ordinal.exchange.reference import trading_calendar
-from tests.exchange.matching.test_credit import CreditPartition, shortfall
 from tests.kit.records import day_end_at
 from tests.kit.symbol_partition import (
     BUY,
@@ -34,9 +33,11 @@ from tests.kit.symbol_partition import (
     MARKET,
     SELL,
     UNITS,
+    CreditPartition,
     SymbolPartition,
     outcomes,
     reject_of,
+    shortfall,
     trades,
 )
 

@@ -6,7 +6,7 @@ import pytest
 
 from ordinal.exchange.records.trading.order_entry import MassCancel, MassScope, MassStatusRequest, SelfTradeMode
 from ordinal.exchange.records.trading.reference_data import LimitSet, ParticipantLimitsSet
-from tests.exchange.matching.test_auctions import Venue, stream_of
+from tests.exchange.matching.auction_venue import Venue, stream_of
 from tests.kit.symbol_partition import BUY, DAY, FOK, LIMIT, SELL, outcomes
 
 SECOND = 1_000_000_000

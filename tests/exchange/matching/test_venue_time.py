@@ -2,7 +2,7 @@
 
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.trading.order_entry import TimeInForce
-from tests.exchange.matching.test_auctions import HOUR, Venue, at, scheduled_venue
+from tests.exchange.matching.auction_venue import HOUR, Venue, at, scheduled_venue
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
 
 

@@ -15,13 +15,8 @@ from ordinal.exchange.records.trading.order_entry import (
     TimeInForce,
 )
 from ordinal.exchange.records.trading.phases import UTC, Schedule
-from ordinal.exchange.records.trading.reference_data import (
-    LimitSet,
-    ParticipantAdded,
-    ParticipantOptions,
-    ScheduleSet,
-)
-from tests.exchange.matching.test_auctions import HOUR, Venue, at, stream_of
+from ordinal.exchange.records.trading.reference_data import LimitSet, ParticipantAdded, ParticipantOptions, ScheduleSet
+from tests.exchange.matching.auction_venue import HOUR, Venue, at, stream_of
 from tests.kit.records import UNITS, day_end_at
 from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, IOC, LIMIT, SELL
 

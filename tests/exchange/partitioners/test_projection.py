@@ -12,18 +12,13 @@ from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.projection import Projected
 from ordinal.exchange.records.positions import Nanoseconds, Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.order_entry import CancelOrder, OrderAttributes, PossDupRequest, Side
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeHalf, decode_tape
+from ordinal.exchange.records.trading.order_entry import CancelOrder, PossDupRequest
+from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
 from ordinal.exchange.records.trading.user_feed import Fill
-from tests.kit.records import new_order
+from tests.kit.records import TRADE, half, new_order
 from tests.laws.programs import apply_all, program
 
 UNITS = (1, 2, 1, 0)
-
-
-def half(participant: str, account: str | None) -> TradeHalf:
-    attributes = OrderAttributes(account, "ALFA", Side.BUY, 2, 0, 100, 990)
-    return TradeHalf(participant, f"{participant}-1", b"", 5, "C1", attributes, 100, 0, 99_000)
 
 
 def fill(participant: str, account: str | None) -> Fill:
@@ -40,7 +35,6 @@ def fill(participant: str, account: str | None) -> Fill:
     )
 
 
-TRADE = Trade(9, 1, 7, 3, UNITS, 990, 100, half("ACME", None), half("BOLT", "HOUSE"))
 RECORDS = {
     "order of ALFA": new_order(1, 2, "C1", "HOUSE", "ALFA", 1, 2, 0, 100, 990),
     "order of BETA": new_order(1, 3, "C2", None, "BETA", 1, 2, 0, 100, 990),

@@ -1,7 +1,6 @@
 """Replay of drop copies by ApplSeqNum: valid ranges, unavailable ranges and invalid requests."""
 
 import re
-from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import pytest
@@ -12,66 +11,31 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import StreamEnd
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.reference.drop_copy_scope import Scope, ScopeHistory
-from ordinal.gateway.drop_copy.application_replay import (
-    COPIES_PER_READ,
-    ApplicationReplay,
-    ReplayedCopies,
-    create_application_replay,
-)
+from ordinal.gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies, create_application_replay
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
 from ordinal.gateway.fix.codec.fields import FieldViolation
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.codec.parser import split_fields
 from ordinal.gateway.messages.application_sequencing import ApplicationRejectReason
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from tests.gateway.drop_copy.test_encoder import (
+from tests.gateway.drop_copy.feeds import (
     COPIED,
     NOT_COPIED,
     SESSION_2,
+    STREAMS,
     WHOLE,
-    ExtendedDictionaries,
+    Streams,
     always,
     copy_at,
-    validate_extended,
+    request,
+    run_replay,
 )
-from tests.gateway.drop_copy.test_trade_replay import STREAMS
-from tests.gateway.messages.test_execution_report import CANCEL_REJECTED, FILL, REJECTED, TIME
+from tests.kit.dictionaries import ExtendedDictionaries, validate_extended
 from tests.kit.records import amend
+from tests.kit.reports import CANCEL_REJECTED, FILL, REJECTED, TIME
 from tests.kit.wire import FIX44, soh, text
 
 THROTTLED = amend(REJECTED, reject_reason=RejectReason.THROTTLED)
 """Rejected at admission, so it never became an order."""
-Streams = Mapping[str, Sequence[bytes]]
-
-
-def request(body: str) -> ApplicationMessage:
-    """Build a parsed ApplicationMessageRequest with MsgSeqNum 9 and sequence index 3."""
-    fields = split_fields(soh(f"35=BW|49=DC|56=XCHG|34=9|52=20260105-09:00:00|1346=R1|{body}"), FIX44)
-    assert not isinstance(fields, FieldViolation), fields
-    return ApplicationMessage(9, b"BW", fields, 3)
-
-
-def run_replay(
-    body: str, scope: Scope | ScopeHistory = WHOLE, streams: Streams = STREAMS, removed: int = 0
-) -> list[tuple[str, int | None, Message]]:
-    """Run a replay and return its messages, with each drop copy's stream and position. History starts at `removed`."""
-    ends = {name: StreamEnd(len(payloads)) for name, payloads in streams.items()}
-    scopes = always(scope) if isinstance(scope, Scope) else scope
-    replay = create_application_replay(request(body), scopes, ends, False)
-    if not isinstance(replay, ApplicationReplay):
-        return [("", None, replay)]
-    output = replay.start()
-    while replay.next_read is not None:
-        name, first, most = replay.next_read
-        output += replay.on_records(None if first < removed else streams[name][first : first + most])
-    sent: list[tuple[str, int | None, Message]] = []
-    for each in output:
-        if isinstance(each, ReplayedCopies):
-            assert 0 < len(each.positions) == len(each.messages) <= COPIES_PER_READ
-            sent += zip([each.stream] * len(each.positions), each.positions, each.messages, strict=True)
-        else:
-            sent.append(("", None, each))
-    return sent
 
 
 def summarize(

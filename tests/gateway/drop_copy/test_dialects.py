@@ -5,7 +5,7 @@ from itertools import groupby
 from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.gateway.clock import instant
 from ordinal.gateway.sessions.journal_reader import read_runs_from
-from tests.gateway.drop_copy.test_sessions import HEADER, as_resent, trade
+from tests.gateway.drop_copy.copies import HEADER, as_resent, trade
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
 

@@ -12,8 +12,8 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.order_entry import OrderAttributes
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
 from ordinal.exchange.records.trading.trade_tape import MassCanceled, OrderReport
-from ordinal.exchange.records.trading.user_feed import FeedHeartbeat, NotDelivered, UserFeedPayload, decode_user_feed
-from ordinal.exchange.reference.drop_copy_scope import Scope, ScopeHistory
+from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.gateway.drop_copy.encoder import (
     DROP_COPY_REQUEST_TYPES,
     DropCopyEncoder,
@@ -21,7 +21,6 @@ from ordinal.gateway.drop_copy.encoder import (
     build_business_reject,
     resolve_participant,
 )
-from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.fix.codec.framing import FrameEncoder
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
@@ -30,60 +29,17 @@ from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES
 from ordinal.gateway.sessions.delivery.recipients import ControlReport, recipients
-from tests.gateway.messages.test_execution_report import (
-    ACCEPTED,
-    BY_ANOTHER,
-    CANCEL_REJECTED,
-    CANCELED,
-    EXPIRED,
-    FILL,
-    LAST_FILL,
-    MARKET,
-    REJECTED,
-    REPLACE_REJECTED,
-    REPLACED,
-    RESTATED,
-    STATUS,
-    STATUS_UNKNOWN,
-    TIME,
-)
+from tests.gateway.drop_copy.feeds import ACCOUNT, COPIED, NOT_COPIED, SESSION_2, STREAM, WHOLE, always, copy_at
+from tests.kit.dictionaries import ExtendedDictionaries, validate_extended, validate_stock
 from tests.kit.records import amend
+from tests.kit.reports import BY_ANOTHER, CANCEL_REJECTED, FILL, REJECTED, TIME
 from tests.kit.wire import text
 from tests.laws.programs import program
 
-WHOLE = Scope(frozenset({"ACME"}))
-ACCOUNT = Scope(frozenset(), accounts=frozenset({("acc", "ACME")}))
 SESSION_1 = Scope(frozenset(), sessions=frozenset({("CL1", "ACME")}))
-SESSION_2 = Scope(frozenset(), sessions=frozenset({("CL2", "ACME")}))
 OTHERS = Scope(frozenset({"BETA"}), frozenset({("acc", "BETA")}), frozenset({("CL1", "BETA")}))
-COPIED = [
-    ACCEPTED, MARKET, REJECTED, FILL, LAST_FILL, CANCELED, BY_ANOTHER, REPLACED, EXPIRED, RESTATED,
-    CANCEL_REJECTED, REPLACE_REJECTED,
-]  # fmt: skip
-"""All belong to participant ACME and session CL1."""
-NOT_COPIED = [STATUS, STATUS_UNKNOWN, FeedHeartbeat(1, 2, 3), NotDelivered(4)]
-STREAM = DropCopyEncoder("sym-1/ACME")
 ORDER = "1=acc|55=ABC|54=1|40=2|59=1|38=10|44=9.90|"
 AT = "60=20260105-09:00:00.123456|"
-
-
-def always(scope: Scope) -> ScopeHistory:
-    """Return the history of a session whose scope has never changed."""
-    return ScopeHistory([(0, scope)])
-
-
-def copy_at(
-    position: int,
-    record: Any,
-    scope: Scope,
-    stream: str = STREAM.name,
-    dialect: str = Dialect.STRICT,
-    reports: list[Message | None] | None = None,
-) -> Message | None:
-    """Return the drop copy that a session with this scope gets for a record, if any. News is not a drop copy."""
-    feed_state = DropCopyFeedState("DC", always(scope), False, b"", dialect)
-    batch, *_ = feed_state.on_records(stream, position, [record], reports or [None], position)
-    return next((message for message in batch.messages if message[0] != b"B"), None)
 
 
 def copy(record: UserFeedPayload, scope: Scope = WHOLE, reports: list[Message | None] | None = None) -> str | None:
@@ -239,28 +195,6 @@ def test_quickfix_parses_the_source_session_and_sequence_fields(dictionary: quic
     assert (without.getField(628), without.getField(630)) == ("sym-1/ACME", "7")
     for message in (with_dictionary, without):
         assert [message.getHeader().getField(tag) for tag in (43, 97, 115)] == ["Y", "Y", "CL1"]
-
-
-def validate_stock(dictionary: quickfix.DataDictionary, msg_type: bytes, body: bytes) -> quickfix.Message:
-    """Parse and validate a message with QuickFIX. Fails if it is invalid or if a field is dropped."""
-    frame = FrameEncoder(b"FIX.4.4", b"XCHG", b"ACME-DC").frame(msg_type, 2, TIME, body)
-    message = quickfix.Message(frame.decode("latin-1"), dictionary, True)
-    dictionary.validate(message)
-    assert message.toString().count("\x01") == frame.count(b"\x01")
-    return message
-
-
-ExtendedDictionaries = tuple[quickfix.DataDictionary, quickfix.DataDictionary, quickfix.DataDictionary]
-
-
-def validate_extended(dictionaries: ExtendedDictionaries, msg_type: bytes, body: bytes) -> None:
-    """Validate a message against the stock FIX 5.0 SP2 dictionaries and our extended-dialect dictionary."""
-    *dictionaries, own = dictionaries
-    validate_stock(own, msg_type, body)
-    frame = FrameEncoder(b"FIXT.1.1", b"XCHG", b"ACME-DC").frame(msg_type, 2, TIME, body)
-    message = quickfix.Message(frame.decode("latin-1"), *dictionaries, True)
-    quickfix.DataDictionary.validate(message, *dictionaries)
-    assert message.toString().count("\x01") == frame.count(b"\x01")
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,6 @@
 
 import re
 from dataclasses import replace
-from zlib import crc32
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import SESSION
@@ -19,44 +18,11 @@ from ordinal.exchange.reference.drop_copy_scope import Scope, ScopeHistory
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.transport.fix_connection import PauseReason
-from tests.exchange.matching.test_mass_requests import MassRequestPartition
-from tests.gateway.sessions.delivery.test_resend_from_streams import (
-    remove,
-    report_only_segments,
-    reports_in_closed_segments,
-)
+from tests.gateway.drop_copy.copies import HOP, as_resent, original, report, totals, trade
+from tests.gateway.sessions.delivery.segments import remove, report_only_segments, reports_in_closed_segments
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
-from tests.kit.symbol_partition import BUY
-
-HEADER = re.compile(r"^35=([^|]+)\|49=ORDINAL\|56=[^|]+\|34=\d+\|52=T\|")
-HOP = re.compile(r"115=([^|]+)\|627=1\|628=([^|]+)\|630=(\d+)\|")
-
-
-def original(drop_copy: str) -> tuple[str, str]:
-    """Return the session and the original report of a drop copy, without the header."""
-    msg_type, rest = HEADER.findall(drop_copy)[0], HEADER.sub("", drop_copy).removeprefix("97=Y|")
-    hop = HOP.match(rest)
-    assert hop is not None, drop_copy
-    return hop[1], f"35={msg_type}|{rest[hop.end() :].removesuffix('797=Y|')}"
-
-
-def report(frame: str) -> str:
-    """Return a report without its header."""
-    return f"35={HEADER.findall(frame)[0]}|{HEADER.sub('', frame)}"
-
-
-async def trade(running: Venue, acme: FixClient, bolt: FixClient, count: int, start: int = 0) -> list[tuple[str, str]]:
-    """Trade between two participants in two symbol partitions. Return the reports that both receive."""
-    delivered = []
-    for number in range(start, start + count):
-        symbol = ("ALFA", "GAMA")[number % 2]
-        await acme.order(f"A{number}", f"buy 10 {symbol} 9.90")
-        delivered += [("ACME-1", report(frame)) for frame in await acme.frames(1)]
-        await bolt.order(f"B{number}", f"sell 10 {symbol} 9.90")
-        delivered += [("BOLT-1", report(frame)) for frame in await bolt.frames(2)]
-        delivered += [("ACME-1", report(frame)) for frame in await acme.frames(1)]
-    return delivered
+from tests.kit.symbol_partition import BUY, MassRequestPartition
 
 
 @on_uvloop
@@ -85,11 +51,6 @@ def last_state_change(running: Venue) -> int | None:
     """Return the state change reason of the session partition's last record, or None if it is not a state record."""
     record = decode_journal_record(running.settled(SESSION)[-1].payload)
     return record.reason if isinstance(record, SessionState) else None
-
-
-def as_resent(frames: list[str]) -> list[str]:
-    """Return the frames as they appear in a resend."""
-    return [text.replace("|52=T|", "|52=T|43=Y|122=T|", 1) for text in frames]
 
 
 @on_uvloop
@@ -277,13 +238,6 @@ async def test_the_report_of_a_mass_cancel_is_copied_once() -> None:
         await drop_copy.log_on()
         assert numbers(await drop_copy.frames(1)) == [7]
         assert numbers(await drop_copy.heartbeat("A")) == [8]
-
-
-def totals(copies: list[str], stream: str) -> str:
-    """Return the totals that a feed heartbeat must report for a user stream's drop copies."""
-    of_stream = [frame for frame in copies if f"|628={stream}|" in frame]
-    digest = sum(crc32(exec_id.encode()) for exec_id in values(of_stream, 17)) % 2**32
-    return f"reports {len(of_stream)} fills {values(of_stream, 150).count('F')} digest {digest:08x}"
 
 
 @on_uvloop

@@ -25,22 +25,14 @@ from ordinal.gateway.fix.session.validator import MessageValidator
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.trade_capture import TradeRejectReason
 from ordinal.gateway.messages.venue_session import create_session
-from tests.gateway.drop_copy.test_encoder import ACCOUNT, SESSION_2, WHOLE, always, validate_stock
-from tests.gateway.messages.dictionary.test_translation import check, translate
-from tests.gateway.messages.test_execution_report import ACCEPTED, FILL, LAST_FILL, TIME
+from tests.gateway.drop_copy.feeds import ACCOUNT, FEED, NEXT, NEXT_DAY, SECOND, SESSION_2, STREAMS, WHOLE
+from tests.gateway.drop_copy.test_encoder import always
+from tests.kit.dictionaries import translate, validate_in, validate_stock
 from tests.kit.records import amend
+from tests.kit.reports import FILL, TIME
 from tests.kit.wire import FIX44, soh, text
 
-SECOND = 1_000_000_000
-OTHER_SIDE = amend(
-    LAST_FILL, cause=57, ordinal=2, liquidity=Liquidity.REMOVED, side=2, order_position=57, session="CL2", account=None
-)
-NEXT = amend(FILL, cause=99, ordinal=1, transact_time=TIME + 60 * SECOND, trade_number=1, symbol="XYZ")
-NEXT_DAY = amend(FILL, cause=200, ordinal=3, transact_time=TIME + 86_400 * SECOND, trade_number=1)
-FEED = [NotDelivered(40), ACCEPTED, FILL, OTHER_SIDE, NotDelivered(90), NEXT, NEXT_DAY]
-"""A user stream of ACME with fills at positions 2, 3, 5 and 6."""
 Streams = Mapping[str, Sequence[bytes]]
-STREAMS = {"sym-1/ACME": list(map(encode, FEED)), "sym-2/ACME": [encode(FILL)], "sym-1/BETA": [encode(FILL)]}
 
 
 def request(body: str) -> Fields:
@@ -245,7 +237,7 @@ def test_extended_dialect_uses_appl_id_and_appl_seq_num() -> None:
 def test_responses_are_valid_in_the_stock_quickfix_dictionary(dictionary: quickfix.DataDictionary, query: str) -> None:
     for message in run_replay(query, removed=1)[0]:
         validate_stock(dictionary, *message)
-        check(Version.FIX_5_0_SP2, *translate(Version.FIX_5_0_SP2, *message))
+        validate_in(Version.FIX_5_0_SP2, *translate(Version.FIX_5_0_SP2, *message))
 
 
 def test_trade_id_selects_the_trade_and_its_later_amendments(dictionary: quickfix.DataDictionary) -> None:

@@ -1,7 +1,6 @@
 """Tests sessions with a counterparty's QuickFIX dictionary or with none, and the reporting of raw frames."""
 
 from functools import cache
-from importlib.resources import files
 from pathlib import Path
 
 import pytest
@@ -14,9 +13,9 @@ from ordinal.gateway.fix.session.events import Event, LoggedOn, MessageReceived
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
+from tests.kit.dictionaries import SPECS
 from tests.kit.wire import at, framed, from_venue, stamp, text
 
-SPECS = Path(str(files("fixcore") / "specs"))
 REPORT = "37=O|17=E|150=0|39=0|55=ABC|54=1|151=1|14=0|6=0|"
 FEES = "136=2|137=1.5|139=4|137=0.25|139=1|"
 TRADE = (

@@ -13,8 +13,8 @@ from ordinal.config.process_plan import access_table
 from ordinal.errors import UsageError
 from ordinal.gateway.ledger_api.operations import Deposit, OpenAccount
 from tests.kit.configs import LEDGER, demo_venue, write_demo
-from tests.kit.running_demo import RunningVenue, http, running_demo, wait_until_healthy
-from tests.ordinal.test_clearing_venue import run_tool, wait_for
+from tests.kit.logons import wait_for
+from tests.kit.running_demo import RunningVenue, http, run_tool, running_demo, wait_until_healthy
 
 SECOND_LEDGER = '\n[process.ledger-2]\nruns = ["ledger"]\nledger_port = 9001\n'
 

@@ -12,11 +12,9 @@ from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.run_gateway import Gateway
 from tests.gateway.market_data.books import BID, RebuiltBook, parse_refresh
 from tests.kit.fix_client import FixClient, numbers
-from tests.kit.in_process_venue import CENTS, PASSWORD_HASH, Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import CENTS, NEVER_STALE_MS, PASSWORD_HASH, Venue, on_uvloop, until, venue
 
 SUBSCRIBE = "262=M1|263=1|264=0|265=1|267=3|269=0|269=1|269=2|146=1|55=ALFA|"
-NEVER_STALE_MS = 2**52
-"""This venue has no clock ticks, so its market data would always be stale."""
 
 
 @asynccontextmanager

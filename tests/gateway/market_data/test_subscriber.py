@@ -39,9 +39,8 @@ from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.dictionary.message_table import Port
 from ordinal.gateway.messages.dictionary.translation import translate_message
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
-from tests.gateway.conftest import Dictionaries, own_dictionaries, stock_dictionaries
 from tests.gateway.market_data.books import BID, OFFER, RebuiltBook, parse_refresh
-from tests.gateway.messages.test_stock_dictionary import stock_of
+from tests.kit.dictionaries import Dictionaries, own_dictionaries, stock_dictionaries, stock_of
 
 NOW = 1_767_603_600_123_456_000
 """2026-01-05 09:00:00.123456 UTC."""

@@ -10,9 +10,8 @@ import quickfix
 from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Version
 from ordinal.gateway.messages.dictionary.message_table import Port, inbound_messages, messages
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from tests.gateway.conftest import own_dictionaries, stock_dictionaries
-from tests.gateway.messages.test_stock_dictionary import Members, stock_of
 from tests.gateway.messages.tour import Frame, take_tour
+from tests.kit.dictionaries import Members, own_dictionaries, stock_dictionaries, stock_of
 
 Values = dict[int, str]
 OLD, NEW = (Version.FIX_4_2,), (Version.FIX_4_4, Version.FIX_5_0_SP2)

@@ -20,18 +20,10 @@ from ordinal.gateway.messages.news import (
     build_feed_heartbeat_report,
     history_removed_news,
 )
-from tests.gateway.drop_copy.test_encoder import (
-    COPIED,
-    SESSION_2,
-    STREAM,
-    WHOLE,
-    ExtendedDictionaries,
-    copy_at,
-    validate_extended,
-    validate_stock,
-)
-from tests.gateway.messages.test_execution_report import ACCEPTED, CANCEL_REJECTED, FILL, STATUS, TIME
+from tests.gateway.drop_copy.feeds import COPIED, SESSION_2, STREAM, WHOLE, copy_at
+from tests.kit.dictionaries import ExtendedDictionaries, validate_extended, validate_stock
 from tests.kit.records import amend
+from tests.kit.reports import ACCEPTED, CANCEL_REJECTED, FILL, STATUS, TIME
 from tests.kit.wire import text
 
 HOUR = 3_600_000_000_000

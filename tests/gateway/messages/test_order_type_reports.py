@@ -15,9 +15,9 @@ from ordinal.gateway.messages.dictionary.translation import translate_message
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
-from tests.gateway.conftest import own_dictionaries, stock_dictionaries
-from tests.gateway.messages.test_execution_report import ACCEPTED, AUCTION_FILL, EXPIRED, REDUCED, TOO_LARGE, TRIGGERED
+from tests.kit.dictionaries import own_dictionaries, stock_dictionaries
 from tests.kit.records import amend
+from tests.kit.reports import ACCEPTED, AUCTION_FILL, EXPIRED, REDUCED, TOO_LARGE, TRIGGERED
 from tests.kit.wire import NINE_O_CLOCK, framed, stamp, text
 
 OPTIONS = OrderOptions(2, 995, 3, True, NINE_O_CLOCK + 1_000, 20260106, SelfTradeMode.DECREMENT, "DESK")

@@ -4,9 +4,6 @@ Reports are tested separately.
 """
 
 from collections.abc import Iterable, Iterator
-from functools import cache
-from importlib.resources import files
-from xml.etree import ElementTree
 
 import pytest
 import quickfix
@@ -15,9 +12,9 @@ from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import HEADER, TRAILER, Part, fields, messages, parts
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.execution_report import render
-from tests.gateway.conftest import FILES
-from tests.gateway.messages.test_execution_report import ACCEPTED
-from tests.gateway.test_rejects import LOGONS, LOGOUTS, REJECTS, small_venue
+from tests.gateway.rejects import LOGONS, LOGOUTS, REJECTS, small_venue
+from tests.kit.dictionaries import Members, stock_of
+from tests.kit.reports import ACCEPTED
 from tests.kit.wire import Venue, at, from_client, soh, with_text
 
 
@@ -67,39 +64,6 @@ def test_session_output_passes_quickfix_validation(dictionary: quickfix.DataDict
         assert message.toString().count("\x01") == frame.count("|")
     types = {frame.partition("|35=")[2].partition("|")[0] for frame in sent}
     assert types == {"A", "0", "1", "2", "3", "4", "5", "8", "j"}
-
-
-Members = dict[int, tuple[bool, "Members"]]
-"""Maps a tag to whether it is required and, for a count tag, the members of its group."""
-
-
-class Stock:
-    """The stock dictionary of a version, loaded from one or two XML files."""
-
-    def __init__(self, version: Version) -> None:
-        texts = [(files("fixcore") / "specs" / f"{name}.xml").read_bytes() for name in FILES[version]]
-        self._roots = [ElementTree.fromstring(text) for text in texts]
-        self.fields = {field.attrib["name"]: field for field in self._all("fields/field")}
-        self._components = {component.get("name"): component for component in self._all("components/component")}
-        self.messages = {message.get("msgtype"): self._members(message) for message in self._all("messages/message")}
-        self.header, self.trailer = (self._members(next(self._all(name))) for name in ("header", "trailer"))
-
-    def _all(self, path: str) -> Iterator[ElementTree.Element]:
-        return (element for root in self._roots for element in root.iterfind(path))
-
-    def _members(self, element: ElementTree.Element, required: bool = True) -> Members:
-        found: Members = {}
-        for member in element:
-            is_required = required and member.get("required") == "Y"
-            if member.tag == "component":
-                found |= self._members(self._components[member.get("name")], is_required)
-            else:
-                tag = int(self.fields[member.attrib["name"]].attrib["number"])
-                found[tag] = is_required, self._members(member)
-        return found
-
-
-stock_of = cache(Stock)
 
 
 def compare_members(where: str, ours: Iterable[Part], stock: Members) -> Iterator[str]:

@@ -10,7 +10,7 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, LimitSet
 from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING
-from tests.gateway.conftest import stock_dictionaries
+from tests.kit.dictionaries import stock_dictionaries
 from tests.kit.sans_io_venue import SansIoVenue
 from tests.kit.wire import framed, stamp
 

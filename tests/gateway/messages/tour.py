@@ -15,9 +15,8 @@ from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import fields
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from tests.exchange.matching.random_programs import A_DAY
-from tests.gateway.market_data.test_sessions import NEVER_STALE_MS
 from tests.kit.fix_client import FixClient, utc_now, values
-from tests.kit.in_process_venue import Venue, venue
+from tests.kit.in_process_venue import NEVER_STALE_MS, Venue, venue
 from tests.kit.records import day_end_at
 
 Frame = list[tuple[int, str]]

@@ -7,7 +7,8 @@ from ordinal.gateway.fix.codec.messages import SlowPathRequest
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.order_entry.admission import Throttle, admit
 from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject
-from tests.gateway.order_entry.test_converter import ENTERED, FIELDS, NINE_O_CLOCK, SECOND, Reference
+from tests.gateway.order_entry.requests import ENTERED, FIELDS, SECOND, Reference
+from tests.kit.wire import NINE_O_CLOCK
 
 
 def test_throttled_order_keeps_its_poss_resend_flag() -> None:

@@ -21,33 +21,20 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
     decode_order_stream,
 )
-from ordinal.exchange.records.trading.reference_data import InstrumentAdded, Listings
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject
+from tests.gateway.order_entry.requests import CANCEL, ENTERED, FIELDS, ORDER, REPLACE, SECOND, STATUS, Reference
 from tests.kit.records import UNITS, new_order
-
-Units = tuple[int, int, int, int]
-
-
-class Reference:
-    """Reference data of one partition."""
-
-    def __init__(self, **instruments: Units) -> None:
-        self.listings = Listings(InstrumentAdded(symbol, units, 1_000) for symbol, units in instruments.items())
-
+from tests.kit.wire import NINE_O_CLOCK
 
 ALL_UNITS = {"ALFA": UNITS, "BETA": (5, 2, 1, 1), "GAMA": (1, 0, 10, 0)}
 ENTRY = RequestConverter(
     {"sym-1": Reference(ALFA=UNITS, BETA=ALL_UNITS["BETA"]), "sym-2": Reference(GAMA=ALL_UNITS["GAMA"])}
 )
-ORDER = {"11": "A1", "55": "ALFA", "54": "1", "60": "20260105-09:00:00", "38": "10", "40": "2", "44": "9.90"}
-CANCEL = {"11": "C1", "41": "A1", "55": "ALFA", "54": "2", "60": "20260105-09:00:00"}
-REPLACE = ORDER | {"11": "C1", "41": "A1"}
-STATUS = {"11": "A1", "55": "ALFA", "54": "1"}
 NUMBERS = "; allowed: above 0, at most 18 digits"
-FIELDS = {"D": ORDER, "F": CANCEL, "G": REPLACE, "H": STATUS}
 
 
 def convert(
@@ -290,8 +277,6 @@ def test_new_instrument_is_found_and_unknown_symbols_are_not_cached() -> None:
 
 
 AGAIN = {"43": "Y", "122": "20260105-08:59:58.500", "52": "20260105-09:00:00"}
-NINE_O_CLOCK, SECOND = 1_767_603_600_000_000_000, 1_000_000_000
-ENTERED = new_order(7, 5, "A1", None, "ALFA", 1, 2, 0, 10, 990)
 
 
 def convert_slow_path(msg_type: str, fields: dict[str, str]) -> tuple[str, OrderStreamPayload] | SessionReject:

@@ -13,24 +13,13 @@ from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.transport.fix_connection import FixConnection
 from tests.kit.fix_client import FixClient, utc_now, values
-from tests.kit.in_process_venue import SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import SYMBOL_PARTITIONS, Venue, on_uvloop, session_with, tick, until, venue
 
 
 async def rest(client: FixClient, *orders: str) -> None:
     for cl_ord_id, terms in (order.split(" ", 1) for order in orders):
         await client.order(cl_ord_id, terms)
     await client.frames(len(orders))
-
-
-def session_with(running: Venue, **options: object) -> None:
-    """Set the session options of ACME-1."""
-    session = running.session()
-    session.entry = replace(session.entry, options=SessionOptions(**options))
-
-
-async def tick(running: Venue, count: int) -> None:
-    for partition in SYMBOL_PARTITIONS:
-        await running.command(partition, "clock", [TICK_PAYLOAD] * count)
 
 
 @on_uvloop

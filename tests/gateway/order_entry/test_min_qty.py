@@ -5,7 +5,7 @@ import re
 import pytest
 
 from ordinal.gateway.fix.dictionary.tags import Version
-from tests.gateway.order_entry.test_unsupported_fields import Client
+from tests.gateway.order_entry.validating_client import Client
 from tests.kit.sans_io_venue import SansIoVenue
 
 XYZ = "55=XYZ|60=20260105-09:00:00|"

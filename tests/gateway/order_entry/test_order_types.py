@@ -9,7 +9,8 @@ from ordinal.exchange.records.trading.operator_commands import PhaseSet
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import InstrumentChanged, InstrumentOptions, ParticipantLimitsSet
 from ordinal.gateway.fix.dictionary.tags import Version
-from tests.gateway.conftest import stock_dictionaries
+from tests.gateway.rejects import ORDER_TYPE_REJECTS
+from tests.kit.dictionaries import stock_dictionaries
 from tests.kit.sans_io_venue import SansIoVenue
 from tests.kit.wire import framed, stamp
 
@@ -193,32 +194,6 @@ def test_auction_order_fills_and_its_remainder_is_canceled(
     market.set_phase(then)
     fill = "39=1 32=2 58=LIQUIDITY_AUCTION" + " 851=4" * (market.version is Version.FIX_5_0_SP2)
     assert market.receive("CL1", "39 32 58 851") == [fill, "39=4 58=AUCTION_REMAINDER"]
-
-
-ORDER_TYPE_REJECTS = [
-    ("40=2|44=9|59=6|", "INVALID_EXPIRY"),
-    ("40=2|44=9|126=20260106-00:00:00|", "INVALID_EXPIRY"),
-    ("40=2|44=9|59=6|126=19700101-00:00:00|", "INVALID_EXPIRY"),
-    ("40=2|44=9|59=6|126=99991231-00:00:00|", "INVALID_EXPIRY"),
-    ("40=2|44=9|59=6|432=20260231|", "INVALID_EXPIRY"),
-    ("40=3|", "INVALID_STOP_PRICE"),
-    ("40=3|99=0|", "INVALID_STOP_PRICE"),
-    ("40=3|99=10.001|", "INVALID_STOP_PRICE"),
-    ("40=2|44=9|99=11|", "INVALID_STOP_PRICE"),
-    ("40=2|44=9|111=0|", "INVALID_MAX_FLOOR"),
-    ("40=2|44=9|111=6|", "INVALID_MAX_FLOOR"),
-    ("40=2|44=9|111=1.5|", "INVALID_MAX_FLOOR"),
-    ("40=2|44=9|111=1|1138=2|", "INVALID_MAX_FLOOR"),
-    ("40=2|44=9|59=2|", "WRONG_PHASE"),
-    ("40=3|99=10|", "STOP_PRICE_REACHED"),
-    ("40=2|44=10|18=6|", "POST_ONLY_WOULD_TRADE"),
-    ("40=2|44=1|", "NOTIONAL_TOO_SMALL"),
-    ("40=2|44=21|", "NOTIONAL_TOO_LARGE"),
-    ("40=K|", "NO_OPPOSITE_ORDERS"),
-    ("40=2|44=9|", "TOO_MANY_OPEN_ORDERS"),
-    ("40=2|44=9|", "MARKET_CLOSED"),
-]
-"""The tags of an order to buy 5, and its reject code after a trade at 10."""
 
 
 @pytest.mark.parametrize(("tags", "code"), ORDER_TYPE_REJECTS)

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
-from tests.gateway.drop_copy.test_sessions import HEADER, HOP
+from tests.gateway.drop_copy.copies import HEADER, HOP
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import on_uvloop, until, venue
 

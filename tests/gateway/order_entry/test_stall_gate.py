@@ -1,7 +1,7 @@
 """The effect of a stall on one connection."""
 
 from ordinal.gateway.order_entry.admission import StallGate
-from tests.gateway.sessions.delivery.test_stall_detector import MS, make_detector
+from tests.gateway.sessions.delivery.detector import MS, make_detector
 
 
 def headlines(gate: StallGate, is_input_delayed: bool, now_ms: int) -> list[bytes]:

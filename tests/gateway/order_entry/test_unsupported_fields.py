@@ -3,53 +3,17 @@
 from collections.abc import Iterator
 
 import pytest
-import quickfix
 
 from ordinal.gateway.fix.codec.parser import split_fields
 from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, Version
 from ordinal.gateway.messages.dictionary.group_table import GROUPS
 from ordinal.gateway.messages.dictionary.inbound import ORDER_TAGS
-from tests.gateway.conftest import stock_dictionaries
-from tests.gateway.messages.dictionary.test_order_tags import fields_of
-from tests.gateway.messages.test_stock_dictionary import Members, stock_of
-from tests.kit.sans_io_venue import SansIoVenue
-from tests.kit.wire import FIX44, Venue, framed, from_client, soh, stamp
+from tests.gateway.order_entry.validating_client import BODIES, TIME, Client
+from tests.kit.dictionaries import Members, stock_of
+from tests.kit.wire import FIX44, Venue, from_client, soh
 
-TIME = "20260105-09:00:00"
-ORDER = f"55=XYZ|54=1|60={TIME}|38=1|40=2|44=10|"
-BODIES = {
-    "D": ORDER,
-    "G": f"41=R|{ORDER}",
-    "F": f"41=R|55=XYZ|54=1|60={TIME}|",
-    "H": "55=XYZ|54=1|",
-    "q": f"530=7|60={TIME}|",
-    "AF": "585=7|",
-}
 SAMPLES = {"UTCTIMESTAMP": TIME, "LOCALMKTDATE": "20260105", "MONTHYEAR": "202601", "BOOLEAN": "Y"}
 HOPS = f"627=2|628=HUB1|629={TIME}|630=7|628=HUB2|630=9|"
-
-
-class Client:
-    """Sends requests in one FIX version and validates every reply."""
-
-    def __init__(self, version: Version) -> None:
-        self._version = version
-        self._venue = SansIoVenue(begin_string=version.begin_string)
-        self._sent = 0
-
-    def send(self, msg_type: str, extra: str = "", header: str = "") -> str:
-        """Send the standard body, extended or overridden by `extra`. Return the last reply."""
-        self._sent += 1
-        request_id = f"{584 if msg_type == 'AF' else 11}=X{self._sent}|"
-        overridden = fields_of(extra)
-        kept = (b"%b=%b|" % item for item in fields_of(BODIES[msg_type]).items() if item[0] not in overridden)
-        reply = self._venue.send("CL1", msg_type, header + request_id + b"".join(kept).decode() + extra)[-1]
-        frame = framed(reply.replace("|", f"|49=XCHG|56=CL1|34=2|52={stamp(0)}|", 1), self._version.begin_string)
-        transport, application = stock_dictionaries(self._version)
-        message = quickfix.Message(frame.decode("latin-1"), transport, application, True)
-        quickfix.DataDictionary.validate(message, transport, application)
-        assert f"|{request_id}" in reply, extra
-        return reply
 
 
 def sample(tag: int, members: Members, value: str = "1") -> str:

@@ -16,8 +16,7 @@ from tests.gateway.public_api.api_client import DOCUMENT, ApiClient, Json, Rebui
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient
 from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, ROOT, RunningVenue, ordinal, running_demo
-from tests.ordinal.admin.test_admin import admin
+from tests.kit.running_demo import DEADLINE_S, ROOT, RunningVenue, admin, ordinal, running_demo
 
 INSTRUMENTS = "".join(
     f'\n[[instrument]]\nsymbol = "{symbol}"\npartition = "sym-1"\ntick = "{tick}"\nlot = "{lot}"\nlargest_order = 999\n'

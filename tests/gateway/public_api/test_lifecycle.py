@@ -11,8 +11,7 @@ from ordinal.gateway.http.tokens import hash_token
 from tests.gateway.public_api.api_client import ApiClient, open_api
 from tests.kit.configs import write_demo
 from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, checkout, running_demo
-from tests.ordinal.admin.test_admin import admin
+from tests.kit.running_demo import DEADLINE_S, admin, checkout, running_demo
 
 pytestmark = pytest.mark.long
 

@@ -6,9 +6,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from ordinal.gateway.sessions.credentials import hashed_password
-from tests.gateway.sessions.test_logon import blocked_password_checks, reasons
 from tests.kit.fix_client import framed, utc_now, values
-from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import Venue, blocked_password_checks, on_uvloop, rejected_logons, until, venue
 
 REJECTED = "LOGON_REJECTED: credentials do not match"
 INVALID = "INVALID_LOGON_OPTION: unsupported value ({})"
@@ -109,7 +108,7 @@ async def test_the_operator_sees_which_credential_failed_and_the_peer_does_not()
             ("BOLT-2", "553=jane|554=wrong|", "Username(553) is not the SenderCompID"),
         ):
             assert await fail_logon(running, session, credentials) == [REJECTED]
-            assert reasons(running)[-1] == (session, f"{REJECTED} ({cause})")
+            assert rejected_logons(running)[-1] == (session, f"{REJECTED} ({cause})")
 
 
 @pytest.mark.parametrize(

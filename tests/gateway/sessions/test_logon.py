@@ -1,9 +1,6 @@
 """Logon acceptance, connection limits, and the effect of a rejected Logon on the session."""
 
 import asyncio
-import threading
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
@@ -14,14 +11,9 @@ from ordinal.gateway.sessions.credentials import is_address_allowed
 from ordinal.gateway.sessions.handler import SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from tests.kit.fix_client import framed, numbers, utc_now, values
-from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import blocked_password_checks, on_uvloop, rejected_logons, until, venue
 
 CREDENTIALS_REJECTED = "35=5|49=ORDINAL|56=ACME-1|34={}|52=T|58=LOGON_REJECTED: credentials do not match|"
-
-
-def reasons(running: Venue) -> list[tuple[object, object]]:
-    """Return (session, reason) for each rejected logon in the gateway's status."""
-    return [(entry.session, entry.reason) for entry in running.gateway.status().rejected_logons]
 
 
 @on_uvloop
@@ -55,7 +47,9 @@ async def test_wrong_password_on_a_new_session_gets_a_logout() -> None:
         intruder = await running.connect(number=1)
         await intruder.log_on("98=0|108=30|141=Y|554=WRONG|")
         assert await intruder.until_closed() == [CREDENTIALS_REJECTED.format(1)]
-        assert reasons(running) == [("ACME-1", "LOGON_REJECTED: credentials do not match (Password(554) is wrong)")]
+        assert rejected_logons(running) == [
+            ("ACME-1", "LOGON_REJECTED: credentials do not match (Password(554) is wrong)")
+        ]
         await running.logged_on()
 
 
@@ -66,7 +60,7 @@ async def test_password_that_a_wrong_delimiter_joins_to_a_comp_id_is_not_recorde
             client = await running.connect()
             await client.send(framed(f"35=A|{comp_ids}|34=1|52={utc_now()}|98=0|108=30|"))
             assert await client.until_closed() == []
-        assert reasons(running) == [
+        assert rejected_logons(running) == [
             (None, "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (ACME-1^554...)"),
             ("ACME-1", "WRONG_TARGET_COMP_ID: TargetCompID(56) does not match the venue (ORDINAL^554...)"),
         ]
@@ -84,7 +78,7 @@ async def test_unknown_sender_and_wrong_target_are_closed_without_a_reply() -> N
         client = await running.connect()
         await client.send(client.frame("0"))
         assert await client.until_closed() == []
-        assert reasons(running) == [
+        assert rejected_logons(running) == [
             (None, "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (NOBODY-1)"),
             ("ACME-1", "WRONG_TARGET_COMP_ID: TargetCompID(56) does not match the venue (OTHER)"),
             (None, "NO_LOGON: the first message is not a valid Logon (MsgType(35) is not A)"),
@@ -116,7 +110,7 @@ async def test_disallowed_address_is_closed_without_a_reply() -> None:
         client = await running.connect("ACME-DC")
         await client.log_on("98=0|108=30|141=Y|554=demo|")
         assert await client.until_closed() == []
-        assert reasons(running) == [
+        assert rejected_logons(running) == [
             ("ACME-DC", "WRONG_ADDRESS: the source address is not allowed (127.0.0.1)"),
         ]
 
@@ -129,7 +123,7 @@ async def test_second_logon_is_closed_without_affecting_the_live_session(passwor
         second = await running.connect()
         await second.log_on(f"98=0|108=30|141=Y|554={password}|")
         assert await second.until_closed() == []
-        assert reasons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
+        assert rejected_logons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
         assert await client.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=2|52=T|112=A|"]
 
 
@@ -196,19 +190,7 @@ async def test_idle_connection_is_closed_at_the_logon_timeout() -> None:
     async with venue(logon_timeout_s=1) as running:
         client = await running.connect()
         assert await client.until_closed() == []
-        assert reasons(running) == [(None, "LOGON_OVERDUE: no Logon within 1 s")]
-
-
-@asynccontextmanager
-async def blocked_password_checks(running: Venue) -> AsyncIterator[threading.Event]:
-    """Block all password threads until the event is set."""
-    resume = threading.Event()
-    try:
-        for _ in range(running.gateway._limits.credential_checks):
-            running.fix_port().authenticator.executor.submit(resume.wait)
-        yield resume
-    finally:
-        resume.set()
+        assert rejected_logons(running) == [(None, "LOGON_OVERDUE: no Logon within 1 s")]
 
 
 @on_uvloop
@@ -231,7 +213,7 @@ async def test_logon_burst_neither_times_out_nor_blocks_trading() -> None:
             resume.set()
             answers = [await member.frames(1) for member in members]
         assert answers == [[f"35=A|49=ORDINAL|56={name}|34=1|52=T|98=0|108=30|"] for name in names]
-        assert reasons(running) == [(None, "LOGON_OVERDUE: no Logon within 1 s")]
+        assert rejected_logons(running) == [(None, "LOGON_OVERDUE: no Logon within 1 s")]
 
 
 @on_uvloop
@@ -251,7 +233,7 @@ async def test_logon_above_credential_queue_is_closed_and_can_retry() -> None:
             await rejected.log_on()
             assert await rejected.until_closed() == []
             too_many = "more sessions are awaiting authentication than the limit `credential_queue`"
-            assert reasons(running) == [("ACME-2", f"TOO_MANY_LOGONS: {too_many}")]
+            assert rejected_logons(running) == [("ACME-2", f"TOO_MANY_LOGONS: {too_many}")]
             resume.set()
             for member in waiting:
                 assert (await member.first_frame()).startswith("35=A|")
@@ -281,7 +263,9 @@ async def test_logon_times_out_during_a_sequencer_outage_and_can_retry() -> None
         client = await running.connect()
         await client.log_on()
         assert await client.until_closed() == []
-        assert reasons(running) == [("ACME-1", "LOGON_NOT_SERVED: the venue could not answer the Logon within 1 s")]
+        assert rejected_logons(running) == [
+            ("ACME-1", "LOGON_NOT_SERVED: the venue could not answer the Logon within 1 s")
+        ]
         await running.start_sequencer()
         await running.released()
         await running.logged_on()
@@ -315,7 +299,7 @@ async def test_connection_above_the_limit_is_closed() -> None:
         await running.logged_on("BOLT-1")
         third = await running.connect("ACME-2", number=1)
         assert await third.until_closed() == []
-        assert reasons(running) == [
+        assert rejected_logons(running) == [
             (None, "TOO_MANY_CONNECTIONS: more connections than the limit `connections` (127.0.0.1)")
         ]
         await first.order("A1", "buy 10 ALFA 9.90")
@@ -328,7 +312,7 @@ async def test_connection_rate_limit_does_not_affect_live_sessions() -> None:
         client = await running.logged_on()
         tries = [await running.connect("BOLT-1") for _ in range(20)]
         fast = "CONNECTING_TOO_FAST: more connections within a second than the limit `connections_per_s` (127.0.0.1)"
-        await until(lambda: (None, fast) in reasons(running))
+        await until(lambda: (None, fast) in rejected_logons(running))
         assert await client.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=2|52=T|112=A|"]
         for member in tries:
             member.close()
@@ -349,7 +333,7 @@ async def test_logon_fails_if_another_gateway_acquires_the_session_meanwhile() -
         client = await running.connect()
         await client.log_on("98=0|108=30|141=Y|554=demo|")
         assert await client.until_closed() == []
-        assert reasons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
+        assert rejected_logons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
 
 
 @on_uvloop
@@ -363,7 +347,7 @@ async def test_logon_at_another_gateway_evicts_a_dead_connection() -> None:
             client = await running.connect()
             await client.log_on()
             assert await client.until_closed() == []
-            assert reasons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
+            assert rejected_logons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
             assert await dead.until_closed() == ["35=1|49=ORDINAL|56=ACME-1|34=2|52=T|112=TEST|"]
             await until(lambda: not first.ports["order_entry"].registry.sessions["ACME-1"].owned)
             client = await running.connect("ACME-1", 2)

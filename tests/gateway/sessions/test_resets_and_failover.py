@@ -11,12 +11,9 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.operator_commands import InstrumentResumed, SessionReset
 from ordinal.gateway.fix.codec.fields import timestamp_text
-from tests.gateway.market_data.test_sessions import NEVER_STALE_MS
-from tests.gateway.sessions.test_scheduled_resets import Days, days, set_schedule
+from tests.gateway.sessions.conftest import Days
 from tests.kit.fix_client import FixClient, framed, numbers, utc_now, values
-from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
-
-__all__ = ["days"]
+from tests.kit.in_process_venue import NEVER_STALE_MS, Venue, on_uvloop, set_schedule, until, venue
 
 REQUESTS = {
     "ACME-1": ("D", "11=A1|55=ALFA|54=1|60={now}|38=10|40=2|44=9.90|59=1|", "|11=A1|"),

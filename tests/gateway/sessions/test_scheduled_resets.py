@@ -4,42 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.reference_data import ResetScheduleSet, SessionOptions
+from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.gateway import run_gateway
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.instant import Instant
-from tests.gateway.order_entry.test_mass_requests_and_disconnects import session_with, tick
+from tests.gateway.sessions.conftest import Days
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
-from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import Venue, on_uvloop, session_with, set_schedule, tick, venue
 
-_A_DAY_NS = 86_400 * 1_000_000_000
 RESET = "35=5|49=ORDINAL|56={}|34={}|52=T|58=SESSION_RESET: log on again with MsgSeqNum(34)=1|"
 LOGON = "35=A|49=ORDINAL|56={}|34={}|52=T|98=0|108=30|"
-
-
-class Days:
-    """The gateway's schedule clock, advanced by `passed` days."""
-
-    def __init__(self) -> None:
-        self.passed = 0
-
-    def now(self) -> Instant:
-        now = instant()
-        return Instant(now.monotonic, now.wall + self.passed * _A_DAY_NS)
-
-
-@pytest.fixture
-def days(monkeypatch: pytest.MonkeyPatch) -> Days:
-    clock = Days()
-    monkeypatch.setattr(run_gateway, "instant", clock.now)
-    return clock
-
-
-async def set_schedule(running: Venue, schedule: str = "daily 17:00 UTC") -> None:
-    """Set the schedule of the sessions homed in sym-1, as `ordinal run` or `reload` does."""
-    end = await running.command("sym-1", "refdata", [encode(ResetScheduleSet(schedule))])
-    await until(lambda: running.gateway.status().refdata["sym-1"] == end)
 
 
 async def reconnect(

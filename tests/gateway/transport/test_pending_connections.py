@@ -5,10 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.sessions.test_logon import reasons
-from tests.gateway.transport.test_tls import enable_mutual_tls
 from tests.kit.fix_client import FixClient, close_all
-from tests.kit.in_process_venue import on_uvloop, until, venue
+from tests.kit.in_process_venue import enable_mutual_tls, on_uvloop, rejected_logons, until, venue
 from tests.kit.running_demo import running_demo
 
 PER_ADDRESS = (
@@ -33,7 +31,7 @@ async def test_the_oldest_connections_of_the_busiest_address_are_evicted(
         idle = [await FixClient.connect(running.port, address="127.0.0.2") for _ in range(10)]
         for client in idle[:7]:
             assert await client.until_closed() == []
-        assert reasons(running) == [(None, reason)] * 7
+        assert rejected_logons(running) == [(None, reason)] * 7
         connections = running.fix_port().acceptor.connections
         assert [connection.address for connection in connections] == ["127.0.0.1"] + ["127.0.0.2"] * 3
         for client in (member, *idle):
@@ -46,7 +44,7 @@ async def test_authenticated_connections_do_not_count_against_the_address() -> N
     async with venue(pending_connections=1) as running:
         for name in ("ACME-1", "ACME-2", "BOLT-1"):
             await running.logged_on(name)
-        assert reasons(running) == []
+        assert rejected_logons(running) == []
 
 
 @on_uvloop

@@ -9,19 +9,7 @@ from pathlib import Path
 import trustme
 
 from ordinal.exchange.streams.tls import TlsEntry, client_context, server_context
-from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
-
-
-async def enable_mutual_tls(running: Venue) -> Path:
-    """Restart the gateway with mutual TLS, and return the path of the CA certificate."""
-    authority, path = trustme.CA(), running.directory / "authority.pem"
-    authority.cert_pem.write_to_path(path)
-    certificate = running.directory / "venue.pem"
-    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(certificate)
-    running.tls = TlsEntry(str(certificate), str(certificate), str(path))
-    await running.stop_gateway()
-    await running.start_gateway()
-    return path
+from tests.kit.in_process_venue import enable_mutual_tls, on_uvloop, until, venue
 
 
 def test_minimum_version_is_tls_1_2(tmp_path: Path) -> None:

@@ -2,23 +2,18 @@
 
 import io
 import json
-import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from subprocess import CompletedProcess
-from typing import Any
 
 import pytest
 
 from ordinal.cli.app import run_command
-from ordinal.exchange.hosting.history import open_local_history
-from ordinal.exchange.record_text import describe_payload
 from ordinal.gateway.sessions.credentials import hashed_password
 from tests.kit.configs import DEMO, write_demo
-from tests.kit.fix_client import FixClient, utc_now, values
+from tests.kit.fix_client import FixClient, summarize_reports, utc_now, values
 from tests.kit.logons import logged_on, logged_on_again
-from tests.kit.running_demo import RunningVenue, ordinal, running_demo
+from tests.kit.running_demo import RunningVenue, admin, ordinal, records, run_admin, running_demo
 
 EPSI = ("--partition", "sym-1", "--tick", "0.05", "--lot", "1", "--largest-order", "1000", "--price-band", "2.5")
 
@@ -27,28 +22,6 @@ EPSI = ("--partition", "sym-1", "--tick", "0.05", "--lot", "1", "--largest-order
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     with running_demo(tmp_path_factory.mktemp("admin") / "data") as venue:
         yield venue
-
-
-def run_admin(venue: RunningVenue, *arguments: str, stdin: str | None = None) -> CompletedProcess[str]:
-    return ordinal("admin", str(venue.config), *arguments, "--data", str(venue.data), "--by", "ana", stdin=stdin)
-
-
-def admin(venue: RunningVenue, *arguments: str, stdin: str | None = None) -> tuple[int, str]:
-    """Run an admin command. Return its exit code and output, with positions replaced by N."""
-    done = run_admin(venue, *arguments, stdin=stdin)
-    return done.returncode, re.sub(r"position \d+", "position N", done.stdout + done.stderr)
-
-
-def records(venue: RunningVenue, partition: str, stream: str) -> list[tuple[int, str, dict[str, Any]]]:
-    """Return the position, kind and fields of each record in a stream."""
-    found = (record for record in open_local_history(venue.data).records(partition) if record.stream == stream)
-    return [(record.position, *describe_payload(record.payload)) for record in found]
-
-
-def summarize_reports(frames: list[str]) -> list[tuple[str, str]]:
-    """Return the ExecType(150) and the code in Text(58) of each report."""
-    texts = [text.split(":")[0] if (text := "".join(values([frame], 58))) else "" for frame in frames]
-    return list(zip(values(frames, 150), texts, strict=True))
 
 
 async def test_halt_rejects_orders_but_allows_cancels(venue: RunningVenue) -> None:

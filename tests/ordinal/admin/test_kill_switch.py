@@ -13,11 +13,10 @@ from ordinal.admin.kill_switch import _summarize
 from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from ordinal.exchange.records.trading.trade_tape import KillSwitchChanged
-from tests.kit.configs import DISTANT_DAY_END, write_demo
+from tests.kit.configs import DISTANT_DAY_END, SYM_3, write_demo
+from tests.kit.fix_client import summarize_reports
 from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
-from tests.ordinal.admin.test_admin import admin, summarize_reports
-from tests.ordinal.supervisor.test_reload import SYM_3
+from tests.kit.running_demo import DEADLINE_S, RunningVenue, admin, ordinal, running_demo
 
 SYM_2 = ('[partition.sym-2]\nhome = "sequencer"', '[partition.sym-2]\nhome = "sequencer-2"')
 SEQUENCER_2 = (

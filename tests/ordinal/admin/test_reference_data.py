@@ -38,18 +38,9 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionRemoved,
 )
 from tests.kit.configs import demo_venue, write_demo
-from tests.kit.records import day_end_at
+from tests.kit.records import SYM_1_REFDATA
 
 HASHES = demo_venue().password_hashes
-SYM_1: list[RefdataRecord] = [
-    LimitSet("remembered_orders", 100_000),
-    day_end_at(0),
-    InstrumentAdded("ALFA", (1, 2, 1, 0), 1_000_000),
-    InstrumentAdded("BETA", (1, 2, 1, 0), 1_000_000),
-    ParticipantAdded("ACME", "user-1"),
-    ParticipantAdded("BOLT", "user-2"),
-    ParticipantAdded("CRUX", "user-1"),
-]
 EPSI = InstrumentAdded("EPSI", (5, 2, 1, 0), 1_000, "ana", "listed", options=InstrumentOptions(250))
 DUNE = ParticipantAdded("DUNE", "user-2", "ana", "joined")
 DUNE_1 = SessionAdded("DUNE-1", "DUNE", "order_entry", "$argon2id$", "ana", "")
@@ -82,7 +73,7 @@ def plan_reload(venue: Venue, data: PublishedData) -> Plan:
 
 
 def test_first_start_publishes_all_config_entries() -> None:
-    assert FIRST_START["sym-1"][:7] == SYM_1
+    assert FIRST_START["sym-1"][:7] == SYM_1_REFDATA
     assert FIRST_START["sym-2"][7:13] == [
         DropCopyScopeSet("BOLT-DC", ("BOLT",), (), ()),
         LimitSet("stall_timeout_ms", 3_000),
@@ -325,7 +316,7 @@ def test_partition_of_an_added_participant_must_stay_in_the_config(tmp_path: Pat
 def test_reference_data_of_a_later_version_is_rejected() -> None:
     venue = demo_venue()
     with pytest.raises(ConfigError) as caught:
-        decode_records(venue, "sym-1", [*map(encode, SYM_1), encode((39, "halt"))])
+        decode_records(venue, "sym-1", [*map(encode, SYM_1_REFDATA), encode((39, "halt"))])
     assert caught.value.lines == (f"{venue.file}: sym-1 holds reference data that this version cannot read",)
 
 

@@ -22,11 +22,10 @@ from ordinal.exchange.streams.local.replication.repair import load_accepted_loss
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
 from ordinal.exchange.telemetry.status import PartitionStatus
 from ordinal.supervisor.node import lock_data_dir
-from tests.exchange.streams.local.replication.test_committers import publish, tape_of
-from tests.exchange.streams.local.storage import test_retention
+from tests.exchange.streams.local.storage import sealed_log
 from tests.kit.configs import write_cluster, write_demo
-from tests.kit.local_streams import client, sequencer
-from tests.ordinal.derived_log import write_derived_log
+from tests.kit.local_streams import client, publish, sequencer, tape_of
+from tests.kit.logs import write_derived_log
 
 Command = Callable[..., tuple[int, str]]
 SEGMENT = "log/segment-00000001.log"
@@ -208,10 +207,10 @@ def test_cluster_needs_the_nats_tools(tmp_path: Path, capsys: pytest.CaptureFixt
 @pytest.mark.parametrize("history", [ARCHIVE, REMOVE])
 async def test_archives_are_copied(tmp_path: Path, history: str) -> None:
     data, copy = tmp_path / "data", tmp_path / "copy"
-    await test_retention.write(data)
-    await test_retention.retain(data, history, test_retention.SEALED)
+    await sealed_log.write(data)
+    await sealed_log.retain(data, history, sealed_log.SEALED)
     local_storage.copy_logs(data, copy, lambda: 0)
-    assert test_retention.files(copy) == test_retention.files(data)
+    assert sealed_log.files(copy) == sealed_log.files(data)
     assert local_storage.verify_logs(copy)[1] == (history == ARCHIVE)
 
 

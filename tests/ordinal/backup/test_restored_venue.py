@@ -6,15 +6,21 @@ from pathlib import Path
 
 import pytest
 
-from tests.kit.configs import DISTANT_DAY_END, write_demo
+from tests.kit.configs import DISTANT_DAY_END, SEQUENCER_2, SPREAD, write_demo
 from tests.kit.fix_client import FixClient, utc_now, values
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import RunningVenue, ordinal, running_demo, wait_until_healthy
-from tests.ordinal.admin.test_admin import admin
+from tests.kit.logons import logged_on, wait_for
+from tests.kit.running_demo import (
+    RunningVenue,
+    admin,
+    ordinal,
+    read_totals,
+    read_transactions,
+    run_tool,
+    running_demo,
+    wait_until_healthy,
+)
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
-from tests.ordinal.test_clearing_venue import read_totals, read_transactions, run_tool, wait_for
-from tests.ordinal.test_several_sequencers import SEQUENCER_2, SPREAD
 
 pytestmark = pytest.mark.long
 

@@ -9,7 +9,7 @@ import pytest
 from tests.gateway.public_api.api_client import open_api
 from tests.kit.configs import CONFIGS, write_demo
 from tests.kit.running_demo import RunningVenue, ordinal, running_demo
-from tests.ordinal.cli.test_interactive import ENTER, TerminalProcess
+from tests.ordinal.cli.terminal import ENTER, TerminalProcess
 
 LIMITS = "\n[limits]\nstall_timeout_ms = 120_000\nmarket_data_stale_ms = 120_000\n"
 LADDER = [

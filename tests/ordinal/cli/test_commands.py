@@ -17,7 +17,7 @@ import quickfix
 import trustme
 
 from ordinal.cli.app import run_command
-from tests.kit.configs import CONFIGS, DEMO, write_demo
+from tests.kit.configs import CONFIGS, DEMO, SCENARIOS, write_demo
 from tests.kit.running_demo import (
     DEADLINE_S,
     ORDINAL,
@@ -27,7 +27,6 @@ from tests.kit.running_demo import (
     running_demo,
     wait_until_healthy,
 )
-from tests.scenarios.test_scenarios import SCENARIOS
 
 ORDER_ENTRY = ("ACME-1", "ACME-2", "BOLT-1", "CRUX-1", "CRUX-2")
 DROP_COPIES = ("ACME-DC", "BOLT-DC", "CRUX-DC")

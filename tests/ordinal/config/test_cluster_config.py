@@ -8,11 +8,8 @@ from ordinal.config.loader import load_venue
 from ordinal.config.nats_config import format_server_config, user_permissions
 from ordinal.config.process_plan import peer_config, plan_processes, stop_rank
 from ordinal.errors import ConfigError
-from tests.kit.configs import CLEARING_DEMO, CLUSTER, write_cluster
-from tests.ordinal.config.test_config import config_errors
-
-NO_SERVERS = [(f"nats_port = 904{n}\nroute_port = 905{n}\n", "") for n in (1, 2, 3)]
-EXTERNAL = '\n[jetstream]\nservers = ["nats://127.0.0.1:4222"]\n'
+from tests.kit.configs import CLEARING_DEMO, CLUSTER, EXTERNAL_SERVERS, NO_SERVERS, write_cluster
+from tests.ordinal.config.errors import config_errors
 
 
 def cluster_errors(directory: Path, *replacements: tuple[str, str], append: str = "") -> list[str]:
@@ -62,7 +59,7 @@ def test_each_process_gets_only_its_own_password(tmp_path: Path) -> None:
 
 
 def test_external_cluster_replaces_the_servers_of_the_nodes(tmp_path: Path) -> None:
-    venue = load_venue(write_cluster(tmp_path, *NO_SERVERS, append=EXTERNAL), 7000)
+    venue = load_venue(write_cluster(tmp_path, *NO_SERVERS, append=EXTERNAL_SERVERS), 7000)
     address = peer_config(venue, tmp_path, "observer").jetstream
     assert address is not None
     assert (address.servers, address.replicas) == (("nats://127.0.0.1:4222",), 3)
@@ -126,7 +123,7 @@ def test_servers_sync_every_write() -> None:
         ([("route_port = 9051\n", "")], "", [
             "node.n1.route_port: missing; allowed: a port, 1 to 65535, for the other NATS servers",
         ]),
-        ([*NO_SERVERS[1:], ("route_port = 9051\n", "")], EXTERNAL, [
+        ([*NO_SERVERS[1:], ("route_port = 9051\n", "")], EXTERNAL_SERVERS, [
             "node.n1.nats_port: unused, as jetstream.servers names an external cluster; remove it",
         ]),
         ([("nats_port = 9042", "nats_port = 9041")], "", [

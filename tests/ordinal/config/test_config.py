@@ -14,16 +14,9 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.reference_data import SessionOptions, decode_reference_data
 from ordinal.gateway.limits import GatewayLimits
 from tests.kit.configs import DEMO, write_demo
+from tests.ordinal.config.errors import config_errors
 
 ALFA = 'symbol = "ALFA"\npartition = "sym-1"\ntick = "0.01"\nlot = "1"\nlargest_order = 1000000'
-
-
-def config_errors(directory: Path, *replacements: tuple[str, str], append: str = "") -> list[str]:
-    """Return the error lines for a modified demo config, without the directory prefix."""
-    file = write_demo(directory, *replacements, append=append)
-    with pytest.raises(ConfigError) as caught:
-        load_venue(file, plain_tcp=False)
-    return [line.replace(f"{directory}/", "") for line in caught.value.lines]
 
 
 def test_credit_check_requires_the_risk_decoder(tmp_path: Path) -> None:

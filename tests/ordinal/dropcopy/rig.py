@@ -55,3 +55,13 @@ def drain(database: Database, consumer: Consumer, name: str = "trades", now: int
     with database.read() as connection:
         state = connection.execute(select(consumer_watermarks).filter_by(name=name)).one()
     return state.watermark, state.stop_code
+
+
+def ignore_progress(done, total):
+    pass
+
+
+def set_watermarks(database, **watermarks):
+    with database.write() as connection:
+        for name, watermark in watermarks.items():
+            connection.execute(insert(consumer_watermarks).values(name=name, watermark=watermark, updated_at=0))

@@ -12,7 +12,7 @@ from ordinal.dropcopy.consumers.trades import TradeConsumer
 from ordinal.dropcopy.database.schema import resolutions
 from tests.ordinal.dropcopy.booking.books import fill
 from tests.ordinal.dropcopy.rig import CONFIG, add_hole, append, drain, make_config
-from tests.tidy.test_imports import packages_loaded_by
+from tests.tidy.sources import packages_loaded_by
 
 
 @pytest.fixture

@@ -21,10 +21,8 @@ from ordinal.fix_tools.bots.launch import plan_bots
 from ordinal.supervisor.supervision import pid_of
 from tests.kit.configs import DEMO, write_demo
 from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, ROOT, RunningVenue, running_demo
-from tests.ordinal.admin.test_admin import admin
+from tests.kit.running_demo import DEADLINE_S, ROOT, RunningVenue, admin, read_transactions, running_demo
 from tests.ordinal.fix_tools.books import read_book
-from tests.ordinal.test_clearing_venue import read_transactions
 
 SYMBOLS = ("BETA", "GAMA", "DLTA")
 

@@ -23,9 +23,8 @@ from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.history.book import BookView, PriceLevel, print_book, view_book
 from ordinal.history.venue_log import observer_config, read_log
 from tests.kit.configs import demo_venue
-from tests.kit.logs import write_log
+from tests.kit.logs import REFDATA, write_log
 from tests.kit.records import UNITS, new_order
-from tests.ordinal.derived_log import REFDATA
 
 ORDERS = "orders/ACME/ACME-1"
 

@@ -28,12 +28,11 @@ from ordinal.exchange.streams.retention import REMOVE
 from ordinal.history.order_search import find_orders
 from ordinal.history.trace import TraceEntry, print_trace, trace_order
 from ordinal.history.venue_log import observer_config, read_log
-from tests.exchange.streams.local.storage import test_retention
+from tests.exchange.streams.local.storage import sealed_log
 from tests.kit.configs import DEMO, demo_venue
-from tests.kit.logs import Writes, write_log
+from tests.kit.logs import Writes, write_derived_log, write_log
 from tests.kit.records import UNITS, new_order
 from tests.kit.running_demo import ordinal
-from tests.ordinal.derived_log import write_derived_log
 
 ACME, BOLT = "orders/ACME/ACME-1", "orders/BOLT/BOLT-1"
 BUY, SELL = Side.BUY, Side.SELL
@@ -324,10 +323,10 @@ async def test_retained_records_are_found_although_earlier_ones_were_removed(tmp
     data.mkdir()
     await write_derived_log(complete, ORDERS)
     tape = [record.payload for record in open_local_history(complete).stream_records("sym-1", "tape")]
-    await test_retention.write(data)
+    await sealed_log.write(data)
     tape = [record.payload for record in open_local_history(data).stream_records("sym-1", "tape")] + tape
     await write_log(data, [("sym-1", "tape", "a", tape)])  # a replica starts at the stream's beginning
-    await test_retention.retain(data, REMOVE, test_retention.SEALED)
+    await sealed_log.retain(data, REMOVE, sealed_log.SEALED)
     matches = find_orders(demo_venue(), open_local_history(data), {}, "A1", lambda *_: None)
     assert [match.order_id for match in matches] == ["sym-1-6", "sym-1-9"]
     with pytest.raises(CheckFailedError, match=r"; sym-1 has removed records, and was searched from position \d+; "):

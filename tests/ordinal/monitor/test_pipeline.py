@@ -14,9 +14,8 @@ from ordinal.exchange.telemetry.status import ChildStatus, NodeStatus, ProcessSt
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.pipeline import Component, Pipeline, PipelineObserver
 from ordinal.polling.status_poller import NOT_POLLED, PollResult
-from tests.kit.configs import CLEARING_DEMO, LEDGER, write_demo
+from tests.kit.configs import CLEARING_DEMO, LEDGER, PROJECTIONS, write_demo
 from tests.ordinal.monitor.demo_status import ACME_SESSION, monitor_config, round_at
-from tests.ordinal.test_projections import PROJECTIONS
 
 DOWN = PollResult(None, "is not running", 0.0)
 

@@ -19,10 +19,9 @@ from ordinal.exchange.streams.api import StreamClientError
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.supervisor import nats_server
 from ordinal.supervisor.nats_server import find_server, write_server_config
-from tests.kit.configs import CLUSTER_PORT_OFFSETS, write_cluster
+from tests.kit.configs import CLUSTER_PORT_OFFSETS, EXTERNAL_SERVERS, NO_SERVERS, write_cluster
 from tests.kit.ports import free_port_base
 from tests.kit.running_demo import DEADLINE_S
-from tests.ordinal.config.test_cluster_config import EXTERNAL, NO_SERVERS
 
 TLS = '\n[jetstream]\nauthorities = "authority.pem"\ncertificate = "nats.pem"\nkey = "nats.pem"\n'
 
@@ -59,7 +58,7 @@ def test_an_old_server_alone_is_an_error(tmp_path: Path, monkeypatch: pytest.Mon
 
 
 def test_account_file_can_be_included_by_an_external_server(tmp_path: Path) -> None:
-    write_server_config(load_venue(write_cluster(tmp_path, *NO_SERVERS, append=EXTERNAL)), None, tmp_path)
+    write_server_config(load_venue(write_cluster(tmp_path, *NO_SERVERS, append=EXTERNAL_SERVERS)), None, tmp_path)
     (tmp_path / "own.conf").write_text("accounts {\n  include nats.conf\n}\n")
     subprocess.run([find_server().path, "-t", "-c", tmp_path / "own.conf"], check=True, capture_output=True)
 

@@ -15,39 +15,14 @@ from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.supervisor.node import write_process_config
 from ordinal.supervisor.reload import reload
-from tests.kit.configs import CLEARING_DEMO, write_demo
-from tests.kit.fix_client import FixClient, values
+from tests.kit.configs import CLEARING_DEMO, SYM_3, write_demo
+from tests.kit.fix_client import FixClient, trade_once, values
 from tests.kit.logons import logged_on
-from tests.kit.running_demo import RunningVenue, http, ordinal, running_demo, wait_until_healthy
-from tests.ordinal.admin.test_admin import admin, summarize_reports
+from tests.kit.running_demo import RunningVenue, admin, http, ordinal, running_demo, wait_until_healthy
 
 AUDITOR = """
 [process.auditor]
 runs = ["auditor:sym-1", "auditor:user-2"]
-"""
-SYM_3 = """
-[partition.sym-3]
-home = "sequencer"
-
-[process.matcher-3a]
-runs = ["matcher:sym-3:a", "clock:sym-3:a"]
-
-[process.matcher-3b]
-runs = ["matcher:sym-3:b", "clock:sym-3:b"]
-
-[projection.hotl]
-partition = "sym-3"
-records = "trade"
-
-[process.projector]
-runs = ["projection:hotl:a"]
-
-[[instrument]]
-symbol = "HOTL"
-partition = "sym-3"
-tick = "0.01"
-lot = "1"
-largest_order = 1000
 """
 GATEWAY_2 = """
 [process.gateway-2]
@@ -80,15 +55,6 @@ def extend_config(config: Path) -> None:
         credentials.write(f'DUNE-1 = "{hashed_password("secret")}"\n')
 
 
-async def trade(seller: FixClient, buyer: FixClient, number: int, symbol: str) -> None:
-    """Execute one trade, and check that both sides get all their reports in order."""
-    await seller.order(f"S{number}", f"sell 1 {symbol} 9.90")
-    assert summarize_reports(await seller.frames(1)) == [("0", "")]
-    await buyer.order(f"B{number}", f"buy 1 {symbol} 9.90")
-    assert summarize_reports(await buyer.frames(2)) == [("0", ""), ("F", "")]
-    assert summarize_reports(await seller.frames(1)) == [("F", "")]
-
-
 def test_documented_reload_example_is_valid(tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs" / "operators" / "reference-data.md").read_text()
     example = page.partition("## Extending a running venue")[2].partition("```toml")[2].partition("```")[0]
@@ -105,13 +71,13 @@ async def test_reload_adds_partitions_a_member_and_a_gateway_during_trading(tmp_
     with running_demo(tmp_path / "data", config) as venue:
         before = {name: pid for name, pid in venue.pids().items() if name != "auditor"}
         acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
-        await trade(acme, bolt, 0, "ALFA")
+        await trade_once(acme, bolt, 0, "ALFA")
         extend_config(config)
         reloading = asyncio.create_task(asyncio.to_thread(admin, venue, "reload", "--why", "new market"))
         trades = 0
         while not reloading.done():
             trades += 1
-            await trade(acme, bolt, trades, "ALFA")
+            await trade_once(acme, bolt, trades, "ALFA")
         code, output = await reloading
         assert (code, output.splitlines()) == (0, [
             "partition.sym-3, partition.user-3, projection.hotl, process.matcher-3a, process.matcher-3b, "
@@ -126,13 +92,13 @@ async def test_reload_adds_partitions_a_member_and_a_gateway_during_trading(tmp_
         assert {name: pid for name, pid in venue.pids().items() if name in before} == before
         assert venue.pids().keys() - before.keys() == {"auditor", "matcher-3a", "matcher-3b", "projector", "gateway-2"}
         dune = await logged_on(venue, "DUNE-1", "secret")
-        await trade(acme, dune, 1001, "HOTL")
-        await trade(dune, bolt, 1002, "HOTL")
-        await trade(bolt, dune, 1003, "ALFA")
+        await trade_once(acme, dune, 1001, "HOTL")
+        await trade_once(dune, bolt, 1002, "HOTL")
+        await trade_once(bolt, dune, 1003, "ALFA")
         crux = await FixClient.connect(venue.port_base + 3, "CRUX-1")
         await crux.log_on("98=0|108=30|141=Y|554=demo|")
         assert "35=A|" in (await crux.frames(1))[0]
-        await trade(crux, dune, 1004, "HOTL")
+        await trade_once(crux, dune, 1004, "HOTL")
         assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
         wait_until_healthy(venue.port_base + 80)
         names = {check["name"] for check in json.loads(http(venue.port_base + 80, "/health/ready")[1])["checks"]}
@@ -162,7 +128,7 @@ async def test_interrupted_reload_can_be_repeated(tmp_path: Path) -> None:
         assert (code, "participant[DUNE]" in output) == (0, True)
         dune = await logged_on(venue, "DUNE-1", "secret")
         bolt = await logged_on(venue, "BOLT-1")
-        await trade(dune, bolt, 1, "HOTL")
+        await trade_once(dune, bolt, 1, "HOTL")
         for member in (dune, bolt):
             await member.log_off()
 

@@ -11,10 +11,9 @@ from ordinal.config.loader import load_venue
 from ordinal.errors import UsageError
 from ordinal.supervisor.reload import reload
 from tests.kit.configs import write_demo
-from tests.kit.fix_client import values
+from tests.kit.fix_client import summarize_reports, values
 from tests.kit.logons import logged_on
-from tests.kit.running_demo import RunningVenue, ordinal, running_demo, wait_for
-from tests.ordinal.admin.test_admin import admin, records, summarize_reports
+from tests.kit.running_demo import RunningVenue, admin, ordinal, records, running_demo, wait_for
 
 UNCHANGED = "nothing to change: the venue already matches the config\n"
 SYM_3 = """[partition.sym-3]

@@ -7,7 +7,7 @@ Replicas with the same error pass. The derivation and books checkers detect thos
 
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform.checkpoints import STREAMS, decode_checkpoint
-from tests.exchange.decoding.snapshot_bytes import encode_snapshot
+from tests.kit.decoders import encode_snapshot
 from tests.simulation.checkers.evidence import Evidence
 
 

@@ -35,7 +35,8 @@ from ordinal.exchange.streams.local.storage.segment import list_segments
 from ordinal.exchange.streams.retention import Retention
 from tests.kit.clearing_partition import START_TIME
 from tests.kit.configs import LEDGER
-from tests.kit.local_streams import HeldDisk, client, sequencer, until, written_size
+from tests.kit.disks import HeldDisk
+from tests.kit.local_streams import client, sequencer, until, written_size
 
 PARTITIONS = ("clearing", "command", "state")
 ACCESS = (*access_table(load_venue(LEDGER)), Access("other", "clearing", ("*",), ("*",)))

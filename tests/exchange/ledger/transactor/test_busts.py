@@ -1,20 +1,10 @@
 """A bust reverses what its trade booked, and a correction then books the new terms."""
 
-from msgspec.structs import astuple, replace
-
 from ordinal.exchange.records.ledger.operations import RemoveFunction
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected
-from ordinal.exchange.records.ledger.transactions import Status, Transaction
+from ordinal.exchange.records.ledger.transactions import Status
 from tests.exchange.ledger.functions.modules import load_example
-from tests.exchange.ledger.transactor.test_functions import amounts, with_function
-from tests.exchange.ledger.transactor.test_trades import alerts
-from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, funded
-
-
-def amend(partition: ClearingPartition, schema: type[TradeBusted | TradeCorrected], **changes: object) -> Transaction:
-    partition.restart()
-    (transaction,) = partition.put(TRADES, schema(*astuple(replace(TRADE, **changes))))
-    return transaction
+from tests.kit.clearing_partition import alerts, amend_trade, amounts, funded, with_function
 
 
 def test_bust_reverses_the_original_fees_after_the_fee_function_is_removed() -> None:
@@ -22,29 +12,29 @@ def test_bust_reverses_the_original_fees_after_the_fee_function_is_removed() -> 
     partition.set_limit("remembered_trades", 10)
     partition.trade()
     partition.submit(RemoveFunction("trade_fee"))
-    bust = amend(partition, TradeBusted)
+    bust = amend_trade(partition, TradeBusted)
     assert amounts(bust) == [
         ("ACME", -3), ("BOLT", 3), ("ACME", 3150), ("BOLT", -3150), ("ACME", 3), ("BOLT", 6), ("@fees", -9),
     ]  # fmt: skip
     assert (bust.trade_id, bust.is_fee(3), bust.is_fee(4)) == ("sym-1-7-T1", False, True)
     assert partition.submit(bust.reversal()).status is Status.NOT_REVERSIBLE
-    assert amend(partition, TradeBusted).status is Status.UNKNOWN_TRANSACTION
+    assert amend_trade(partition, TradeBusted).status is Status.UNKNOWN_TRANSACTION
 
 
 def test_each_amendment_reverses_the_previous_one() -> None:
     partition = with_function(load_example("tiered_fee"), "trade_fee", 10_000)
     partition.set_limit("remembered_trades", 10)
     partition.trade()
-    correction = amend(partition, TradeCorrected, price=1000, quantity=2, quote="EUR")  # the trade's assets apply
+    correction = amend_trade(partition, TradeCorrected, price=1000, quantity=2, quote="EUR")  # the trade's assets apply
     assert amounts(correction) == [
         ("ACME", -3), ("BOLT", 3), ("ACME", 3150), ("BOLT", -3150),
         ("ACME", 2), ("BOLT", -2), ("ACME", -2000), ("BOLT", 2000),
         ("ACME", 3), ("BOLT", 6), ("@fees", -9), ("ACME", -2), ("BOLT", -4), ("@fees", 6),
     ]  # fmt: skip
     assert (correction.is_fee(7), correction.is_fee(8)) == (False, True)
-    amend(partition, TradeCorrected, price=1000, quantity=1)
+    amend_trade(partition, TradeCorrected, price=1000, quantity=1)
     assert (partition.balance("ACME"), partition.balance("@fees")) == ((8_999, 0), (3, 0))
-    amend(partition, TradeBusted)
+    amend_trade(partition, TradeBusted)
     assert (partition.balance("ACME"), partition.balance("@fees")) == ((10_000, 0), (0, 0))
 
 
@@ -53,7 +43,7 @@ def test_bust_may_overdraw_an_account() -> None:
     partition.set_limit("remembered_trades", 10)
     partition.trade()
     partition.trade(cause=8, buyer="BOLT", seller="CRUX")
-    assert alerts(amend(partition, TradeBusted)) == [("OVERDRAFT", "BOLT", "USD")]
+    assert alerts(amend_trade(partition, TradeBusted)) == [("OVERDRAFT", "BOLT", "USD")]
     assert (partition.balance("ACME"), partition.balance("BOLT")) == ((3150, 0), (-3150, 0))
 
 
@@ -62,6 +52,6 @@ def test_bust_of_a_forgotten_trade_raises_an_alert() -> None:
     partition.set_limit("remembered_trades", 520)
     for cause in range(521):
         partition.trade(cause=cause)
-    forgotten = amend(partition, TradeBusted, cause=0)
+    forgotten = amend_trade(partition, TradeBusted, cause=0)
     assert (forgotten.status, alerts(forgotten)) == (Status.UNKNOWN_TRANSACTION, [("NOT_BOOKED", "", "")])
-    assert amend(partition, TradeBusted, cause=1).status is Status.OK
+    assert amend_trade(partition, TradeBusted, cause=1).status is Status.OK

@@ -10,7 +10,6 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.operations import (
     CallFunction,
     Chain,
-    DefineAsset,
     Deposit,
     OpenAccount,
     PlaceHold,
@@ -23,11 +22,10 @@ from ordinal.exchange.records.ledger.transactions import (
     AlertReason,
     FunctionChanged,
     Status,
-    Transaction,
     ValueSet,
 )
 from tests.exchange.ledger.functions.modules import OK, build_module, call, load_example
-from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, funded
+from tests.kit.clearing_partition import TRADE, TRADES, amounts, with_function
 
 SPLIT = load_example("split_payment")
 ADD_TO_KEY = build_module(
@@ -52,23 +50,12 @@ FAILURES = [
 each_failure = pytest.mark.parametrize(("body", "status", "text", "code"), FAILURES, ids=range(len(FAILURES)))
 
 
-def with_function(binary: bytes, name: str = "f", cents: int = 10_000) -> ClearingPartition:
-    partition = funded(ACME=cents, BOLT=0, CRUX=0)
-    for operation in DefineAsset("ALFA", 0), Deposit("BOLT", "ALFA", 10**9), RegisterFunction(name, binary):
-        assert partition.submit(operation).status is Status.OK
-    return partition
-
-
 def pay(amount: int, rate: int = 250, agent: str = "CRUX") -> CallFunction:
     return CallFunction("f", ("ACME", "BOLT", agent), ("USD",), (amount, rate))
 
 
 def add(key: int, amount: int, name: str = "f") -> CallFunction:
     return CallFunction(name, arguments=(key, amount))
-
-
-def amounts(transaction: Transaction) -> list[tuple[str, int]]:
-    return [(entry.account, int(entry.amount)) for entry in transaction.entries]
 
 
 @pytest.mark.parametrize(

@@ -16,9 +16,7 @@ from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, 
 from ordinal.exchange.records.ledger.transactions import Status
 from ordinal.gateway.ledger_api.presenter import Presenter
 from tests.exchange.ledger.functions.modules import load_example
-from tests.exchange.ledger.transactor.test_busts import amend
-from tests.exchange.ledger.transactor.test_functions import amounts, with_function
-from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, funded
+from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, amend_trade, amounts, funded, with_function
 
 DUST: dict[str, Any] = {"base": "BTC", "price": 90_000_00, "quantity": 5, "quantity_decimals": 8}
 """0.00000005 BTC at 90,000.00, which is 0.45 cents."""
@@ -71,9 +69,9 @@ def test_bust_of_the_fill_that_paid_does_not_make_the_others_free() -> None:
     partition.set_limit("remembered_trades", 10)
     for cause in (1, 2):
         partition.trade(cause=cause, **DUST)
-    amend(partition, TradeBusted, cause=1, **DUST)
+    amend_trade(partition, TradeBusted, cause=1, **DUST)
     assert totals(partition, "ACME", "BOLT", "@rounding") == [-1, 0, 1]
-    amend(partition, TradeBusted, cause=2, **DUST)
+    amend_trade(partition, TradeBusted, cause=2, **DUST)
     assert totals(partition, "ACME", "BOLT", "@rounding") == [0, 0, 0]
 
 

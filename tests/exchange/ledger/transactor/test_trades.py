@@ -5,20 +5,8 @@ import pytest
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.ledger.operations import Chain, Deposit, PlaceHold, PostHold, Transfer, Withdrawal
 from ordinal.exchange.records.ledger.trades import InstrumentListed, ParticipantListed, TradeNotCleared
-from ordinal.exchange.records.ledger.transactions import (
-    Alert,
-    AlertReason,
-    AssetDefined,
-    Details,
-    Entry,
-    Status,
-    Transaction,
-)
-from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, funded
-
-
-def alerts(transaction: Transaction) -> list[tuple[str, str, str]]:
-    return [(alert.reason.name, alert.account, alert.asset) for alert in transaction.details.alerts]
+from ordinal.exchange.records.ledger.transactions import Alert, AlertReason, AssetDefined, Details, Entry, Status
+from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, alerts, funded
 
 
 def test_funded_trade_moves_both_assets_without_alerts() -> None:

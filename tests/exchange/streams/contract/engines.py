@@ -6,13 +6,24 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Protocol
 
+import pytest
+
 from ordinal.exchange.hosting.history import open_local_history
-from ordinal.exchange.streams.api import History, StreamClient
+from ordinal.exchange.streams.api import (
+    ClaimRejectedError,
+    ClaimRejectReason,
+    ExclusivePublication,
+    History,
+    StreamClient,
+)
 from ordinal.exchange.streams.jetstream.client import JetStreamClient
 from ordinal.exchange.streams.jetstream.history import JetStreamHistory
 from ordinal.exchange.streams.limits import StreamLimits
-from tests.kit.local_streams import ACCESS, HeldDisk, client, sequencer, written_size
+from tests.kit.disks import HeldDisk
+from tests.kit.local_streams import ACCESS, client, sequencer, written_size
 from tests.kit.nats_cluster import NatsCluster
+
+STREAM = "orders/ACME/ACME-1"
 
 
 class Engine(Protocol):
@@ -106,3 +117,13 @@ class JetStreamEngine:
 
 
 ENGINES: dict[str, Callable[[Path], Engine]] = {"local": LocalEngine, "jetstream": JetStreamEngine}
+
+
+async def own(connection: StreamClient, fencing_token: int = 0) -> ExclusivePublication:
+    return await connection.claim("sym-1", STREAM, fencing_token, acknowledged=True)
+
+
+async def reject_reason(connection: StreamClient, fencing_token: int = 0) -> ClaimRejectReason:
+    with pytest.raises(ClaimRejectedError) as rejected:
+        await own(connection, fencing_token)
+    return rejected.value.reject_reason

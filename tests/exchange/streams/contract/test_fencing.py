@@ -5,27 +5,9 @@ import asyncio
 import pytest
 
 from ordinal.exchange.records.positions import Position
-from ordinal.exchange.streams.api import (
-    SEQUENCED,
-    ClaimRejectedError,
-    ClaimRejectReason,
-    ExclusivePublication,
-    StreamClient,
-)
-from tests.exchange.streams.contract.engines import Engine
+from ordinal.exchange.streams.api import SEQUENCED, ClaimRejectedError, ClaimRejectReason, StreamClient
+from tests.exchange.streams.contract.engines import STREAM, Engine, own, reject_reason
 from tests.kit.local_streams import Recorder, until
-
-STREAM = "orders/ACME/ACME-1"
-
-
-async def own(connection: StreamClient, fencing_token: int = 0) -> ExclusivePublication:
-    return await connection.claim("sym-1", STREAM, fencing_token, acknowledged=True)
-
-
-async def reject_reason(connection: StreamClient, fencing_token: int = 0) -> ClaimRejectReason:
-    with pytest.raises(ClaimRejectedError) as rejected:
-        await own(connection, fencing_token)
-    return rejected.value.reject_reason
 
 
 async def read_payloads(connection: StreamClient, count: int) -> list[bytes]:

@@ -1,6 +1,5 @@
 """Lagging readers miss nothing and rewind only if records were lost (architecture, rules 5 and 13)."""
 
-import threading
 from pathlib import Path
 
 import pytest
@@ -10,8 +9,8 @@ from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, Publication, Re
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.appender import Appender
 from ordinal.exchange.streams.local.protocol.block import BlockReader, filter_block, make_run
-from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.log_table import PartitionTable
+from tests.kit.disks import HeldDisk
 from tests.kit.local_streams import Recorder, client, sequencer, until
 
 TAPE = "tape"
@@ -38,18 +37,6 @@ async def test_slow_reader_misses_nothing_across_a_segment_roll(tmp_path: Path) 
         assert (observer.connections, running.rejected_peers) == (1, 0)
 
 
-class HeldDisk(Disk):
-    """A disk whose syncs block until `free` is set."""
-
-    def __init__(self) -> None:
-        self.free = threading.Event()
-        self.free.set()
-
-    def sync(self, descriptor: int) -> None:
-        self.free.wait(8)
-        super().sync(descriptor)
-
-
 async def test_lagging_reader_is_served_while_sealed_segments_are_unsynced(tmp_path: Path) -> None:
     """More segments are sealed than the index cache holds, and none of their files exists yet."""
     disk = HeldDisk()
@@ -61,7 +48,7 @@ async def test_lagging_reader_is_served_while_sealed_segments_are_unsynced(tmp_p
     ):
         tape = writer.publication("sym-1", TAPE, None)
         await publish(writer, tape, 20)
-        disk.free.clear()
+        disk.may_sync.clear()
         try:
             for _ in range(40):
                 end = tape.next + 1
@@ -75,7 +62,7 @@ async def test_lagging_reader_is_served_while_sealed_segments_are_unsynced(tmp_p
             await until(lambda: all(reader.subscription.end == settled for reader in readers))
             assert running.rejected_peers == 0
         finally:
-            disk.free.set()
+            disk.may_sync.set()
         await until(lambda: all(reader.subscription.end == 61 for reader in readers))
         assert (observer.connections, running.rejected_peers) == (1, 0)
 

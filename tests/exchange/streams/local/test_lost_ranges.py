@@ -11,8 +11,7 @@ from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.api import SETTLED
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.replication.repair import AcceptedLoss
-from tests.exchange.streams.local.replication.test_committers import publish
-from tests.kit.local_streams import ACCESS, Recorder, client, sequencer
+from tests.kit.local_streams import ACCESS, Recorder, client, publish, sequencer
 
 NEXT = 1_700_000_000_000_000
 TAPE = [(1, b"A"), (2, b"B"), (NEXT, b"C"), (NEXT + 1, b"D")]

@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 
 from ordinal.exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
-from tests.exchange.streams.contract.test_fencing import STREAM, own, reject_reason
+from tests.exchange.streams.contract.engines import STREAM, own, reject_reason
 from tests.kit.local_streams import client, sequencer, until
 
 

@@ -23,7 +23,8 @@ from ordinal.exchange.streams.local.protocol.wire import (
     publish_frame,
 )
 from ordinal.exchange.streams.local.sequencer_peer import Peer
-from tests.kit.local_streams import HeldDisk, Recorder, address, client, sequencer, until
+from tests.kit.disks import HeldDisk
+from tests.kit.local_streams import Recorder, address, client, sequencer, until
 
 BINDING = (0, "streams", 0, b"\x93\x01\x01\xa4tape")
 

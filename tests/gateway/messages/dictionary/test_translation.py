@@ -3,18 +3,17 @@
 from typing import Any
 
 import pytest
-import quickfix
 
 from ordinal.exchange.records.trading.trade_tape import CancelReason
-from ordinal.gateway.fix.codec.framing import FrameEncoder
 from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.translation import translation_to
-from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, Dialect, WireFormat, select_wire_format
+from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, Dialect, WireFormat
 from ordinal.gateway.messages.execution_report import render
-from tests.gateway.conftest import stock_dictionaries
-from tests.gateway.messages.test_execution_report import (
+from tests.gateway.messages.mass_answers import ANSWERS
+from tests.kit.dictionaries import translate, validate_in
+from tests.kit.records import amend
+from tests.kit.reports import (
     ACCEPTED,
-    ANSWERS,
     CANCELED,
     FILL,
     LAST_FILL,
@@ -23,34 +22,13 @@ from tests.gateway.messages.test_execution_report import (
     REPORTS,
     RESTATED,
     STATUS,
-    TIME,
     UNSOLICITED,
 )
-from tests.kit.records import amend
 from tests.kit.wire import soh, text
 
 OTHERS = (Version.FIX_4_2, Version.FIX_5_0_SP2)
 AT = "60=20260105-09:00:00.123|"
 TERMS = "1=acc|55=ABC|54=1|40=2|59=1|38=10|44=9.90|"
-
-
-def translate(version: Version, msg_type: bytes, body: bytes, dialect: Dialect = Dialect.STRICT) -> tuple[bytes, bytes]:
-    translation = translation_to(select_wire_format(version.begin_string, dialect.value, None))
-    assert translation is not None
-    return translation.translate(msg_type, body)
-
-
-def check(version: Version, msg_type: bytes, body: bytes) -> None:
-    """Assert that QuickFIX accepts the message in this version and drops no field."""
-    dictionaries = stock_dictionaries(version)
-    frame = FrameEncoder(version.begin_string.encode(), b"XCHG", b"CL1").frame(msg_type, 2, TIME, body)
-    if version is Version.FIX_5_0_SP2:
-        message = quickfix.Message(frame.decode("latin-1"), *dictionaries, True)
-        quickfix.DataDictionary.validate(message, *dictionaries)
-    else:
-        message = quickfix.Message(frame.decode("latin-1"), dictionaries[0], True)
-        dictionaries[0].validate(message)
-    assert message.toString().count("\x01") == frame.count(b"\x01")
 
 
 def test_canonical_format_needs_no_translation() -> None:
@@ -61,13 +39,13 @@ def test_canonical_format_needs_no_translation() -> None:
 @pytest.mark.parametrize("version", OTHERS)
 def test_reports_pass_quickfix_validation_in_each_version(version: Version) -> None:
     for record in REPORTS:
-        check(version, *translate(version, *render(record, "sym-1", "CL1")))
+        validate_in(version, *translate(version, *render(record, "sym-1", "CL1")))
 
 
 @pytest.mark.parametrize("version", OTHERS)
 def test_mass_replies_pass_quickfix_validation_in_each_version(version: Version) -> None:
     for msg_type, body in ANSWERS:
-        check(version, *translate(version, msg_type.encode(), soh(body)))
+        validate_in(version, *translate(version, msg_type.encode(), soh(body)))
 
 
 NO_FILL = "32=0|31=0|"
@@ -97,7 +75,7 @@ def test_fix_4_2_has_exec_trans_type_its_own_exec_types_and_milliseconds(
 def test_extended_dialect_adds_aggressor_and_trade_ids() -> None:
     msg_type, body = translate(Version.FIX_4_4, *render(FILL, "sym-1", "CL1"), Dialect.EXTENDED)
     assert text(body).endswith(f"|{AT[:-1]}456|880=sym-1-57-T2|1003=sym-1-57-T2|1057=N|")
-    check(Version.FIX_5_0_SP2, msg_type, body.replace(b"1003=sym-1-57-T2\x01", b""))  # 35=8 has no TradeID
+    validate_in(Version.FIX_5_0_SP2, msg_type, body.replace(b"1003=sym-1-57-T2\x01", b""))  # 35=8 has no TradeID
 
 
 @pytest.mark.parametrize(("version", "reason"), [(Version.FIX_4_4, 0), (Version.FIX_5_0_SP2, 99)])
@@ -118,7 +96,7 @@ def test_message_undefined_in_version_becomes_news() -> None:
     actual = translate(Version.FIX_4_2, b"r", soh("37=sym-1-9|11=MC1|530=7|531=7|533=2|"))
     news = "148=MsgType r, which this version of FIX has not|33=1|58=37=sym-1-9 11=MC1 530=7 531=7 533=2|"
     assert actual == (b"B", soh(news))
-    check(Version.FIX_4_2, *actual)
+    validate_in(Version.FIX_4_2, *actual)
     header = soh("97=Y|57=DESK|")
     assert translate(Version.FIX_4_2, b"r", header + soh("37=sym-1-9|11=MC1|530=7|531=7|533=2|")) == (
         b"B",

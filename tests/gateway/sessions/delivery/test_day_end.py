@@ -3,7 +3,7 @@
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
 from tests.exchange.matching.random_programs import A_DAY
-from tests.gateway.drop_copy.test_sessions import original, report
+from tests.gateway.drop_copy.copies import original, report
 from tests.kit.fix_client import values
 from tests.kit.in_process_venue import on_uvloop, venue
 from tests.kit.records import day_end_at

@@ -18,13 +18,22 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import MassCanceled, MassResponse, MassStatusReported
 from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES, MassRequests
+from tests.gateway.messages.mass_answers import (
+    ALL,
+    AT,
+    FULL_STATUS,
+    NOTHING_YET,
+    PART,
+    PARTIAL_STATUS,
+    REJECTED,
+    REJECTED_IN_ONE,
+)
 from tests.kit.records import amend
 from tests.kit.sans_io_venue import SansIoVenue
 from tests.kit.wire import NINE_O_CLOCK, text
 
 SECOND = 1_000_000_000
 TIME = "60=20260105-09:00:00|"
-AT = "60=20260105-09:00:00.000000|"
 TARGETS = ("sym-1", "sym-2")
 CANCEL = MassCancel(1, 9, b"", "MC1", 7, None, None, False, TARGETS)
 STATUS = MassStatusRequest(1, 9, b"", "MS1", 1, "ABC", 2, False, TARGETS)
@@ -52,25 +61,6 @@ def saved_requests(requests: MassRequests) -> list[MassRequest]:
 def decoded(message: tuple[bytes, bytes] | None) -> tuple[str, str]:
     assert message is not None
     return message[0].decode(), text(message[1])
-
-
-LAST_STATUS = "37=NONE|17=0|150=I|39=8|584=MS1|911={}|912=Y|55=ABC|54=2|151=0|14=0|6=0|"
-ALL = ("r", f"37=sym-1-40|11=MC1|530=7|531=7|533=3|{AT}")
-PART = ("r", f"37=sym-2-50|11=MC1|530=7|531=0|532=99|533=2|{AT}58=PARTIAL: sym-1 pending|")
-NOTHING_YET = ("r", "37=NONE|11=MC1|530=7|531=0|532=99|533=0|58=PARTIAL: sym-1, sym-2 pending|")
-REJECTED_IN_ONE = (
-    "r",
-    f"37=sym-1-40|11=MC1|530=7|531=0|532=99|533=2|{AT}58=DUPLICATE_CL_ORD_ID: ClOrdID(11) was used before (sym-1)|",
-)
-REJECTED = (
-    "r",
-    f"37=sym-1-40|11=MC1|530=1|531=0|532=1|533=0|55=NONE|54=1|{AT}"
-    "58=UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NONE)|",
-)
-FULL_STATUS = ("8", LAST_STATUS.format(3) + AT)
-PARTIAL_STATUS = ("8", f"{LAST_STATUS.format(1)}{AT}58=PARTIAL: sym-2 pending|")
-ANSWERS = [ALL, PART, NOTHING_YET, REJECTED_IN_ONE, REJECTED, FULL_STATUS, PARTIAL_STATUS]
-"""(MsgType, body) of every response that these tests expect."""
 
 
 def test_final_response_sums_all_partitions() -> None:

@@ -1,6 +1,5 @@
 """Stall detection from heartbeats."""
 
-from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock, call
 
 import pytest
@@ -12,14 +11,7 @@ from ordinal.exchange.streams.api import StreamBatch
 from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
-from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
-
-MS = 1_000_000
-
-
-def make_detector() -> StallDetector:
-    settings = SimpleNamespace(stall_timeout_ms=3_000, instruments={})
-    return StallDetector({"sym-1": settings, "sym-2": settings})
+from tests.gateway.sessions.delivery.detector import MS, make_detector
 
 
 def test_only_the_silent_partition_stalls_and_it_reopens_after_a_delay() -> None:

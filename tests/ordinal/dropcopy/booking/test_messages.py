@@ -16,7 +16,7 @@ from ordinal.gateway.messages.dictionary.translation import translate_message
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, WireFormat
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
-from tests.gateway.messages.test_execution_report import ACCEPTED, CANCELED, FILL, REJECTED, TIME
+from tests.kit.reports import ACCEPTED, CANCELED, FILL, REJECTED, TIME
 from tests.ordinal.dropcopy.booking.books import NOON, fill, frame, wrap
 from tests.ordinal.dropcopy.rig import make_config
 

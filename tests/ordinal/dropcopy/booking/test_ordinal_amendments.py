@@ -9,8 +9,8 @@ from ordinal.gateway.messages.dictionary.translation import translate_message
 from ordinal.gateway.messages.dictionary.wire_format import WireFormat
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
-from tests.gateway.messages.test_execution_report import FILL, TIME
 from tests.kit.records import amend
+from tests.kit.reports import FILL, TIME
 from tests.ordinal.dropcopy.booking.books import Books
 
 CORRECTION = FillAmended(

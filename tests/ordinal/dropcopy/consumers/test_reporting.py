@@ -14,8 +14,7 @@ from ordinal.dropcopy.consumers.retention import prune
 from ordinal.dropcopy.database.schema import dropcopy_log
 from ordinal.dropcopy.errors import InvalidInputError
 from tests.kit.fix_client import framed
-from tests.ordinal.dropcopy.consumers.test_retention import ignore_progress, set_watermarks
-from tests.ordinal.dropcopy.rig import NOW, append, drain, make_config
+from tests.ordinal.dropcopy.rig import NOW, append, drain, ignore_progress, make_config, set_watermarks
 
 FILL = framed("35=8|354=6|355=|17=NO|17=E1|150=F|55=ALFA|54=1|32=40|31=10.50|453=2|448=A|448=B|60=20260105-12:00:00|")
 

@@ -1,22 +1,10 @@
 """Pruning keeps every row that a consumer may still need."""
 
 import pytest
-from sqlalchemy import insert
 
 from ordinal.dropcopy.consumers.retention import prune
 from ordinal.dropcopy.database.log import read_log
-from ordinal.dropcopy.database.schema import consumer_watermarks
-from tests.ordinal.dropcopy.rig import append, make_config
-
-
-def ignore_progress(done, total):
-    pass
-
-
-def set_watermarks(database, **watermarks):
-    with database.write() as connection:
-        for name, watermark in watermarks.items():
-            connection.execute(insert(consumer_watermarks).values(name=name, watermark=watermark, updated_at=0))
+from tests.ordinal.dropcopy.rig import append, ignore_progress, make_config, set_watermarks
 
 
 @pytest.mark.parametrize(

@@ -13,12 +13,12 @@ import pytest
 
 from ordinal.dropcopy.database.store import Database
 from tests.kit.configs import write_demo
+from tests.kit.logons import until_open
 from tests.kit.running_demo import ordinal
-from tests.kit.venue_process import VenueProcess, running_venue
+from tests.kit.venue_process import VenueProcess, kill_gateway, running_venue
 from tests.kit.wire import framed, text
 from tests.ordinal.dropcopy.recorder.running import query, read_fill_ids, read_holes, read_source, recording, until
 from tests.ordinal.dropcopy.rig import IDENTITY
-from tests.processes.test_drop_copies import kill_gateway, until_open
 
 pytestmark = pytest.mark.long
 

@@ -31,13 +31,12 @@ from ordinal.exchange.streams.local.storage.log_reader import open_log
 from ordinal.exchange.streams.retention import REMOVE
 from ordinal.history.audit.replay import AuditedStream, DifferenceError, PartitionAudit, audit_venue, log_ends
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
-from tests.exchange.streams.local.storage.test_retention import SEALED, retain, write
+from tests.exchange.streams.local.storage.sealed_log import SEALED, retain, write
 from tests.kit.configs import DEMO, demo_venue
 from tests.kit.decoders import rederive
 from tests.kit.logs import Writes, write_log
-from tests.kit.records import amend, new_order
+from tests.kit.records import SYM_1_REFDATA, amend, new_order
 from tests.kit.running_demo import ordinal
-from tests.ordinal.admin.test_reference_data import SYM_1
 
 
 def order(number: int, side: Side, quantity: int) -> bytes:
@@ -46,7 +45,7 @@ def order(number: int, side: Side, quantity: int) -> bytes:
     )
 
 
-REFDATA = [encode(entry) for entry in SYM_1]
+REFDATA = [encode(entry) for entry in SYM_1_REFDATA]
 INPUT: Writes = [
     ("sym-1", "refdata", None, REFDATA),
     ("sym-1", "orders/ACME/ACME-1", None, [order(1, Side.SELL, 100)]),

@@ -32,8 +32,8 @@ from ordinal.history.audit.replay import AuditedStream, DifferenceError, audit_v
 from ordinal.history.venue_log import observer_config
 from ordinal.monitor.replica_states import ReplicaStates, StateDifference
 from tests.exchange.decoding.echo_venue import EchoVenue, echo_replica, echo_venue
-from tests.exchange.decoding.snapshot_bytes import encode_snapshot
 from tests.kit.configs import demo_venue
+from tests.kit.decoders import encode_snapshot
 from tests.kit.local_streams import until
 from tests.kit.records import amend, new_order
 

@@ -13,9 +13,8 @@ from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
 from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from ordinal.history.audit.replay import published_input_end
 from tests.kit.decoders import rederive
-from tests.kit.logs import write_log
+from tests.kit.logs import write_derived_log, write_log
 from tests.kit.records import new_order
-from tests.ordinal.derived_log import write_derived_log
 
 ENTRY = ProjectionEntry("user-1", "user-1", "records", "order_accepted")
 SPECS = decoder_specs({"desk": ENTRY, "other": ENTRY})

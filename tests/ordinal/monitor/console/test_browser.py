@@ -14,8 +14,7 @@ import pytest
 from playwright.async_api import Page, WebSocketRoute, async_playwright, expect
 
 from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, running_demo
-from tests.ordinal.admin.test_admin import admin
+from tests.kit.running_demo import DEADLINE_S, admin, running_demo
 from tests.ordinal.monitor.console.traded_venue import HOSTILE, TradedVenue, traded_venue
 
 pytestmark = pytest.mark.long

@@ -1,7 +1,6 @@
 """The log: synced data survives any crash, torn tails are truncated, and damage is rejected."""
 
 import shutil
-from collections.abc import Callable
 from contextlib import suppress
 from itertools import product
 from pathlib import Path
@@ -16,7 +15,7 @@ from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.protocol.block import checked_header, make_run, parse_runs, place_run, seal_block
 from ordinal.exchange.streams.local.storage.committer import Committed, Committer, Job, Seal
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk, Worker
+from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from ordinal.exchange.streams.local.storage.log import Log, create_segment
 from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, open_log
 from ordinal.exchange.streams.local.storage.segment import (
@@ -25,6 +24,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     segment_header,
     segment_path,
 )
+from tests.kit.disks import DeferredDisk, FullDisk
 from tests.simulation.machines import Machine
 from tests.simulation.world import KilledError, World
 
@@ -176,27 +176,6 @@ def test_write_fails_after_an_unreported_sync_failure(tmp_path: Path) -> None:
     assert raised.value is error
     committer.stop()
     assert (tmp_path / "segment").read_bytes().rstrip(b"\0") == b"first"
-
-
-class DeferredWorker(Worker):
-    """Defers all jobs until `finish`."""
-
-    def __init__(self) -> None:
-        self.jobs: list[Callable[[], None]] = []
-
-    def submit(self, job: Callable[[], None]) -> None:
-        self.jobs.append(job)
-
-    def finish(self) -> None:
-        for job in self.jobs:
-            job()
-
-
-class DeferredDisk(Disk):
-    """A disk whose worker defers all jobs."""
-
-    def worker(self) -> Worker:
-        return DeferredWorker()
 
 
 def test_inline_writes_do_not_overtake_the_worker(tmp_path: Path) -> None:
@@ -435,17 +414,6 @@ def test_small_group_is_committed_inline_while_the_disk_is_fast(
     writer.write(1, b"while the thread works")
     writer.log.commit()
     assert len(submitted) == 3
-
-
-class FullDisk(Disk):
-    """A disk whose syncs fail once `full` is set."""
-
-    full = False
-
-    def sync(self, descriptor: int) -> None:
-        if self.full:
-            raise OSError(28, "No space left on device")
-        super().sync(descriptor)
 
 
 def test_inline_commit_error_stops_the_log(tmp_path: Path) -> None:

@@ -1,0 +1,55 @@
+"""A matcher with the market data decoder behind it."""
+
+from typing import Any
+
+from ordinal.exchange.market_data.decoder import MarketDataDecoder
+from ordinal.exchange.market_data.state import MarketState
+from ordinal.exchange.market_data.updates import InstrumentUpdate, apply_records
+from ordinal.exchange.records.positions import Outputs
+from ordinal.exchange.records.trading.market_data import MarketDataRecord, decode_market_data
+from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
+from tests.kit.symbol_partition import DAY, LIMIT, UNITS, EmptyPartition
+
+STREAM = "orders/ACME/ACME-1"
+
+
+class Market(EmptyPartition):
+    """A matcher, the decoder behind it, and a reader's state. `unread` has the records since the last `publish`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.decoder = MarketDataDecoder("sym-1")
+        self.state = MarketState("sym-1")
+        self.unread: list[MarketDataRecord] = []
+
+    def put_bytes(self, stream: str, payload: bytes) -> Outputs:
+        outputs = super().put_bytes(stream, payload)
+        for name, each in ((stream, payload), *((name, output) for (_, name), output in outputs)):
+            if self.decoder.reads(name):
+                self.unread += self.decode(name, each)
+        return outputs
+
+    def decode(self, stream: str, payload: bytes) -> list[MarketDataRecord]:
+        outputs = self.decoder.apply(self.next_position, stream, 0, self.now, self.now, payload)
+        return [decode_market_data(output) for _, output in outputs]
+
+    def publish(self) -> dict[str, InstrumentUpdate]:
+        records, self.unread = self.unread, []
+        return apply_records(self.state, records)
+
+    def order(self, side: int, quantity: int, price: int, time_in_force: int = DAY, min_qty: int = 0) -> int:
+        """Enter a limit order for ALFA and return its position."""
+        options = OrderOptions(min_qty) if min_qty else None
+        attributes = OrderAttributes(None, "ALFA", side, LIMIT, time_in_force, quantity, price, options)
+        self.put(STREAM, NewOrder(1, self.next_position, b"", f"C{self.next_position}", attributes, UNITS))
+        return self.next_position - 1
+
+    def operator_cancel(self, position: int) -> None:
+        self.put("operator", CancelOnBehalf(position, "jane", ""))
+
+    def changes(self, depth: int = 0) -> list[tuple[Any, ...]]:
+        """Publish, and return ALFA's level changes as (action, side, price, quantity, orders)."""
+        update = self.publish().get("ALFA")
+        changes = [] if update is None else update.level_changes(depth)
+        return [(action.name, side.name, *level) for action, side, level in changes]

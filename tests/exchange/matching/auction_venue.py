@@ -1,0 +1,130 @@
+"""A matcher with one instrument and a schedule, whose tape is read as short texts."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from ordinal.exchange.records.trading.operator_commands import PhaseSet
+from ordinal.exchange.records.trading.order_entry import (
+    CancelOrder,
+    NewOrder,
+    OrderAttributes,
+    OrderOptions,
+    ReplaceOrder,
+    Side,
+)
+from ordinal.exchange.records.trading.phases import UTC, Schedule, TradingPhase
+from ordinal.exchange.records.trading.reference_data import (
+    InstrumentAdded,
+    InstrumentOptions,
+    ParticipantAdded,
+    ScheduleSet,
+)
+from ordinal.exchange.records.trading.trade_tape import (
+    AuctionIndicated,
+    CancelReason,
+    CommandRejected,
+    InstrumentStateChanged,
+    OrderCanceled,
+    OrderDisplayed,
+    OrderRejected,
+    RequestRejected,
+    Trade,
+)
+from tests.kit.records import day_end_at
+from tests.kit.symbol_partition import DAY, UNITS, EmptyPartition, time_of
+
+HOUR = 3600
+MONDAY = 1_750_032_000
+"""2025-06-16, in seconds UTC."""
+SCHEDULE = Schedule(9 * HOUR, 10 * HOUR, 15 * HOUR, 16 * HOUR, UTC)
+
+
+class Venue(EmptyPartition):
+    """One instrument. Methods return the tape records as short texts.
+
+    Orders with upper-case names are ACME's, and the others BOLT's.
+    """
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__()
+        self.restarts = True
+        self.send("refdata", ParticipantAdded("BOLT", "user-1"))
+        self.send("refdata", InstrumentAdded("ALFA", UNITS, 2**62, options=InstrumentOptions(**options)))
+        self.send("refdata", ParticipantAdded("ACME", "user-1"))
+
+    def send(self, stream: str, record: Any) -> list[str]:
+        records = self.put(stream, record)
+        if self.restarts:
+            self.restart()
+        return [*map(describe, records)]
+
+    def order(
+        self, name: str, side: int, quantity: int, price: int | None, time_in_force: int = DAY, **terms: Any
+    ) -> list[str]:
+        order_type = (2 if price else 1) + (2 if "stop_price" in terms else 0)
+        options = OrderOptions(**terms) if terms else None
+        fields: Sequence[Any] = None, "ALFA", side, order_type, time_in_force, quantity, price, options
+        return self.send(stream_of(name), NewOrder(1, 1, b"", name, OrderAttributes(*fields), UNITS))
+
+    def cancel(self, name: str, side: int) -> list[str]:
+        return self.send(stream_of(name), CancelOrder(1, 1, b"", f"{name}-", name, None, "ALFA", side))
+
+    def replace(
+        self, name: str, side: int, order_type: int, time_in_force: int, quantity: int, price: int | None, **terms: Any
+    ) -> list[str]:
+        fields: Sequence[Any] = (
+            side,
+            order_type,
+            time_in_force,
+            quantity,
+            price,
+            UNITS,
+            OrderOptions(**terms) if terms else None,
+        )
+        return self.send(stream_of(name), ReplaceOrder(1, 1, b"", f"{name}+", name, None, "ALFA", None, *fields))
+
+    def set_phase(self, name: str, duration_s: int = 0, symbol: str | None = "ALFA") -> list[str]:
+        return self.send("operator", PhaseSet(symbol, TradingPhase[name], duration_s, "ana", ""))
+
+    def set_time(self, hours: float) -> None:
+        self.time_offset = at(hours) - time_of(self.next_position)
+
+    def tick_at(self, hours: float) -> list[str]:
+        self.set_time(hours)
+        return self.send("clock", None)
+
+
+def stream_of(name: str) -> str:
+    return "orders/ACME/ACME-1" if name.isupper() else "orders/BOLT/BOLT-1"
+
+
+def at(hours: float) -> int:
+    """Return a time after Monday's midnight, in nanoseconds UTC."""
+    return int(MONDAY + hours * HOUR) * 10**9
+
+
+def describe(record: Any) -> str:
+    match record:
+        case Trade():
+            orders = f"{record.maker.cl_ord_id}/{record.taker.cl_ord_id}"
+            return f"{'AuctionTrade' if record.is_auction else 'Trade'} {orders} {record.quantity}@{record.price}"
+        case InstrumentStateChanged():
+            return record.phase.name
+        case OrderDisplayed():
+            return f"displayed {record.quantity}@{record.price}"
+        case AuctionIndicated():
+            side = "none" if record.surplus_side is None else Side(record.surplus_side).name
+            return f"indicated {int(record.volume)}@{record.price} {side} {int(record.surplus)}"
+        case OrderCanceled():
+            return f"{CancelReason(record.reason).name} {record.cl_ord_id}"
+        case OrderRejected() | RequestRejected() | CommandRejected():
+            return record.reject_reason.name
+    return f"{type(record).__name__.removeprefix('Order')} {record.cl_ord_id}"
+
+
+def scheduled_venue(day_end: int = 17 * HOUR) -> Venue:
+    venue = Venue()
+    venue.tick_at(1)
+    venue.send("refdata", day_end_at(day_end))
+    assert venue.send("refdata", ScheduleSet(SCHEDULE)) == ["CLOSED"]
+    return venue

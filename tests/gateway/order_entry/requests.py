@@ -1,0 +1,22 @@
+"""Sample requests, and the reference data to convert them with."""
+
+from ordinal.exchange.records.trading.reference_data import InstrumentAdded, Listings
+from tests.kit.records import new_order
+
+Units = tuple[int, int, int, int]
+
+
+class Reference:
+    """Reference data of one partition."""
+
+    def __init__(self, **instruments: Units) -> None:
+        self.listings = Listings(InstrumentAdded(symbol, units, 1_000) for symbol, units in instruments.items())
+
+
+ORDER = {"11": "A1", "55": "ALFA", "54": "1", "60": "20260105-09:00:00", "38": "10", "40": "2", "44": "9.90"}
+CANCEL = {"11": "C1", "41": "A1", "55": "ALFA", "54": "2", "60": "20260105-09:00:00"}
+REPLACE = ORDER | {"11": "C1", "41": "A1"}
+STATUS = {"11": "A1", "55": "ALFA", "54": "1"}
+FIELDS = {"D": ORDER, "F": CANCEL, "G": REPLACE, "H": STATUS}
+SECOND = 1_000_000_000
+ENTERED = new_order(7, 5, "A1", None, "ALFA", 1, 2, 0, 10, 990)

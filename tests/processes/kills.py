@@ -1,0 +1,86 @@
+"""Runs a load while processes are killed, and checks the reports and the log."""
+
+import asyncio
+import contextlib
+import random
+import re
+from pathlib import Path
+
+from tests.kit.load.client import LoadClient, LoadSession
+from tests.kit.load.config import COMP_IDS, config_with
+from tests.kit.load.order_program import OrderProgram, seeded_program
+from tests.kit.load.report_check import check_run
+from tests.kit.venue_process import VenueProcess, running_venue
+from tests.processes.audits import assert_audit_passes
+
+RATE = 5_000
+SECONDS = 5
+KILLS = 4
+DEADLINE_S = 60
+CHECKPOINT_RECORDS = 3_000
+MSG_SEQ_NUM = re.compile(rb"\x0134=(\d+)\x01")
+EXEC_ID = re.compile(rb"\x0117=([^\x01]+)\x01")
+
+
+async def load_with_kills(processes: tuple[str, ...], seed: int, scratch: Path, config: Path | None = None) -> None:
+    program = seeded_program(RATE * SECONDS, len(COMP_IDS), seed)
+    rng = random.Random(f"{'+'.join(processes)} {seed}")
+    moments = sorted(rng.uniform(0.2, SECONDS - 0.2) for _ in range(KILLS))
+    config = config or config_with(scratch, checkpoint_records=CHECKPOINT_RECORDS)
+    with running_venue(scratch, config) as venue:
+        await venue.wait_until_open()
+        client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
+        client.load(program, window=0)
+        killing = asyncio.create_task(kill_at(venue, processes, moments))
+        await client.run_rate(program.turns, RATE, DEADLINE_S)
+        assert await killing == KILLS * len(processes)
+        check_reports(client, program)
+        if processes == ("sequencer",):
+            assert await rewinds(venue) == 0, "blocks are written before they are sent, so a kill needs no rewind"
+        await client.close()
+        venue.stop()
+        assert_audit_passes(config, venue.data)
+
+
+async def rewinds(venue: VenueProcess) -> int:
+    """Return how many times decoder replicas have rewound to a checkpoint."""
+    processes = ("matcher-a", "matcher-b", "partitioner-a", "partitioner-b")
+    return sum([replica.rewinds for name in processes for replica in (await venue.status(name)).decoders])
+
+
+async def kill_at(venue: VenueProcess, processes: tuple[str, ...], moments: list[float]) -> int:
+    start = asyncio.get_running_loop().time()
+    killed: set[int] = set()
+    for moment in moments:
+        await asyncio.sleep(start + moment - asyncio.get_running_loop().time())
+        pids = [await running_pid(venue, process, killed) for process in processes]
+        for pid in pids:
+            venue.kill(pid)
+        killed.update(pids)
+    return len(killed)
+
+
+async def running_pid(venue: VenueProcess, process: str, killed: set[int]) -> int:
+    """Wait until the process has been restarted since its last kill, and return its pid."""
+    async with asyncio.timeout(DEADLINE_S):
+        while True:
+            with contextlib.suppress(OSError, TimeoutError, ValueError):  # retry if the supervisor is busy
+                pid = (await venue.processes()).get(process)
+                if pid is not None and pid not in killed:
+                    return pid
+            await asyncio.sleep(0.02)
+
+
+def check_reports(client: LoadClient, program: OrderProgram) -> None:
+    """Check for one response per request, matching trade sides, gapless MsgSeqNums and unique ExecIDs per session."""
+    check_run(client, program)
+    for session in client.sessions:
+        check_session(session)
+
+
+def check_session(session: LoadSession) -> None:
+    received = b"".join(chunk for _, chunk in session.arrivals)
+    numbers = [int(number) for number in MSG_SEQ_NUM.findall(received)]
+    assert numbers == list(range(numbers[0], numbers[0] + len(numbers)))
+    exec_ids = EXEC_ID.findall(received)
+    assert len(exec_ids) == len(set(exec_ids))
