@@ -49,7 +49,7 @@ class DecoderDriver:
         limits: CheckpointLimits,
         encode: Encode = encode_in_child,
         interval_ms: int = 0,
-        on_progress: Callable[[], None] | None = None,
+        on_progress: Callable[[], None] = lambda: None,
         has_ticks: Callable[[str], bool] = lambda _: False,
         history_s: int = StreamLimits().history_s,
     ) -> None:
@@ -137,11 +137,13 @@ class DecoderDriver:
             self._take_checkpoint(run)
         if not self.decoder.reads(run.stream):
             return
+        is_short = len(run.payloads) <= _PROGRESS_RECORDS
         try:
-            if self._on_progress is None:
-                self._runner.receive(run)
-            else:
-                self._receive_in_slices(run, self._on_progress)
+            for start in range(0, len(run.payloads), _PROGRESS_RECORDS):
+                self._runner.receive(run if is_short else run.slice(start, start + _PROGRESS_RECORDS))
+                if (now := time.monotonic_ns()) >= self._progress_due_ns:
+                    self._progress_due_ns = now + _PROGRESS_INTERVAL_NS
+                    self._on_progress()
         except DecoderCrashedError as crash:
             self._stop_before(crash)
 
@@ -149,15 +151,6 @@ class DecoderDriver:
         started = time.monotonic_ns()
         self._checkpointer.take(self._runner.cut_at(before.position), self._runner.decoder)
         self._longest_pause_ns = max(self._longest_pause_ns, time.monotonic_ns() - started)
-
-    def _receive_in_slices(self, run: ReadRun, on_progress: Callable[[], None]) -> None:
-        for start in range(0, len(run.payloads), _PROGRESS_RECORDS):
-            position, first = Position(run.position + start), StreamPosition(run.first + start)
-            payloads = run.payloads[start : start + _PROGRESS_RECORDS]
-            self._runner.receive(ReadRun(run.stream, position, first, run.event_time, run.sequencing_time, payloads))
-            if (now := time.monotonic_ns()) >= self._progress_due_ns:
-                self._progress_due_ns = now + _PROGRESS_INTERVAL_NS
-                on_progress()
 
     def stop_applying(self, reason: str) -> None:
         """Stop applying input. `reason` is shown to the operator."""

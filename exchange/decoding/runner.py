@@ -8,6 +8,7 @@ all wrap their decoders with `under_quarantine`. Otherwise they would derive dif
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
+from itertools import chain
 
 import msgspec
 
@@ -38,6 +39,20 @@ class DecoderCrashedError(Exception):
         super().__init__(kind_and_reason(error)[:_MAX_REASON_LENGTH])  # it may quote a long client message
         self.position = position
         self.stream = stream
+
+
+def apply_run(decoder: Decoder, run: ReadRun, outputs: list[Outputs]) -> None:
+    """Apply records in order, and append one entry per record to `outputs`. Replicas, auditors and tools all use this.
+
+    Raises DecoderCrashedError for a record that the decoder cannot apply. `outputs` then has those of the earlier ones.
+    """
+    apply, stream, event_time, sequencing_time = decoder.apply, run.stream, run.event_time, run.sequencing_time
+    offset = run.first - run.position
+    for position, payload in enumerate(run.payloads, run.position):
+        try:
+            outputs.append(apply(position, stream, position + offset, event_time, sequencing_time, payload))
+        except Exception as error:
+            raise DecoderCrashedError(Position(position), stream, error) from error
 
 
 class Runner:
@@ -75,24 +90,18 @@ class Runner:
 
         Raises DecoderCrashedError for a record that the decoder cannot apply.
         """
-        stream, position, event_time, sequencing_time = run.stream, run.position, run.event_time, run.sequencing_time
-        apply, collected = self.decoder.apply, self._collected
-        last = _NO_DESTINATION
-        buffer: list[bytes] = []
-        offset = run.first - position
-        current: int = position
+        outputs: list[Outputs] = []
         try:
-            for current, payload in enumerate(run.payloads, position):
-                for destination, output in apply(
-                    current, stream, current + offset, event_time, sequencing_time, payload
-                ):
-                    # Consecutive outputs usually share a destination, so skip the lookup.
-                    if destination is not last:
-                        buffer = collected.setdefault(destination, [])
-                        last = destination
-                    buffer.append(output)
-        except Exception as error:
-            raise DecoderCrashedError(Position(current), stream, error) from error
+            apply_run(self.decoder, run, outputs)
+        finally:  # the output of the records before a crash is valid
+            last = _NO_DESTINATION
+            buffer: list[bytes] = []
+            for destination, payload in chain.from_iterable(outputs):
+                # Consecutive outputs usually share a destination, so skip the lookup.
+                if destination is not last:
+                    buffer = self._collected.setdefault(destination, [])
+                    last = destination
+                buffer.append(payload)
 
     def advance_to(self, end: End) -> None:
         """Mark all input below `end` as applied, including streams that the decoder does not read."""

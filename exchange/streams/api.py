@@ -68,6 +68,20 @@ class ReadRun(msgspec.Struct, frozen=True, gc=False):
     sequencing_time: Nanoseconds
     payloads: list[bytes]
 
+    def slice(self, start: int, stop: int | None = None) -> "ReadRun":
+        """Return the part of the run that has `payloads[start:stop]`."""
+        position, first = Position(self.position + start), StreamPosition(self.first + start)
+        return ReadRun(self.stream, position, first, self.event_time, self.sequencing_time, self.payloads[start:stop])
+
+    def record_at(self, index: int) -> Record:
+        """Return the record that has `payloads[index]`."""
+        position, first = Position(self.position + index), StreamPosition(self.first + index)
+        return Record(position, self.stream, first, self.event_time, self.sequencing_time, self.payloads[index])
+
+    def records(self) -> Iterator[Record]:
+        """Iterate over the records."""
+        return map(self.record_at, range(len(self.payloads)))
+
 
 class StreamBatch(NamedTuple):
     """Consecutive payloads of a stream. `is_last` is set if they reach its current end."""
@@ -170,8 +184,10 @@ class RecordsLostError(HistoryRemovedError):
 class Publication(Protocol):
     """Writes one stream. Keeps records until they are settled, and resends them if needed (architecture, rule 4).
 
-    Only the engine changes the attributes.
+    Only the engine changes the attributes. It inherits the waits, which are built on its `wait_for_progress`.
     """
+
+    __slots__ = ()
 
     partition: str
     name: str
@@ -182,10 +198,10 @@ class Publication(Protocol):
     settled: StreamEnd
     retained_bytes: int
     """The size of the staged records that are not settled yet. The caller must bound it."""
-
-    @property
-    def is_open(self) -> bool:
-        """Whether the engine currently accepts records of this publication."""
+    is_open: bool
+    """Whether the engine currently accepts records of this publication."""
+    lost: bool
+    """Whether another writer has claimed the stream. Staged records are then discarded."""
 
     def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds | None = None) -> None:
         """Queue records at `next`, to be sent by the end of this loop iteration. `event_time` defaults to now.
@@ -199,22 +215,36 @@ class Publication(Protocol):
     def continue_from(self, position: StreamPosition) -> None:
         """Restart a stream of identical records, such as clock ticks. A resend that would leave a gap is dropped."""
 
+    async def wait_for_progress(self) -> None:
+        """Wait until this or another publication is opened or lost, or its ends advance."""
+
     async def wait_open(self) -> None:
         """Wait until the publication is open."""
+        while not self.is_open:
+            await self.wait_for_progress()
 
     async def wait_settled(self) -> None:
         """Wait until all records staged so far are settled.
 
-        Raises ClaimRejectedError if an exclusive publication is lost, in which case the outcome is unknown.
+        Raises ClaimRejectedError if the stream is lost, in which case the outcome is unknown.
         """
+        end = self.next
+        while self.settled < end and not self.lost:
+            await self.wait_for_progress()
+        if self.lost:
+            reason = f"{self.partition} {self.name} has been claimed by another owner"
+            raise ClaimRejectedError(ClaimRejectReason.FENCED, reason)
+
+    async def drain(self) -> None:
+        """Wait until no record is unsettled, including those staged meanwhile, or the stream is lost."""
+        while self.settled < self.next and not self.lost:
+            await self.wait_for_progress()
 
 
 class ExclusivePublication(Publication, Protocol):
     """Owns its stream until a claim with a higher `fencing_token`. The owner sets the `on_*` callbacks."""
 
     fencing_token: int
-    lost: bool
-    """Whether the stream has a new owner. Staged records are then discarded."""
     appended: StreamEnd
     """The end of the sequenced records. Maintained only if the stream was claimed with `acknowledged`."""
     on_appended: Callable[[], None] | None
@@ -223,9 +253,6 @@ class ExclusivePublication(Publication, Protocol):
     """Called when another process's claim with `is_wanted` is rejected."""
     on_resumed: "Callable[[ExclusivePublication], None] | None"
     """Called after a reconnect. Receives the publication, because storing it would create a reference cycle."""
-
-    async def drain(self) -> None:
-        """Wait until no staged record is unsettled, or the stream is lost."""
 
     def release(self) -> None:
         """Allow other processes to claim the stream. Staged records are still written until one does."""

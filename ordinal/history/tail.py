@@ -2,14 +2,14 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.hosting.process import stream_clients
-from ordinal.exchange.records.positions import End, Position, Record, StreamEnd, StreamPosition
+from ordinal.exchange.records.positions import End, Position, Record, StreamEnd
 from ordinal.exchange.streams.api import SEQUENCED, History, ReadRun, StreamClientError, level_name, parse_level
 from ordinal.history.venue_log import (
     check_partition,
@@ -189,7 +189,7 @@ class _Follower:
 
     def on_records(self, run: ReadRun) -> None:
         """Show the selected records."""
-        for record in _records(run):
+        for record in run.records():
             if self._finished.is_set() or (self._stop is not None and record.position >= self._stop):
                 return
             if self._query.stream in (None, record.stream):
@@ -199,11 +199,3 @@ class _Follower:
         """Finish once all records below the stop position have been shown."""
         if self._stop is not None and self._subscription.end >= self._stop:
             self._finished.set()
-
-
-def _records(run: ReadRun) -> Iterator[Record]:
-    for offset, payload in enumerate(run.payloads):
-        yield Record(
-            Position(run.position + offset), run.stream, StreamPosition(run.first + offset), run.event_time,
-            run.sequencing_time, payload,
-        )  # fmt: skip

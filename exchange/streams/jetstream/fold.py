@@ -137,12 +137,6 @@ def place_records(attempt: Append, count: int, position: Position, sequencing_ti
     return runs
 
 
-def slice_run(run: ReadRun, start: int, stop: int | None = None) -> ReadRun:
-    """Return the part of a run that has `run.payloads[start:stop]`."""
-    position, first = Position(run.position + start), StreamPosition(run.first + start)
-    return ReadRun(run.stream, position, first, run.event_time, run.sequencing_time, run.payloads[start:stop])
-
-
 def encode_index_entry(fold: PartitionFold) -> bytes:
     """Encode a fold's state as an index entry, from which a reader can resume."""
     return zstandard.ZstdCompressor(write_checksum=True).compress(msgspec.msgpack.encode(fold))

@@ -19,7 +19,7 @@ from ordinal.exchange.records.positions import End, Position, Record, StreamPosi
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import LogError, LogNotFoundError, ReadRun, StoredPartition
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.fold import EPOCH, PartitionFold, slice_run
+from ordinal.exchange.streams.jetstream.fold import EPOCH, PartitionFold
 from ordinal.exchange.streams.jetstream.log_admin import deleted_log_error, list_created_partitions
 from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogInfo, LogMissingError, LogReader
 from ordinal.exchange.streams.jetstream.messages import LogEntry
@@ -111,7 +111,7 @@ class JetStreamHistory:
                 for run in fold.apply(entry):
                     start, stop = max(0, first - run.position), min(len(run.payloads), end - run.position)
                     if start < stop:
-                        yield run if stop - start == len(run.payloads) else slice_run(run, start, stop)
+                        yield run if stop - start == len(run.payloads) else run.slice(start, stop)
                 if fold.end >= end:
                     cursors.append(fold)
                     return
@@ -191,9 +191,7 @@ def _contains_any(data: bytes, patterns: Collection[bytes]) -> bool:
 
 def _split_runs(runs: Iterable[ReadRun]) -> Iterator[Record]:
     for run in runs:
-        for offset, payload in enumerate(run.payloads):
-            position, stream_position = Position(run.position + offset), StreamPosition(run.first + offset)
-            yield Record(position, run.stream, stream_position, run.event_time, run.sequencing_time, payload)
+        yield from run.records()
 
 
 class _Worker:

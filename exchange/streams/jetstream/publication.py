@@ -7,9 +7,8 @@ from typing import NamedTuple, Protocol
 
 from ordinal.exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import (
-    ClaimRejectedError,
-    ClaimRejectReason,
     ExclusivePublication,
+    Publication,
     ReadRun,
     StreamClientError,
 )
@@ -52,7 +51,7 @@ class Sender(Protocol):
         """Wait until any publication is opened or lost, or its end advances."""
 
 
-class JetStreamPublication:
+class JetStreamPublication(Publication):
     """The JetStream engine's `Publication` and `ExclusivePublication`. `end`, `appended` and `settled` are equal.
 
     An untagged publication always owns its stream, and `fencing_token` is that of its claim.
@@ -126,24 +125,9 @@ class JetStreamPublication:
         self.restart(position)
         self._identical_records = True
 
-    async def wait_open(self) -> None:
-        """Wait until the stream is claimed or shared."""
-        while not self.is_open:
-            await self._sender.wait_for_progress()
-
-    async def wait_settled(self) -> None:
-        """Wait until all records staged so far are settled. Raises ClaimRejectedError if the stream is lost."""
-        end = self.next
-        while self.settled < end and not self.lost:
-            await self._sender.wait_for_progress()
-        if self.lost:
-            reason = f"{self.partition} {self.name} has been claimed by another owner"
-            raise ClaimRejectedError(ClaimRejectReason.FENCED, reason)
-
-    async def drain(self) -> None:
-        """Wait until no staged record is unsettled, or the stream is lost."""
-        while self.settled < self.next and not self.lost:
-            await self._sender.wait_for_progress()
+    async def wait_for_progress(self) -> None:
+        """Wait for the partition's next progress."""
+        await self._sender.wait_for_progress()
 
     def release(self) -> None:
         """Answer later probes that the stream is free."""

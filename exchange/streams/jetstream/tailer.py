@@ -13,7 +13,7 @@ from typing import Protocol
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import ReadRun, StreamClientError, SubscriptionHandler, retry_until_connected
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, slice_run
+from ordinal.exchange.streams.jetstream.fold import PartitionFold
 from ordinal.exchange.streams.jetstream.log_reader import LogInfo, LogReader
 from ordinal.exchange.streams.jetstream.messages import LogEntry
 from ordinal.exchange.streams.jetstream.nats_library import Msg
@@ -322,6 +322,6 @@ class JetStreamSubscription:
                 if run.position >= first:
                     self._handler.on_records(run)
                 elif run.position + len(run.payloads) > first:
-                    self._handler.on_records(slice_run(run, first - run.position))
+                    self._handler.on_records(run.slice(first - run.position))
         self.end = end
         self._handler.on_level(end)

@@ -10,10 +10,9 @@ from typing import Protocol
 
 from ordinal.exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import (
-    ClaimRejectedError,
-    ClaimRejectReason,
     ExclusivePublication,
     ForeignRecordsError,
+    Publication,
 )
 from ordinal.exchange.streams.local.protocol.block import Run, make_run, split_run, tail_of_run
 
@@ -42,7 +41,7 @@ class WriterConnection(Protocol):
         """Wait until any writer is opened or lost, or its ends advance."""
 
 
-class StreamWriter:
+class StreamWriter(Publication):
     """The local engine's `Publication`: stages records as runs and tracks the runs to send.
 
     With `from_end`, the writer starts at the end found on first open and cannot stage before then. If it is untagged,
@@ -57,6 +56,8 @@ class StreamWriter:
         "_sole_writer",
         "_unsent",
         "end",
+        "is_open",
+        "lost",
         "name",
         "next",
         "number",
@@ -77,6 +78,7 @@ class StreamWriter:
         self.name = name
         self.tag = tag
         self.number: int | None = None
+        self.is_open = self.lost = False
         self.next = StreamPosition(0)
         self.end = StreamEnd(0)
         self.settled = StreamEnd(0)
@@ -88,11 +90,6 @@ class StreamWriter:
     def retained(self) -> int:
         """The number of records retained until they are settled."""
         return self.next - self._retained[0].first if self._retained else 0
-
-    @property
-    def is_open(self) -> bool:
-        """Whether the sequencer has opened the stream on the current connection."""
-        return self.number is not None
 
     @property
     def starts_at_end(self) -> bool:
@@ -133,16 +130,9 @@ class StreamWriter:
             self.retained_bytes += len(run.data)
         self._connection.schedule_flush(self, len(whole.data))
 
-    async def wait_open(self) -> None:
-        """Wait until the sequencer has opened the stream."""
-        while self.number is None:
-            await self._connection.wait_for_progress()
-
-    async def wait_settled(self) -> None:
-        """Wait until all records staged so far are settled."""
-        end = self.next
-        while self.settled < end:
-            await self._connection.wait_for_progress()
+    async def wait_for_progress(self) -> None:
+        """Wait for the connection's next progress."""
+        await self._connection.wait_for_progress()
 
     def take_unsent(self) -> list[Run]:
         """Dequeue the runs to send. Returns none while the stream is not open."""
@@ -163,7 +153,7 @@ class StreamWriter:
             raise ForeignRecordsError(
                 f"{self.partition} {self.name} ends at {end}, beyond its only writer's position {self.next}"
             )
-        self.number = number
+        self.number, self.is_open = number, True
         if self._identical_records and self._retained and self._retained[0].first > end:
             self._retained.clear()  # resending would leave a gap, and any later record replaces a lost one
             self.retained_bytes = 0
@@ -176,7 +166,7 @@ class StreamWriter:
 
     def closed(self) -> None:
         """Mark the stream closed after a disconnect. Staged records are kept for the next connection."""
-        self.number = None
+        self.number, self.is_open = None, False
 
     def update_ends(self, end: StreamEnd, settled: StreamEnd) -> None:
         """Update the stream's ends and release the settled runs."""
@@ -190,8 +180,7 @@ class OwnedWriter(StreamWriter):
     """The local engine's `ExclusivePublication`. Once it is lost, the new owner must recover unsettled records."""
 
     __slots__ = (
-        "acknowledged", "appended", "fencing_token", "lost", "on_appended", "on_lost", "on_resumed", "on_wanted",
-        "yielded",
+        "acknowledged", "appended", "fencing_token", "on_appended", "on_lost", "on_resumed", "on_wanted", "yielded",
     )  # fmt: skip
 
     def __init__(self, connection: WriterConnection, partition: str, name: str, acknowledged: bool) -> None:
@@ -200,7 +189,6 @@ class OwnedWriter(StreamWriter):
         self.acknowledged = acknowledged
         self.fencing_token = 0
         self.appended = StreamEnd(0)
-        self.lost = False
         self.on_appended: Callable[[], None] | None = None
         self.on_lost: Callable[[], None] | None = None
         self.on_resumed: Callable[[ExclusivePublication], None] | None = None
@@ -213,20 +201,6 @@ class OwnedWriter(StreamWriter):
         except ForeignRecordsError:
             self.mark_lost()
         self.appended = end
-
-    async def wait_settled(self) -> None:
-        """Wait until all records staged so far are settled. Raises ClaimRejectedError if the stream is lost."""
-        end = self.next
-        while self.settled < end and not self.lost:
-            await self._connection.wait_for_progress()
-        if self.lost:
-            reason = f"{self.partition} {self.name} has been claimed by another owner"
-            raise ClaimRejectedError(ClaimRejectReason.FENCED, reason)
-
-    async def drain(self) -> None:
-        """Wait until no staged record is unsettled, or the stream is lost."""
-        while self.settled < self.next and not self.lost:
-            await self._connection.wait_for_progress()
 
     def release(self) -> None:
         """Allow other processes to claim the stream."""

@@ -7,11 +7,10 @@ from contextlib import contextmanager
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.decoding.checkpoints.restore import restore_nearest
 from ordinal.exchange.decoding.decisions import logged_decisions
-from ordinal.exchange.decoding.runner import under_quarantine
+from ordinal.exchange.decoding.runner import DecoderCrashedError, apply_run, under_quarantine
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import History
-from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.history.audit.workers import Progress
 
 _REPORT_EVERY = 4_096
@@ -21,20 +20,17 @@ _REPORT_EVERY = 4_096
 def replay_matcher(log: History, partition: str, end: End, progress: Progress) -> Matcher:
     """Return a matcher that has applied all records of the partition below `end`."""
     matcher, cut = restore_nearest(log, lambda: Matcher(partition), partition, end)
-    apply = under_quarantine(matcher, logged_decisions(log, matcher.kind, partition).quarantined).apply
+    decoder = under_quarantine(matcher, logged_decisions(log, matcher.kind, partition).quarantined)
     runs = log.runs(partition, Position(cut.end), end, matcher.reads)
     with _gc_disabled():
         for count, run in enumerate(runs):
-            name, first, event_time, sequencing_time = run.stream, run.position, run.event_time, run.sequencing_time
             if count % _REPORT_EVERY == 0:
-                progress(partition, first, end)
-            position, stream_offset = int(first), run.first - first
+                progress(partition, run.position, end)
             try:
-                for position, payload in enumerate(run.payloads, first):
-                    apply(position, name, position + stream_offset, event_time, sequencing_time, payload)
-            except Exception as error:
-                reason = f"{partition} position {position} of {name} crashes matchers ({kind_and_reason(error)})"
-                raise CheckFailedError(f"{reason}; --as-of {position} shows the book before it") from error
+                apply_run(decoder, run, [])
+            except DecoderCrashedError as crash:
+                reason = f"{partition} position {crash.position} of {crash.stream} crashes matchers ({crash})"
+                raise CheckFailedError(f"{reason}; --as-of {crash.position} shows the book before it") from crash
     progress(partition, end, end)
     return matcher
 

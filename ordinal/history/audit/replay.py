@@ -28,14 +28,14 @@ from ordinal.exchange.decoding.checkpoints.stored_snapshot import digest_of_stat
 from ordinal.exchange.decoding.cut import Cut
 from ordinal.exchange.decoding.decisions import logged_decisions
 from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.decoding.runner import DecoderCrashedError, under_quarantine
+from ordinal.exchange.decoding.runner import DecoderCrashedError, apply_run, under_quarantine
 from ordinal.exchange.decoding.spec import DecoderSpec
 from ordinal.exchange.ledger.service.view import restore_stored_view
 from ordinal.exchange.record_text import RecordJson, describe_payload, payload_text, record_to_json
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.partitions import CLEARING, COMMAND
-from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
+from ordinal.exchange.records.positions import End, Outputs, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import History, LogError, ReadRun
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from ordinal.history.audit.workers import Progress, map_partitions
@@ -205,26 +205,6 @@ def _run_of(record: Record) -> ReadRun:
     )  # fmt: skip
 
 
-def _record_at(run: ReadRun, index: int) -> Record:
-    return Record(
-        Position(run.position + index), run.stream, StreamPosition(run.first + index), run.event_time,
-        run.sequencing_time, run.payloads[index],
-    )  # fmt: skip
-
-
-def _split_run(run: ReadRun, count: int) -> tuple[ReadRun, ReadRun | None]:
-    """Return the first `count` records of a run, and the others if there are any."""
-    if count >= len(run.payloads):
-        return run, None
-    stream, times = run.stream, (run.event_time, run.sequencing_time)
-    return (
-        ReadRun(stream, run.position, run.first, *times, run.payloads[:count]),
-        ReadRun(
-            stream, Position(run.position + count), StreamPosition(run.first + count), *times, run.payloads[count:]
-        ),
-    )
-
-
 class _Source:
     """One decoder over one input partition: a replay from each checkpoint at which a version took over."""
 
@@ -340,7 +320,7 @@ class _Replay:
         source = self._source
         payload, cause = waiting[0] if waiting else (None, self._end - 1)
         version = source.decisions.version_at(cause)
-        self._fail(cause, DifferenceError(_record_at(run, start), source.target, source.name, payload, version))
+        self._fail(cause, DifferenceError(run.record_at(start), source.target, source.name, payload, version))
         return 0
 
     def _fail(self, position: int, error: CheckFailedError) -> None:
@@ -397,10 +377,11 @@ class _Replay:
             for checkpoint in chain(passed, [None]):
                 stop = end if checkpoint is None else checkpoint.end
                 while run is not None and run.position < stop:
-                    run, rest = _split_run(run, stop - run.position)
-                    self._apply(run)
+                    count = stop - run.position
+                    is_whole = count >= len(run.payloads)
+                    self._apply(run if is_whole else run.slice(0, count))
                     yield True
-                    run = rest or next(runs, None)
+                    run = next(runs, None) if is_whole else run.slice(count)
                 if checkpoint is not None:
                     self._compare_state(checkpoint)
         except DecoderCrashedError as crash:
@@ -410,17 +391,14 @@ class _Replay:
 
     def _apply(self, run: ReadRun) -> None:
         """Apply a run and queue its output to the target partition. Raises DecoderCrashedError."""
-        apply, target, waiting = self._decoder.apply, self._source.target, self._waiting
-        stream, event_time, sequencing_time = run.stream, run.event_time, run.sequencing_time
-        offset = run.first - run.position
-        for position, payload in enumerate(run.payloads, run.position):
-            try:
-                outputs = apply(position, stream, position + offset, event_time, sequencing_time, payload)
-            except Exception as error:
-                raise DecoderCrashedError(Position(position), stream, error) from error
-            for (partition, name), output in outputs:
-                if partition == target:
-                    waiting[name].append((output, position))
+        outputs: list[Outputs] = []
+        try:
+            apply_run(self._decoder, run, outputs)
+        finally:
+            for cause, derived in enumerate(outputs, run.position):
+                for (partition, stream), payload in derived:
+                    if partition == self._source.target:
+                        self._waiting[stream].append((payload, cause))
 
     def _compare_state(self, checkpoint: LoggedCheckpoint) -> None:
         record, named = checkpoint
@@ -524,7 +502,7 @@ class PartitionAudit:
             try:
                 bookkeeping.check(run.first + index, run.payloads[index])
             except BookkeepingError as error:
-                record = _record_at(run, index)
+                record = run.record_at(index)
                 self.proved = End(record.position)
                 raise DifferenceError(record, CLEARING, "the bookkeeping rules", None, None, str(error)) from error
 
@@ -555,7 +533,7 @@ class PartitionAudit:
         """Return the source of an output stream. Raises DifferenceError if the venue does not have that pair."""
         writer = next((source for source in self._sources if source.writes(run.stream)), None)
         if writer is None:
-            raise DifferenceError(_record_at(run, 0), self._partition, "the configured decoders", None, None)
+            raise DifferenceError(run.record_at(0), self._partition, "the configured decoders", None, None)
         self._writers[run.stream] = writer
         return writer
 
