@@ -24,7 +24,7 @@ from bench.measured_run import MeasuredRun, delays, percentiles_us, run_rate, ru
 from bench.subscribers import DEPTH, Books, RoundReport
 from bench.tables import as_range, spread, table
 from ordinal.config.loader import load_venue
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.history.book import view_book
 from tests.kit.load.client import LoadClient
 from tests.kit.load.config import WARM_UP_ORDERS, WINDOW

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from ordinal.exchange.hosting.cpu_wake_ups import keep_awake_while_busy
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process import (
     Stop,
     add_partitions,
@@ -15,7 +16,6 @@ from ordinal.exchange.hosting.process import (
     run_process,
     sequencer_status,
     serve,
-    stream_clients,
 )
 from ordinal.exchange.hosting.process_config import GatewayEntry, ProcessConfig, SessionEntry
 from ordinal.exchange.market_data.feed import MarketDataFeed
@@ -67,7 +67,7 @@ class Gateway:
         self._config = config
         self._entry = entry
         self._limits = config.limits.select(GatewayLimits)
-        self._clients = stream_clients(config)
+        self._clients = select_engine(config).connect()
         self._distinct_clients = list(dict.fromkeys(self._clients.values()))
         self._failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.failures = [self._failed, *(client.failed for client in self._distinct_clients)]
@@ -247,7 +247,7 @@ class Gateway:
     async def monitor_stalls(self) -> None:
         """Log stalled partitions and stale market data, and notify the clients, until cancelled."""
         timeout_ms = self._config.limits.select(MatcherLimits).stall_timeout_ms
-        election_ms = 0 if self._config.jetstream is None else self._limits.election_timeout_s * 1000
+        election_ms = self._limits.election_timeout_s * 1000 if select_engine(self._config).is_clustered else 0
         while True:
             await asyncio.sleep(STALL_CHECK_MS / 1000)
             if not self._listening:

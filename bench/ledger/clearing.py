@@ -18,7 +18,7 @@ from rich.table import Table
 from bench.measured_run import MeasuredRun, delays, run_rate, run_window
 from bench.process_usage import cpu_of
 from bench.tables import as_range, spread, table
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Status, decode_transaction

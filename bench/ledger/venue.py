@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 
 from bench.ledger.workload import ASSET, BATCH, OPENING_CENTS, Payment
 from ordinal.client.ledger import LedgerClient, connect
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.queries import open_stored_queries
 from ordinal.exchange.records.ledger.names import TRANSACTOR

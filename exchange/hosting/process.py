@@ -19,8 +19,6 @@ from msgspec.structs import replace
 from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
 from ordinal.exchange.hosting.termination import exit_with_supervisor, handle_hangup
 from ordinal.exchange.streams.api import LogError, StreamClient
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.telemetry.log import last_error, logger, set_up_logging
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -179,18 +177,6 @@ def freeze_memory() -> None:
     gc.collect()
     gc.freeze()
     gc.disable()
-
-
-def stream_clients(config: ProcessConfig) -> dict[str, StreamClient]:
-    """Create a client for each partition. Partitions on the same sequencer share one client and connection."""
-    limits = config.limits.select(StreamLimits)
-    if config.jetstream is not None:
-        from ordinal.exchange.streams.jetstream.client import JetStreamClient
-
-        client = JetStreamClient(config.jetstream, config.name, config.access, limits)
-        return {home.name: client for home in config.partitions}
-    by_sequencer = {name: LocalClient(address, config.name, limits) for name, address in config.sequencers.items()}
-    return {home.name: by_sequencer[home.sequencer] for home in config.partitions}
 
 
 def sequencer_status(config: ProcessConfig, clients: dict[str, StreamClient]) -> dict[str, LinkStatus]:

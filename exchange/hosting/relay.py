@@ -15,7 +15,7 @@ if TYPE_CHECKING:  # a process on the local engine does not load the NATS client
     from ordinal.exchange.streams.jetstream.connection import Connection
 
 _POLL_S = 0.005
-_CONNECT_TIMEOUT_S = 10
+CONNECT_TIMEOUT_S = 10
 _COMPRESSION_LEVEL = 1
 
 
@@ -65,7 +65,7 @@ class Relay:
 
 
 @asynccontextmanager
-async def open_relay(address: JetStreamAddress, user: str, wait_s: float = _CONNECT_TIMEOUT_S) -> AsyncIterator[Relay]:
+async def open_relay(address: JetStreamAddress, user: str, wait_s: float = CONNECT_TIMEOUT_S) -> AsyncIterator[Relay]:
     """Yield a relay once it is connected, has tried every server or has waited `wait_s`. It keeps reconnecting."""
     from ordinal.exchange.streams.jetstream.connection import Connection
 

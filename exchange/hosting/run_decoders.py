@@ -12,6 +12,7 @@ from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.decoding.spec import ReadLevel, SnapshotMode
 from ordinal.exchange.hosting.clock_driver import ClockDriver
 from ordinal.exchange.hosting.decoders import decoder_specs
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process import (
     EXIT_RESTART,
     Stop,
@@ -20,7 +21,6 @@ from ordinal.exchange.hosting.process import (
     run_process,
     sequencer_status,
     serve,
-    stream_clients,
 )
 from ordinal.exchange.hosting.process_config import CLOCK, ProcessConfig, Role, SupervisionLimits
 from ordinal.exchange.matching.limits import MatcherLimits
@@ -49,7 +49,7 @@ Driver = DecoderDriver | ClockDriver
 
 async def run_decoders(config: ProcessConfig, stop: Stop) -> int:
     """Run all roles of this process until shutdown, or until an operator decision requires a restart."""
-    clients = stream_clients(config)
+    clients = select_engine(config).connect()
     drivers = {role: _build_driver(config, Role.parse(role), clients) for role in config.roles}
     decoders = _Decoders(clients, config)
     distinct = list(dict.fromkeys(clients.values()))

@@ -7,8 +7,9 @@ from collections.abc import AsyncIterator, Container, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import NodeEntry, ProcessConfig
-from ordinal.exchange.hosting.relay import Relay, open_relay
+from ordinal.exchange.hosting.relay import Relay
 from ordinal.exchange.telemetry.status import StatusDocument
 from ordinal.exchange.telemetry.status_socket import decode_status, read_status
 
@@ -72,10 +73,7 @@ class StatusClient:
 @asynccontextmanager
 async def open_status_client(config: ProcessConfig) -> AsyncIterator[StatusClient]:
     """Yield a client that reaches every process of the venue."""
-    if config.jetstream is None:
-        yield StatusClient(Path(config.run_dir))
-        return
-    async with open_relay(config.jetstream, config.name) as relay:
+    async with select_engine(config).open_relay() as relay:
         client = StatusClient(Path(config.run_dir), relay, config.node)
         client.nodes = config.nodes
         yield client
@@ -94,9 +92,7 @@ async def relay_statuses(operator: ProcessConfig, node: str | None, processes: C
         except OSError as error:
             return _TIMED_OUT if isinstance(error, TimeoutError) else _NOT_RUNNING
 
-    if operator.jetstream is None or node is None:
-        yield
-        return
-    async with open_relay(operator.jetstream, operator.name, wait_s=0) as relay:
-        relay.serve(relay.subjects.status(node), answer)
+    async with select_engine(operator).open_relay(wait_s=0) as relay:
+        if relay is not None and node is not None:
+            relay.serve(relay.subjects.status(node), answer)
         yield

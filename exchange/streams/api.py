@@ -1,7 +1,7 @@
 """The interface between a stream engine and the rest of the venue (decision 43).
 
 An engine merges the streams of a partition into one sequence by the positional rule, and stores it. Processes get a
-`StreamClient`, and tools a `History`, from `exchange/hosting`. `tests/exchange/streams/contract` specifies both.
+`StreamClient`, and tools a `History`, from `select_engine`. `tests/exchange/streams/contract` specifies both.
 
 Unsettled records can be lost when an epoch ends. An engine that delivers only settled records keeps one epoch, even
 across a leader election, and treats all levels alike. An engine may add streams of its own to a partition, so readers

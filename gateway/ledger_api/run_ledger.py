@@ -14,9 +14,10 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from ordinal.exchange.hosting.process import Stop, run_process, sequencer_status, serve, stream_clients
+from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.process import Stop, run_process, sequencer_status, serve
 from ordinal.exchange.hosting.process_config import ProcessConfig, SupervisionLimits, TokenEntry
-from ordinal.exchange.hosting.relay import Relay, open_relay
+from ordinal.exchange.hosting.relay import Relay
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits, LedgerServiceLimits
 from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, STATE
@@ -121,7 +122,7 @@ async def _close_if_anonymous(request: web.Request, response: web.StreamResponse
 async def run_ledger(config: ProcessConfig, stop: Stop) -> int:
     """Run the ledger service until stopped. Return the exit code: 1 if the port cannot be bound."""
     assert config.ledger is not None
-    clients = stream_clients(config)
+    clients = select_engine(config).connect()
     connections = dict.fromkeys(clients[partition] for partition in (CLEARING, COMMAND, STATE))
     # uvloop's clock counts milliseconds, which is too coarse to pace reads.
     service = LedgerService(clients, config.name, config.limits.select(LedgerServiceLimits), time.monotonic)
@@ -148,8 +149,8 @@ async def run_ledger(config: ProcessConfig, stop: Stop) -> int:
             log.error("cannot listen on port", port=config.ledger.port, reason=error.strerror)
             return 1
         api.listen_unix(Path(config.run_dir) / f"{config.name}.api")
-        if config.jetstream is not None:
-            relay = await stack.enter_async_context(open_relay(config.jetstream, config.name, wait_s=0))
+        relay = await stack.enter_async_context(select_engine(config).open_relay(wait_s=0))
+        if relay is not None:
             api.listen_relay(relay, config.name)
         stack.callback((await serve(config, status, stop, reload)).close)
         stack.callback(service.close)

@@ -8,7 +8,7 @@ from datetime import date
 from pathlib import Path
 from typing import NamedTuple
 
-from ordinal.exchange.hosting.history import open_history
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.ledger.service.errors import LedgerError
 from ordinal.exchange.records.positions import End
@@ -51,7 +51,7 @@ class StatementBuilder:
 
 def _print_statement(config: ProcessConfig, job: StatementJob) -> None:
     try:
-        history = open_history(config)
+        history = select_engine(config).open_history()
         with os.fdopen(1, "w", encoding="utf-8", newline="", closefd=False) as out:
             is_final = write_statement(history, job.day, out, job.account, job.settled, job.submitter)
     except LedgerError as error:

@@ -5,7 +5,8 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack
 
-from ordinal.exchange.hosting.process import add_partitions, stream_clients
+from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.process import add_partitions
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.market_data.feed import Listener, MarketDataFeed
 from ordinal.exchange.market_data.limits import MarketDataLimits
@@ -72,7 +73,7 @@ class MarketDataSource:
 
     async def _run_feed(self) -> None:
         """Run one feed on its own connections, and raise the error that ends it."""
-        clients = stream_clients(self._config)
+        clients = select_engine(self._config).connect()
         feed = MarketDataFeed(clients, self._config.limits.select(MarketDataLimits))
         feed.listeners.append(self._forward)
         async with AsyncExitStack() as stack:

@@ -12,7 +12,7 @@ from pathlib import Path
 from ordinal.config.process_plan import OPERATOR, peer_config
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
-from ordinal.exchange.hosting.process import stream_clients
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import StatusClient, open_status_client
 from ordinal.exchange.records.partitions import SESSION
@@ -96,7 +96,9 @@ class OperatorPeer:
         self.engine = "the sequencer" if venue.jetstream is None else "the NATS cluster"
         """What error messages call the stream engine."""
         self._venue = venue
-        self._clients = {name: client for name, client in stream_clients(config).items() if only in (None, name)}
+        self._clients = {
+            name: client for name, client in select_engine(config).connect().items() if only in (None, name)
+        }
         self._writers: dict[tuple[str, str], Publication] = {}
 
     @property

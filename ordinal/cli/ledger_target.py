@@ -17,6 +17,7 @@ from ordinal.client.ledger_operator import call_ledger
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir, peer_config, run_dir
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.queries import open_stored_queries
 from ordinal.exchange.records.partitions import CLEARING
@@ -107,7 +108,7 @@ class LedgerTarget:
             if error.code != "unreachable":
                 raise
             where = f"in {run_dir(self._data_dir)}; start the venue, or {DATA_DIR_HINT}"
-            if config.jetstream is not None:
+            if select_engine(config).is_clustered:
                 where = f"({error.message}); see ordinal status"
             raise UnreachableError(f"no ledger service responds {where}") from error
 

@@ -16,6 +16,7 @@ from ordinal.cli.parameters import Config, Data, Json, PortBase, console, progre
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir, run_dir
 from ordinal.errors import CheckFailedError, UnreachableError
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError
@@ -99,12 +100,14 @@ def _open_tape(
     """Open the merged tape. If it cannot be read, here or in the block, raise CheckFailedError with the remedy."""
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     status = uvloop.run(fetch_partitions(venue, data_dir)) or ()
-    if not status and venue.jetstream is None and uvloop.run(pid_of(run_dir(data_dir) / f"{NODE}.sock")) is not None:
+    observer = observer_config(venue, data_dir)
+    lacks_ends = not status and not select_engine(observer).stores_only_settled
+    if lacks_ends and uvloop.run(pid_of(run_dir(data_dir) / f"{NODE}.sock")) is not None:
         # Reading it as a stopped venue would include unsettled records.
         raise UnreachableError(f"{data_dir}: the venue is running, but no sequencer responds; see ordinal status")
     settled = {entry.name: End(entry.levels[f"committed:{venue.settle_level}"]) for entry in status}
     try:
-        log, settled = read_log_with_ends(observer_config(venue, data_dir), settled)
+        log, settled = read_log_with_ends(observer, settled)
         yield MergedTape(log, settled, None if day is None else day.date(), cut)
     except HistoryRemovedError as error:
         remedy = "choose a later --day or --after, or pass a backup to --data"

@@ -8,8 +8,9 @@ from typing import TypeVar
 import msgspec
 
 from ordinal.client.ledger import LedgerClient, RetryingTransport, connect
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.relay import MessageTooLargeError, Relay, open_relay
+from ordinal.exchange.hosting.relay import MessageTooLargeError, Relay
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedReply
@@ -39,11 +40,11 @@ async def call_ledger(
 
 @asynccontextmanager
 async def _connect(config: ProcessConfig, service: str, timeout_s: float) -> AsyncIterator[LedgerClient]:
-    if config.jetstream is None:
-        async with connect(Path(config.run_dir) / f"{service}.api", timeout_s=timeout_s) as ledger:
-            yield ledger
-    else:
-        async with open_relay(config.jetstream, config.name) as relay:
+    async with select_engine(config).open_relay() as relay:
+        if relay is None:
+            async with connect(Path(config.run_dir) / f"{service}.api", timeout_s=timeout_s) as ledger:
+                yield ledger
+        else:
             yield LedgerClient(_RelayTransport(relay, service, timeout_s).send)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.hosting.process import stream_clients
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.records.positions import End, Position, Record, StreamEnd
 from ordinal.exchange.streams.api import SEQUENCED, History, ReadRun, StreamClientError, level_name, parse_level
 from ordinal.history.venue_log import (
@@ -18,7 +18,6 @@ from ordinal.history.venue_log import (
     name_venue,
     observer_config,
     read_log,
-    tolerated_outage_s,
 )
 
 _LOOKBACK_FACTOR = 8
@@ -56,8 +55,8 @@ async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: S
         allowed = ", ".join(level_name(level) for level in range(committers + 1))
         raise UsageError(f"--level: {query.level} is not allowed; allowed: {allowed}") from error
     observer = observer_config(venue, data_dir)
-    # The JetStream history has every record at every level, and is ahead of an indexer's status.
-    status = await fetch_partitions(venue, data_dir) if query.follow or venue.jetstream is None else None
+    needs_status = query.follow or not select_engine(observer).stores_only_settled
+    status = await fetch_partitions(venue, data_dir) if needs_status else None
     if status is None and query.follow:
         raise UnreachableError(
             f"{name_venue(venue, data_dir)}: the venue is not running, so there is nothing to follow"
@@ -153,8 +152,9 @@ class _Follower:
         self._stop = min(ends) if ends else None
         self._show = show
         self._name = name_venue(venue, data_dir)
-        self._client = stream_clients(observer_config(venue, data_dir))[query.partition]
-        self._outage_s = tolerated_outage_s(venue)
+        engine = select_engine(observer_config(venue, data_dir))
+        self._client = engine.connect()[query.partition]
+        self._outage_s = engine.failover_s
         self._finished = asyncio.Event()
         self._subscription = self._client.subscribe(query.partition, self, level, Position(query.first))
 

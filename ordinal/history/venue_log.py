@@ -9,7 +9,7 @@ from typing import Protocol
 from ordinal.config.process_plan import OBSERVER, peer_config
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.hosting.history import open_history
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import StatusClient, open_status_client
 from ordinal.exchange.records.partitions import PartitionKind
@@ -44,14 +44,9 @@ def observer_config(venue: Venue, data_dir: Path) -> ProcessConfig:
     return replace(peer_config(venue, data_dir, OBSERVER), data_dir=str(data_dir))
 
 
-def tolerated_outage_s(venue: Venue) -> int:
-    """Return how long `--follow` waits for the venue. It outlasts a sequencer's restart, or a leader election."""
-    return 10 if venue.jetstream is None else 30
-
-
 def name_venue(venue: Venue, data_dir: Path) -> Path:
     """Return the path that identifies a venue in error messages. Commands do not use a cluster's data directory."""
-    return data_dir if venue.jetstream is None else venue.file
+    return venue.file if venue.nodes else data_dir
 
 
 @asynccontextmanager
@@ -65,10 +60,11 @@ async def connect_status(config: ProcessConfig) -> AsyncIterator[StatusClient]:
 
 def read_log(config: ProcessConfig) -> History:
     """Load the current log. Raise UnreachableError if it is missing or offline, and CheckFailedError if damaged."""
+    engine = select_engine(config)
     try:
-        return open_history(config)
+        return engine.open_history()
     except LogNotFoundError as error:
-        remedy = DATA_DIR_HINT if config.jetstream is None else "start the venue, or check venue.name"
+        remedy = "start the venue, or check venue.name" if engine.is_clustered else DATA_DIR_HINT
         raise UnreachableError(f"{error}; {remedy}") from error
     except (LogError, OSError) as error:
         if isinstance(error, LogError) and error.retryable:
@@ -87,8 +83,9 @@ async def read_settled_log(venue: Venue, data_dir: Path) -> tuple[History, dict[
 def read_log_with_ends(config: ProcessConfig, polled: dict[str, End]) -> tuple[History, dict[str, End]]:
     """Load the log after its settled ends were polled, and return it with the latest known settled ends."""
     log = read_log(config)
-    # An indexer's status lags behind the JetStream history, which has only settled records.
-    return log, polled if config.jetstream is None else {name: log.partitions[name].end for name in polled}
+    if select_engine(config).stores_only_settled:
+        return log, {name: log.partitions[name].end for name in polled}
+    return log, polled
 
 
 async def fetch_partitions(venue: Venue, data_dir: Path) -> list[PartitionStatus] | None:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from ordinal.config.venue import AUDITOR
 from ordinal.exchange.hosting.decoders import DECODERS
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig, Role, SupervisionLimits
 from ordinal.exchange.hosting.status_client import name_supervisor
 from ordinal.exchange.records.ledger.names import TRANSACTOR
@@ -123,7 +124,7 @@ class HealthEvaluator:
     def evaluate(self, polled: Mapping[str, PollResult], now: float) -> Health:
         """Evaluate one round. `now` is in monotonic seconds and must not decrease between calls."""
         node = _node_reasons(select_statuses(polled, NodeStatus).values())
-        if self._config.jetstream is None:
+        if not select_engine(self._config).is_clustered:
             partitions = {name: self._check_partition(name, polled, node, now) for name in self._homes}
         else:
             partitions = {name: self._check_replicated_partition(name, polled, now) for name in self._homes}

@@ -11,6 +11,7 @@ from prometheus_client.registry import Collector
 from ordinal.config.venue import AUDITOR
 from ordinal.exchange.decoding.spec import DecoderSpec
 from ordinal.exchange.hosting.decoders import decoder_specs
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.records.trading.operator_commands import KillScope
 from ordinal.exchange.records.trading.phases import TradingPhase
@@ -72,7 +73,7 @@ class VenueCollector(Collector):
         yield from _health_metrics(self._health)
         yield from _process_metrics(self._polled, list_supervisors(self.config))
         decoders = decoder_specs(self.config.projections)
-        if self.config.jetstream is None:
+        if not select_engine(self.config).is_clustered:
             sequencers = select_statuses(self._polled, SequencerStatus)
             yield from _partition_metrics(sequencers.values())
             yield from _record_metrics(sequencers.values(), decoders)

@@ -12,6 +12,7 @@ from rich.text import Text
 
 from ordinal.config.venue import Venue
 from ordinal.errors import UnreachableError
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import name_supervisor
 from ordinal.exchange.record_text import printable, time_text
@@ -170,7 +171,7 @@ async def venue_status(venue: Venue, data_dir: Path) -> VenueStatus:
         await poller.poll_once()
     indexer = select_indexer(config, poller.latest)
     status = _combine(venue, config, poller.latest, indexer)
-    if venue.jetstream is None:
+    if not select_engine(config).is_clustered:
         return status
     monitors = select_statuses(poller.latest, MonitorStatus)
     health = {venue.processes[name].node: monitor.health.status for name, monitor in monitors.items()}
@@ -236,7 +237,7 @@ def _combine(
 
 
 def _log(config: ProcessConfig, any_running: bool) -> History | None:
-    if any_running and config.jetstream is not None:
+    if any_running and select_engine(config).is_clustered:
         return None  # the indexers have no partitions while they wait for a quorum, and a read would wait too
     try:
         return read_log(config)

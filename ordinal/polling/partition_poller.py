@@ -1,5 +1,6 @@
 """Polls the ends of a venue's partitions: from every sequencer, or from one indexer."""
 
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.streams.address import JETSTREAM
@@ -20,7 +21,8 @@ class PartitionPoller:
 
     async def poll(self) -> list[PartitionStatus] | None:
         """Return the status of every partition, or None if that of any is unknown."""
-        return await (self._poll_sequencers() if self._config.jetstream is None else self._poll_indexers())
+        is_clustered = select_engine(self._config).is_clustered
+        return await (self._poll_indexers() if is_clustered else self._poll_sequencers())
 
     async def _poll_sequencers(self) -> list[PartitionStatus] | None:
         poller = StatusPoller(self._client, self._config.sequencers)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.hosting.history import open_history
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.records.positions import Record
 from tests.cluster import checks
 from tests.cluster.members import FailoverClient, OrderFlow
@@ -186,5 +186,5 @@ async def check_against_streams(cluster: Cluster, flow: OrderFlow) -> None:
 
 def read_partitions(cluster: Cluster) -> dict[str, list[Record]]:
     """Return the records of the symbol and user partitions."""
-    history, venue = open_history(cluster.observer), cluster.venue
+    history, venue = select_engine(cluster.observer).open_history(), cluster.venue
     return {name: list(history.records(name)) for name in (*venue.symbol_partitions, *venue.user_partitions)}

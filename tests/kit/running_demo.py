@@ -20,7 +20,7 @@ from pathlib import Path
 from subprocess import CompletedProcess
 from typing import Any
 
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.record_text import describe_payload
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.telemetry.status_socket import read_status

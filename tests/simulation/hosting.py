@@ -30,7 +30,7 @@ from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedErr
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.hosting import clock_driver, process, run_committer, run_decoders, run_sequencer
+from ordinal.exchange.hosting import clock_driver, engine, process, run_committer, run_decoders, run_sequencer
 from ordinal.exchange.hosting.process import Stop
 from ordinal.exchange.hosting.process_config import LimitTable, ProcessConfig, Role
 from ordinal.exchange.ledger.functions import sandbox
@@ -216,7 +216,7 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         (sandbox, "Sandbox", _compile_once),
         (run_ledger, "ApiServer", _LedgerPort),
         (run_committer, "Path", _SocketPath),
-        (process, "LocalClient", client),
+        (engine, "LocalClient", client),
         (process, "handle_hangup", lambda _: None),
         (run_decoders, "DecoderDriver", Driver),
         (ordinal.gateway.run_gateway, "Gateway", SimulatedGateway),

@@ -3,7 +3,8 @@
 It asserts that a settled record never changes, whichever processes have failed in between.
 """
 
-from ordinal.exchange.hosting.process import Stop, stream_clients
+from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.process import Stop
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.streams.api import ReadRun
@@ -38,7 +39,7 @@ class Observation:
 
 async def observe(config: ProcessConfig, stop: Stop, settled: Settled) -> int:
     """Read all partitions until the process is stopped."""
-    clients = stream_clients(config)
+    clients = select_engine(config).connect()
     for partition, client in clients.items():
         client.subscribe(
             partition, Observation(partition, settled.setdefault(partition, {})), config.settle_level, Position(0)

@@ -3,7 +3,8 @@
 import asyncio
 from collections.abc import Mapping
 
-from ordinal.exchange.hosting.process import Stop, stream_clients
+from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.process import Stop
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.market_data.feed import MarketDataFeed
 from ordinal.exchange.market_data.limits import MarketDataLimits
@@ -22,7 +23,7 @@ class Subscriber:
 
     async def run(self, config: ProcessConfig, stop: Stop) -> int:
         """Follow the feed until the process is stopped."""
-        clients = stream_clients(config)
+        clients = select_engine(config).connect()
         self.feed = feed = MarketDataFeed(clients, config.limits.select(MarketDataLimits))
         views: dict[str, list[SubscriberBook]] = {}
 

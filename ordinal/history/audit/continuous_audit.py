@@ -15,7 +15,7 @@ import uvloop
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.decoding.spec import DecoderSpec
-from ordinal.exchange.hosting.history import open_history
+from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform.decoder_commands import STREAM as DECISIONS
@@ -36,7 +36,6 @@ from ordinal.history.venue_log import (
     fetch_partitions,
     name_venue,
     observer_config,
-    tolerated_outage_s,
 )
 
 INTERVAL_S = 0.5
@@ -80,7 +79,7 @@ class ContinuousAudit:
         partitions: Collection[str],
         only_active: bool = False,
     ) -> None:
-        self._config = config
+        self._engine = select_engine(config)
         self._audited = audited
         self._decoders = decoders
         self._partitions = partitions
@@ -101,8 +100,8 @@ class ContinuousAudit:
         log = self._refresh_log(settled)
         self.settled = settled
         self._apply_decisions(log)
-        # An indexer may see an effect before its cause. The JetStream history is newer, and has only settled records.
-        input_ends = settled.input_ends if self._config.jetstream is None else log_ends(log)
+        # An indexer may see an effect before its cause. A history of only settled records is newer than its status.
+        input_ends = log_ends(log) if self._engine.stores_only_settled else settled.input_ends
         for partition in self._audited:
             if partition in self.differences or partition in self.stopped or partition not in log.partitions:
                 continue
@@ -133,7 +132,7 @@ class ContinuousAudit:
         if self._history is not None and settled.epochs == self.settled.epochs:
             self._history.refresh()
         else:
-            self._history = open_history(self._config)
+            self._history = self._engine.open_history()
         return self._history
 
 
@@ -159,7 +158,8 @@ def follow_audit(
     if only is not None:
         check_partition(venue, only)
     audited = [name for name in venue.audited_partitions if only in (None, name)]
-    audit = ContinuousAudit(observer_config(venue, data_dir), audited, venue.decoders.values(), venue.partitions)
+    config = observer_config(venue, data_dir)
+    audit = ContinuousAudit(config, audited, venue.decoders.values(), venue.partitions)
     last_response = -math.inf
     try:
         while True:
@@ -167,7 +167,7 @@ def follow_audit(
             if status is not None:
                 audit.advance(merge_settled_ends(*status, venue.settle_level), progress)
                 last_response = time.monotonic()
-            elif time.monotonic() - last_response > tolerated_outage_s(venue):
+            elif time.monotonic() - last_response > select_engine(config).failover_s:
                 raise UnreachableError(
                     f"{name_venue(venue, data_dir)}: the venue is not running, so there is nothing to follow"
                 )

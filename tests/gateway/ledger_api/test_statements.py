@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import astuple
 
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.ledger.service.errors import HistoryUnavailableError, NotFoundError
 from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, PlaceHold, Submission
 from ordinal.exchange.records.ledger.trades import TradeBusted

@@ -16,7 +16,7 @@ from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.errors import UnreachableError
 from ordinal.exchange.hosting import local_storage
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.replication.repair import load_accepted_loss, open_own_log
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE

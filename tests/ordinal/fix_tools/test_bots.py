@@ -13,7 +13,7 @@ import pytest
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.errors import ConfigError
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.trading.trade_tape import Trade
 from ordinal.fix_tools.bots.funding import fund_accounts

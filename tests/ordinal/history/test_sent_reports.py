@@ -1,6 +1,6 @@
 """A trace shows the MsgSeqNum under which each session received a report."""
 
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.history.trace import trace_order
 from tests.gateway.drop_copy.test_scopes import set_desk_scope
 from tests.kit.configs import demo_venue

@@ -7,7 +7,7 @@ import pytest
 from rich.console import Console
 
 from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf

@@ -7,7 +7,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.ledger.service import follower
 from ordinal.exchange.ledger.service.errors import (
     HistoryUnavailableError,

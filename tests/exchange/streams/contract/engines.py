@@ -8,7 +8,7 @@ from typing import Protocol
 
 import pytest
 
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.streams.api import (
     ClaimRejectedError,
     ClaimRejectReason,

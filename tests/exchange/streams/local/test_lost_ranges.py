@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.positions import End, Nanoseconds, Position
 from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.api import SETTLED

@@ -15,7 +15,7 @@ from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
     split_into_records,
 )
 from ordinal.exchange.hosting.decoders import DECODERS
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.record_text import describe_payload, payload_text

@@ -14,7 +14,7 @@ import pytest
 from ordinal.exchange.decoding.checkpoints.restore import restore_nearest
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.hosting.decoders import DECODERS
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.hosting.process_config import Role
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.record_text import payload_text

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from ordinal.exchange.hosting.decoders import decoder_specs
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.partitioners.projection import Projection
 from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.records.codec import encode

@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.positions import End
 from ordinal.history.reporting.trading_days import find_boundary
 from tests.kit.configs import DISTANT_DAY_END, SEQUENCER_2, SPREAD, write_demo

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from pyarrow import parquet
 
-from ordinal.exchange.hosting.history import open_local_history
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
