@@ -3,6 +3,8 @@
 import re
 from zlib import crc32
 
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.reference_data import DropCopyScopeSet
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import Venue
 
@@ -46,3 +48,9 @@ def totals(copies: list[str], stream: str) -> str:
     of_stream = [frame for frame in copies if f"|628={stream}|" in frame]
     digest = sum(crc32(exec_id.encode()) for exec_id in values(of_stream, 17)) % 2**32
     return f"reports {len(of_stream)} fills {values(of_stream, 150).count('F')} digest {digest:08x}"
+
+
+async def set_desk_scope(running: Venue) -> None:
+    """Give ALL-DC the events of the session ACME-1 and of BOLT, which are in two user partitions."""
+    scope = DropCopyScopeSet("ALL-DC", ("BOLT",), (), (("ACME-1", "ACME"),))
+    await running.command("sym-1", "refdata", [encode(scope)])

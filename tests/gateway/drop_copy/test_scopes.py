@@ -2,22 +2,15 @@
 
 import re
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.reference_data import DropCopyScopeSet, SessionOptions
+from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.exchange.records.trading.user_feed import NotDelivered
 from ordinal.exchange.reference.drop_copy_scope import Scope, ScopeHistory
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from tests.gateway.drop_copy.test_sessions import as_resent, original, trade
+from tests.gateway.drop_copy.copies import as_resent, original, set_desk_scope, trade
 from tests.kit.fix_client import values
-from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import on_uvloop, until, venue
 from tests.kit.wire import text
-
-
-async def set_desk_scope(running: Venue) -> None:
-    """Give ALL-DC the events of the session ACME-1 and of BOLT, which are in two user partitions."""
-    scope = DropCopyScopeSet("ALL-DC", ("BOLT",), (), (("ACME-1", "ACME"),))
-    await running.command("sym-1", "refdata", [encode(scope)])
 
 
 def test_quarantined_record_is_reported_as_not_delivered() -> None:

@@ -25,8 +25,7 @@ from ordinal.gateway.fix.session.validator import MessageValidator
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.trade_capture import TradeRejectReason
 from ordinal.gateway.messages.venue_session import create_session
-from tests.gateway.drop_copy.feeds import ACCOUNT, FEED, NEXT, NEXT_DAY, SECOND, SESSION_2, STREAMS, WHOLE
-from tests.gateway.drop_copy.test_encoder import always
+from tests.gateway.drop_copy.feeds import ACCOUNT, FEED, NEXT, NEXT_DAY, SECOND, SESSION_2, STREAMS, WHOLE, always
 from tests.kit.dictionaries import translate, validate_in, validate_stock
 from tests.kit.records import amend
 from tests.kit.reports import FILL, TIME

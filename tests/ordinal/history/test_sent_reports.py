@@ -2,7 +2,7 @@
 
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.history.trace import trace_order
-from tests.gateway.drop_copy.test_scopes import set_desk_scope
+from tests.gateway.drop_copy.copies import set_desk_scope
 from tests.kit.configs import demo_venue
 from tests.kit.fix_client import numbers, values
 from tests.kit.in_process_venue import on_uvloop, until, venue
