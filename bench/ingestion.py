@@ -24,7 +24,7 @@ from bench.ingestion_queries import measure_queries
 from bench.latency.options import Options
 from bench.latency.targets import check_out
 from bench.tables import table
-from ordinal.dropcopy.config.loader import load_config
+from ordinal.dropcopy.config import load_config
 from ordinal.dropcopy.consumers.loop import PAGE_ROWS
 from ordinal.dropcopy.database.bulk import insert_rows
 from ordinal.dropcopy.database.log import LogRow

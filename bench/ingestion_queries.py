@@ -13,12 +13,12 @@ from ordinal.dropcopy.booking.entry import Entry
 from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.orders import Order, Orders
 from ordinal.dropcopy.booking.rules import BookingRules
-from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.loop import PAGE_ROWS
 from ordinal.dropcopy.database.log import read_log
 from ordinal.dropcopy.database.schema import consumer_watermarks, source
 from ordinal.dropcopy.database.store import Database
-from ordinal.dropcopy.monitoring.facts import read_facts
+from ordinal.dropcopy.health import read_facts
 
 LONE_HALVES = 10
 _TOTALS = msgspec.msgpack.encode(Order("O", "S", "buy", booked=Decimal(1)))

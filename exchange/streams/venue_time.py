@@ -1,6 +1,5 @@
 """Venue time: how both engines derive it from a system clock, and how tools search a log by it (decision 94)."""
 
-from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
 
 import msgspec
@@ -8,7 +7,8 @@ import msgspec
 from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_DAYS, MAX_CLOCK_STEP_NS
 from ordinal.exchange.records.positions import End, Nanoseconds, Position
-from ordinal.exchange.streams.api import History, HistoryRemovedError
+from ordinal.exchange.streams.api import History
+from ordinal.exchange.streams.search import find_first
 
 _SECOND = 1_000_000_000
 TOLERANCE_NS = 2 * _SECOND
@@ -61,48 +61,6 @@ class VenueClock(msgspec.Struct, array_like=True, gc=False):
 
 def _format_time(time: int) -> str:
     return f"{datetime.fromtimestamp(time // _SECOND, UTC):%Y-%m-%dT%H:%M:%SZ}"
-
-
-class LogSearch:
-    """A search for the first position in [first, end) that meets a condition which all later ones meet too. Sans-I/O.
-
-    Iterate over it, read the record at each position, and call `answer` or `skip_removed`. It begins at `guess`.
-    """
-
-    def __init__(self, first: int, end: int, guess: int | None = None) -> None:
-        self.found = first
-        """The result: the first retained position that meets the condition, or `end`."""
-        self.retained_from = first
-        """The position after the last removed record that the search has met."""
-        self._high = end
-        self._position = (first + end) // 2 if guess is None else guess
-
-    def __iter__(self) -> Iterator[int]:
-        while self.found < self._high:
-            yield self._position
-            self._position = (self.found + self._high) // 2
-
-    def answer(self, is_reached: bool) -> None:
-        """State whether the record at the current position meets the condition."""
-        if is_reached:
-            self._high = self._position
-        else:
-            self.found = self._position + 1
-
-    def skip_removed(self) -> None:
-        """Continue after the current position, because retention removes the oldest records."""
-        self.found = self.retained_from = self._position + 1
-
-
-def find_first(end: int, is_reached: Callable[[int], bool]) -> int:
-    """Run a LogSearch from 0 with a blocking condition, which may raise HistoryRemovedError."""
-    search = LogSearch(0, end)
-    for position in search:
-        try:
-            search.answer(is_reached(position))
-        except HistoryRemovedError:
-            search.skip_removed()
-    return search.found
 
 
 class Timeline:

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
 from ordinal.exchange.reference.drop_copy_scope import OrderEvent, ScopeHistory
-from ordinal.exchange.streams.venue_time import LogSearch
+from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
 from ordinal.gateway.drop_copy.trade_replay import MatchedRange, ReadRequest, RemovedDuringReplayError, Replay, Steps
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message

@@ -18,7 +18,7 @@ from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.trade_tape import Report
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, cause_of, decode_user_feed
 from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
-from ordinal.exchange.streams.venue_time import LogSearch
+from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.codec.messages import Message

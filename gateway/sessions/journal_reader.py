@@ -16,7 +16,7 @@ from ordinal.exchange.records.platform.session_journal import (
 )
 from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.streams.api import HistoryRemovedError, RecordsLostError, StreamClient, retry_until_connected
-from ordinal.exchange.streams.venue_time import LogSearch
+from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.clock import instant
 from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 

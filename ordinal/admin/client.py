@@ -72,7 +72,7 @@ from ordinal.history.venue_log import (
     parse_trade_id,
     partitions_changed_error,
 )
-from ordinal.polling.status_poller import poll_statuses
+from ordinal.polling import poll_statuses
 
 _Table = TypeVar("_Table", bound=Table)
 _POLL_S = 0.02

@@ -17,19 +17,17 @@ import uvloop
 
 from ordinal.admin.activation import activate_installed
 from ordinal.admin.reference_data import publish_reference_data
-from ordinal.backup.manifest import load_backup
+from ordinal.backup import load_backup
 from ordinal.cli import completion
 from ordinal.cli.admin_commands import admin_app
 from ordinal.cli.backup_commands import backup, restore
 from ordinal.cli.cluster_commands import nats_config, run_cluster
-from ordinal.cli.demo_command import demo
 from ordinal.cli.dropcopy_commands import dropcopy_app
-from ordinal.cli.fix_commands import certify, client, dictionary
+from ordinal.cli.fix_commands import certify, client, dictionary, replay
 from ordinal.cli.health_command import health
-from ordinal.cli.init_command import init
+from ordinal.cli.init_command import demo, init
 from ordinal.cli.invocation import RootGroup, invoke
 from ordinal.cli.ledger_commands import ledger_app
-from ordinal.cli.messages_command import messages
 from ordinal.cli.parameters import (
     Config,
     Data,
@@ -42,8 +40,7 @@ from ordinal.cli.parameters import (
     progress_bars,
     read_password,
 )
-from ordinal.cli.replay_command import replay
-from ordinal.cli.reporting_commands import export, surveillance
+from ordinal.cli.reporting_commands import export, messages, surveillance
 from ordinal.cli.venue_command import describe_data, run
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir, entry_module, plan_processes, run_dir
@@ -53,7 +50,7 @@ from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.record_text import record_to_json, record_to_line
 from ordinal.exchange.records.positions import End, Record
 from ordinal.exchange.telemetry.log import set_up_logging
-from ordinal.fix_tools.bots import launch
+from ordinal.fix_tools.bots.plan import BOTS_MODULE, plan_bots, write_plan
 from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.history.audit.continuous_audit import follow_audit
 from ordinal.history.audit.replay import (
@@ -133,7 +130,7 @@ def process(
     if running is not None:
         raise UsageError(f"{config}: {name} is already running with pid {running}; stop it first")
     if name == BOTS:
-        command = command_line(launch.ENTRY_MODULE, launch.write_plan(launch.plan_bots(venue, data_dir)))
+        command = command_line(BOTS_MODULE, write_plan(plan_bots(venue, data_dir)))
     else:
         process_config = plan_processes(venue, data_dir)[name]
         command = command_line(entry_module(process_config), write_process_config(process_config))

@@ -5,9 +5,7 @@ from typing import Annotated
 
 import typer
 
-from ordinal.backup.create import create_backup
-from ordinal.backup.manifest import CONFIG_DIR
-from ordinal.backup.restore import list_changed_files, restore_backup
+from ordinal.backup import CONFIG_DIR, create_backup, list_changed_files, restore_backup
 from ordinal.cli.admin_commands import By, Why, build_attribution
 from ordinal.cli.parameters import Config, Data, PortBase, progress_bars
 from ordinal.config.loader import load_venue

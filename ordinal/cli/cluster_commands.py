@@ -10,7 +10,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import join_address, nats_store_dir
 from ordinal.errors import UsageError
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
-from ordinal.fix_tools.bots import launch
+from ordinal.fix_tools.bots.plan import plan_bots
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.local_cluster import (
     RESTART_DELAY_S,
@@ -32,7 +32,7 @@ def run_cluster(config: Config, data: Data = None, port_base: PortBase = None, b
     check_local_cluster(venue)
     program = find_server()
     data_dir = prepare_data_dir(venue, data)
-    bot_plan = launch.plan_bots(venue, data_dir) if bots else None
+    bot_plan = plan_bots(venue, data_dir) if bots else None
     is_new = not any(nats_store_dir(data_dir / node).exists() for node in venue.server_nodes)
 
     def announce(pids: Mapping[str, int]) -> None:

@@ -32,9 +32,9 @@ from ordinal.exchange.record_text import printable
 if TYPE_CHECKING:
     from sqlalchemy import Connection
 
-    from ordinal.dropcopy.config.model import DropCopyConfig
+    from ordinal.dropcopy.config import DropCopyConfig
     from ordinal.dropcopy.database.store import Database
-    from ordinal.dropcopy.monitoring.health import Health
+    from ordinal.dropcopy.health import Health
 
 _MAX_ID = 2**63 - 1
 _FILL_COLUMNS = ("time", "exec_id", "account", "symbol", "side", "quantity", "price", "fee")
@@ -172,8 +172,7 @@ def reconcile(
 
     Example: ordinal dropcopy reconcile config/dropcopy.toml clearing.csv --hole 1 --by ann
     """
-    from ordinal.dropcopy.booking.coverage import Period
-    from ordinal.dropcopy.booking.reconcile import reconcile
+    from ordinal.dropcopy.booking.reconcile import Period, reconcile
 
     if hole and not by.strip():
         raise UsageError("--by: missing; name the person who confirms that the file covers the hole")
@@ -252,7 +251,7 @@ def confirm(
 
     Example: ordinal dropcopy confirm config/other-venue.toml --by ann --why "the venue's portal shows no new fills"
     """
-    from ordinal.dropcopy.monitoring.confirmation import confirm_current
+    from ordinal.dropcopy.health import confirm_current
 
     if not by.strip() or not why.strip():
         raise UsageError("confirm: --by and --why must not be empty")
@@ -359,7 +358,7 @@ def rebuild_reporting(file: ConfigFile, db: Db = None) -> None:
 
 
 def _parse_covered_time(text: str) -> int:
-    from ordinal.dropcopy.config.model import to_nanoseconds
+    from ordinal.dropcopy.config import to_nanoseconds
 
     with suppress(ValueError):
         moment = datetime.fromisoformat(text)
@@ -376,7 +375,7 @@ def _find_login_name() -> str:
 
 
 def _load(file: Path, db: str | None, connect: str | None = None, http: str | None = None) -> "DropCopyConfig":
-    from ordinal.dropcopy.config.loader import load_config
+    from ordinal.dropcopy.config import load_config
 
     overrides: dict[str, Any] = {"database": db}
     if connect is not None:
@@ -409,8 +408,7 @@ def _serve(config: "DropCopyConfig", roles: Sequence[str], http: bool) -> None:
 
 
 def _read_health(connection: "Connection", config: "DropCopyConfig") -> "Health":
-    from ordinal.dropcopy.monitoring.facts import read_facts
-    from ordinal.dropcopy.monitoring.health import assess_health
+    from ordinal.dropcopy.health import assess_health, read_facts
 
     return assess_health(read_facts(connection), config, time.time_ns())
 

@@ -13,8 +13,8 @@ from ordinal.exchange.record_text import printable
 
 if TYPE_CHECKING:
     from ordinal.dropcopy.consumers.rebuild import Rebuild
+    from ordinal.dropcopy.health import Health
     from ordinal.dropcopy.log_check import LogCheck
-    from ordinal.dropcopy.monitoring.health import Health
 
 _NUMBERS = {"quantity", "price", "average_price", "realized_pnl", "fee", "fees", "age_s", "watermark", "lag"}
 

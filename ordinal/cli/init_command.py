@@ -1,4 +1,4 @@
-"""`ordinal init`: writes the config and credentials of a new venue."""
+"""`ordinal init` and `ordinal demo`, which write the files of a new venue."""
 
 import os
 import secrets
@@ -10,8 +10,10 @@ from typing import Annotated
 
 import typer
 
-from ordinal.config.loader import default_credentials_file
-from ordinal.config.location import DEFAULT_CONFIG
+from ordinal.cli.parameters import Data, Host, PlainTcp, PortBase
+from ordinal.cli.venue_command import run
+from ordinal.config.loader import default_credentials_file, load_venue
+from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
 from ordinal.errors import UsageError
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.gateway.http.tokens import generate_token, hash_token
@@ -93,6 +95,11 @@ Start the venue:
 Trade from another terminal:
   ordinal client 127.0.0.1:9001 --session ACME-1"""
 
+_INSTALLED = Path(__file__).parents[1] / "demo"
+"""The demo's files, which are installed with the package."""
+_PATTERNS = ("*.toml", "functions/*")
+_VENUE_NAME = "demo"
+
 
 def init(directory: Annotated[Path, typer.Argument(metavar="DIR", help="Created if it does not exist.")]) -> None:
     """Write the config of a new venue, with generated passwords. No file is ever overwritten.
@@ -137,3 +144,35 @@ def create_files(directory: Path, files: Mapping[Path, tuple[str, int]]) -> None
             path.unlink()
         problem = f"{error.filename or directory}: {system_reason_of(error).lower()}"
         raise UsageError(f"{problem}; nothing was written, choose another directory") from error
+
+
+def demo(
+    data: Data = None,
+    port_base: PortBase = None,
+    host: Host = None,
+    plain_tcp: PlainTcp = False,
+    no_bots: Annotated[bool, typer.Option("--no-bots", help="Leave the order books empty.")] = False,
+) -> None:
+    """Run the demo venue in this directory, with its trading bots, until Ctrl-C.
+
+    The first run writes venue.toml and the demo's other files here, and overwrites nothing. The data goes to
+    data/venue, and a later run continues from it. Every password and token is `demo`.
+
+    Example: ordinal demo --port-base 9100
+    """
+    if not DEFAULT_CONFIG.exists():
+        _write_files()
+    elif (name := load_venue(DEFAULT_CONFIG).name) != _VENUE_NAME:
+        remedy = "run ordinal demo in an empty directory"
+        raise UsageError(f'{DEFAULT_CONFIG}: is the venue "{name}", not the demo; {remedy}')
+    path = shlex.quote(str(DEFAULT_CONFIG.resolve()))
+    print(f"For other commands: export {CONFIG_VARIABLE}={path}", flush=True)
+    run(DEFAULT_CONFIG, data, port_base, host, plain_tcp, bots=not no_bots)
+
+
+def _write_files() -> None:
+    """Copy the demo's files to the working directory. Raise UsageError if one exists or cannot be written."""
+    sources = sorted(path for pattern in _PATTERNS for path in _INSTALLED.glob(pattern))
+    files = {source.relative_to(_INSTALLED): (source.read_text(), 0o600) for source in sources}
+    create_files(Path(), files)
+    print(f"wrote {', '.join(map(str, files))}")

@@ -15,7 +15,7 @@ from ordinal.errors import CommandError
 from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_logging
-from ordinal.fix_tools.bots import launch
+from ordinal.fix_tools.bots.plan import plan_bots
 from ordinal.supervisor.data_directory import check_node, prepare_data_dir
 from ordinal.supervisor.node import run_venue
 
@@ -41,7 +41,7 @@ def run(
         venue = load_venue(config, port_base, host, plain_tcp)
         check_node(venue, node)
         data_dir = prepare_data_dir(venue, data, node)
-        bot_plan = launch.plan_bots(venue, data_dir, node) if bots else None
+        bot_plan = plan_bots(venue, data_dir, node) if bots else None
         name = venue.name if node is None else f"node {node} of {venue.name}"
 
         def announce(is_new: bool) -> None:

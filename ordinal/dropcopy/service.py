@@ -10,17 +10,16 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, ExitStack, closing
 from functools import partial
 
-from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.loop import Consumer, ConsumerLoop
 from ordinal.dropcopy.consumers.reporting import ReportingConsumer
 from ordinal.dropcopy.consumers.trades import TradeConsumer
 from ordinal.dropcopy.database.store import Database, RoleLock
+from ordinal.dropcopy.endpoints import HealthProbe, serve_http
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, RoleLockError, reason_of
-from ordinal.dropcopy.monitoring.endpoints import HealthProbe, serve_http
-from ordinal.dropcopy.monitoring.health import PROCESS_TIMEOUT_S
+from ordinal.dropcopy.health import PROCESS_TIMEOUT_S
 from ordinal.dropcopy.recorder.logon import LogonBuilder
-from ordinal.dropcopy.recorder.recorder import run_recorder
-from ordinal.dropcopy.shutdown import wait_for_stop
+from ordinal.dropcopy.recorder.recorder import run_recorder, wait_for_stop
 
 TRADES_POLL_S = 0.05
 REPORTING_POLL_S = 1.0  # each page rewrites a file

@@ -15,9 +15,8 @@ from ordinal.errors import CheckFailedError, CommandError
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.fix_tools.session import ClientSession, LogonSettings
-from ordinal.fix_tools.terminal_language import Terminal, describe_reject
+from ordinal.fix_tools.terminal_language import InvalidCommandError, Terminal, describe_reject
 from ordinal.fix_tools.terminal_market import GROUPS, BookRequest, BookUnavailableError, MarketView, fetch_book
-from ordinal.fix_tools.terminal_options import InvalidCommandError
 from ordinal.gateway.fix.codec.fields import Fields
 
 _HEART_BT_INT_S = 30

@@ -17,11 +17,10 @@ from rich.text import Text
 
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.fix_tools.terminal_language import Command, describe_reject, encode_body
-from ordinal.fix_tools.terminal_options import InvalidCommandError
+from ordinal.fix_tools.terminal_language import Command, InvalidCommandError, describe_reject, encode_body
 from ordinal.gateway.fix.codec.fields import Fields, group_entries
 from ordinal.gateway.fix.dictionary.data_dictionary import GroupDefinition
-from ordinal.history.book_table import PriceLevel, build_book_table
+from ordinal.history.book import PriceLevel, build_book_table
 
 _ENTRY_TAGS = frozenset(b"%d" % tag for tag in (55, 58, 269, 270, 271, 272, 273, 278, 279, 346, 2446))
 GROUPS = {b"268": GroupDefinition(b"279", _ENTRY_TAGS, {}, requires_delimiter=False)}

@@ -3,23 +3,32 @@
 A matcher replays the partition from the nearest checkpoint, as it does at start-up. Its output is discarded.
 """
 
-from collections.abc import Iterator, Mapping
-from itertools import groupby
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import groupby, zip_longest
 
 from msgspec import Struct
 from rich.console import Console
+from rich.table import Table
+from rich.text import Text
 
 from ordinal.errors import UsageError
 from ordinal.exchange.matching.order_book import BookSide, Order
-from ordinal.exchange.record_text import price_text, quantity_text
+from ordinal.exchange.record_text import price_text, printable, quantity_text
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import Units
 from ordinal.exchange.streams.api import History
 from ordinal.history.audit.matcher_replay import replay_matcher
 from ordinal.history.audit.workers import Progress
-from ordinal.history.book_table import PriceLevel, build_book_table
 from ordinal.history.venue_log import VenueLayout, find_partitions, read_listings
+
+
+class PriceLevel(Struct, frozen=True):
+    """One price level: price and total quantity as decimal text, and the number of orders."""
+
+    price: str
+    quantity: str
+    orders: int
 
 
 class BookView(Struct, frozen=True, omit_defaults=True):
@@ -117,3 +126,17 @@ def print_book(view: BookView, console: Console) -> None:
         console.print(f"hidden quantity: {view.hidden_bids or 0} to buy, {view.hidden_asks or 0} to sell")
     if view.waiting:
         console.print(f"stops and other orders outside the book: {view.waiting}")
+
+
+def build_book_table(title: str, bids: Iterable[PriceLevel], asks: Iterable[PriceLevel]) -> Table:
+    """Return a table with bids on the left and asks on the right. Give both best first."""
+    table = Table(title=Text(printable(title), "table.title"), title_justify="left", box=None, pad_edge=False)
+    for heading, style in (("orders", "green"), ("quantity", "green"), ("bid", "bold green")):
+        table.add_column(heading, style=style, justify="right")
+    for heading, style in (("ask", "bold red"), ("quantity", "red"), ("orders", "red")):
+        table.add_column(heading, style=style, justify="right")
+    left = [(str(level.orders), level.quantity, level.price) for level in bids] or [("", "", "no bids")]
+    right = [(level.price, level.quantity, str(level.orders)) for level in asks] or [("no asks", "", "")]
+    for bid, ask in zip_longest(left, right, fillvalue=("", "", "")):
+        table.add_row(*(Text(printable(cell)) for cell in bid + ask))
+    return table

@@ -49,7 +49,8 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, cause_of, decode_user_feed, user_stream
 from ordinal.exchange.streams.api import History, RecordsLostError
-from ordinal.exchange.streams.venue_time import Timeline, find_by_time, find_first
+from ordinal.exchange.streams.search import find_first
+from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
 from ordinal.history.order_search import encode_needle
 from ordinal.history.sent_reports import Location, SentReport, find_sent_reports

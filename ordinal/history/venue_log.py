@@ -21,7 +21,7 @@ from ordinal.exchange.records.trading.reference_data import Listing, Listings, d
 from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import PartitionStatus
-from ordinal.polling.partition_poller import PartitionPoller
+from ordinal.polling import PartitionPoller
 
 DATA_DIR_HINT = "use --data to select another data directory"
 """The remedy in errors about a data directory that lacks what a command needs."""

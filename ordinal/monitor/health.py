@@ -3,6 +3,8 @@
 The input is the status of each process; the output is one check per partition, decoder replica and gateway. A reply to
 a poll shows only that a process is up, so checks are based on positions: whether a reader has reached a recent position
 of its source, and whether it keeps advancing, as it must with every clock tick.
+
+Both replicas take cuts at the same positions, so different digests at one position mean that one replica is wrong.
 """
 
 import math
@@ -37,20 +39,52 @@ from ordinal.exchange.telemetry.status import (
     ProcessState,
     ProcessStatus,
     SequencerStatus,
+    StateDifference,
 )
-from ordinal.monitor.replica_states import ReplicaStates
-from ordinal.polling.cluster import (
+from ordinal.polling import (
     NO_INDEXER,
+    PollResult,
     check_lost_messages,
     check_stores,
     explain_no_leader,
     list_indexers,
     select_indexer,
+    select_statuses,
 )
-from ordinal.polling.status_poller import PollResult, select_statuses
 
 NEW_PARTITION_GRACE_S = 30.0
 """How long a partition added to a running venue may take to start trading before health fails."""
+
+
+class ReplicaStates:
+    """Keeps each replica's latest digests, even while it is down, and the first difference found."""
+
+    def __init__(self) -> None:
+        self._reported: dict[tuple[str, str | None], dict[str | None, tuple[str, Mapping[int, str]]]] = {}
+        self.differences: dict[tuple[str, str | None], StateDifference] = {}
+
+    def observe(self, role: Role, status: DecoderStatus | None) -> None:
+        """Record the digests in a replica's status, if it has any."""
+        if status is None or status.checkpoint is None:
+            return
+        pair = (role.kind, role.partition)
+        replicas = self._reported.setdefault(pair, {})
+        replicas[role.tag] = (status.version, status.checkpoint.digests)
+        if len(replicas) == 2:
+            self._compare(pair, *replicas.values())
+
+    def _compare(
+        self, pair: tuple[str, str | None], one: tuple[str, Mapping[int, str]], other: tuple[str, Mapping[int, str]]
+    ) -> None:
+        (version, digests), (other_version, others) = one, other
+        # Different versions may encode the same state differently.
+        common = sorted(digests.keys() & others.keys()) if version == other_version else []
+        differing = [end for end in common if digests[end] != others[end]]
+        if not differing:
+            self.differences.pop(pair, None)
+        elif pair not in self.differences:
+            equal_at = max((end for end in common if end < differing[0]), default=None)
+            self.differences[pair] = StateDifference(pair[0], str(pair[1]), differing[0], equal_at)
 
 
 class _PositionTracker:

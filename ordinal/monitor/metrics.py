@@ -33,15 +33,16 @@ from ordinal.exchange.telemetry.status import (
 )
 from ordinal.gateway.messages.rejects import CODES
 from ordinal.monitor.trading import PartitionTotals, update_totals
-from ordinal.polling.cluster import (
+from ordinal.polling import (
+    PollResult,
     list_damage,
     list_indexers,
     list_nodes,
     list_stores,
     list_supervisors,
     select_indexer,
+    select_statuses,
 )
-from ordinal.polling.status_poller import PollResult, select_statuses
 
 _NANOSECONDS = 1_000_000_000
 _MICROSECONDS = 1_000_000

@@ -17,8 +17,7 @@ from ordinal.exchange.telemetry.status import OK, Health, MonitorStatus, NodeSta
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import Pipeline, PipelineObserver
-from ordinal.polling.cluster import list_supervisors
-from ordinal.polling.status_poller import INTERVAL_S, PollResult, StatusPoller, select_statuses
+from ordinal.polling import INTERVAL_S, PollResult, StatusPoller, list_supervisors, select_statuses
 
 log = logger()
 

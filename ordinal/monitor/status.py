@@ -43,9 +43,15 @@ from ordinal.exchange.telemetry.status import (
     SequencerStatus,
 )
 from ordinal.history.venue_log import connect_status, observer_config, read_log
-from ordinal.monitor.rejected_logons import group_rejected_logons
-from ordinal.polling.cluster import list_nodes, list_supervisors, select_indexer
-from ordinal.polling.status_poller import PollResult, StatusPoller, select_statuses
+from ordinal.polling import (
+    PollResult,
+    StatusPoller,
+    group_rejected_logons,
+    list_nodes,
+    list_supervisors,
+    select_indexer,
+    select_statuses,
+)
 
 _Table = tuple[str, Sequence[str], Sequence[Sequence[object]]]
 """The title, column headings and rows of a table."""

@@ -17,8 +17,7 @@ from ordinal.exchange.hosting.termination import handle_hangup
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import NodeStatus
 from ordinal.exchange.telemetry.status_socket import fetch_status
-from ordinal.fix_tools.bots import launch
-from ordinal.fix_tools.bots.plan import BotPlan
+from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
 from ordinal.supervisor.child_process import ChildProcess, command_line, describe_exit
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.nats_server import ServerProgram, write_server_config
@@ -119,7 +118,7 @@ class _LocalCluster:
             self._check_started()
         announce({name: child.pid for name, child in self._children.items()})
         if self._bots is not None:
-            self._commands[BOTS] = command_line(launch.ENTRY_MODULE, launch.write_plan(self._bots))
+            self._commands[BOTS] = command_line(BOTS_MODULE, write_plan(self._bots))
             self._start(BOTS)
         await asyncio.gather(*map(self._restart_on_exit, self._commands))
 

@@ -33,8 +33,7 @@ from ordinal.exchange.telemetry.log import hide_routine_events, logger
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.exchange.telemetry.status import NodeStatus, ProcessState
 from ordinal.exchange.telemetry.status_socket import serve_status
-from ordinal.fix_tools.bots import launch
-from ordinal.fix_tools.bots.plan import BotPlan
+from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
 from ordinal.supervisor.child_process import command_line
 from ordinal.supervisor.data_directory import write_private_file
 from ordinal.supervisor.node_settings import digest_node_settings
@@ -191,7 +190,7 @@ class _Node:
         )
 
     def _supervise_bots(self, plan: BotPlan) -> SupervisedProcess:
-        command = command_line(launch.ENTRY_MODULE, launch.write_plan(plan))
+        command = command_line(BOTS_MODULE, write_plan(plan))
         limits = self._venue.limits.select(SupervisionLimits)
         policy, reason_path = RestartPolicy(limits.crashes_per_minute), plan.status_path.with_suffix(".reason")
         return SupervisedProcess(BOTS, command, plan.status_path, reason_path, policy, limits.hang_timeout_s)

@@ -44,7 +44,7 @@ from ordinal.exchange.records.trading.reference_data import RefdataRecord
 from ordinal.exchange.streams.tls import TlsEntry
 from ordinal.exchange.telemetry.status import GatewayStatus, NodeStatus, ProcessState, ProcessStatus, SequencerStatus
 from ordinal.history.venue_log import connect_status, observer_config
-from ordinal.polling.status_poller import poll_statuses
+from ordinal.polling import poll_statuses
 from ordinal.supervisor.node import check_ports_free, start_processes, write_process_config
 from ordinal.supervisor.node_settings import check_node_settings, check_passwords
 

@@ -7,7 +7,7 @@ from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.records.trading.trade_tape import Report
 from ordinal.exchange.records.trading.user_feed import cause_of, decode_user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.exchange.streams.venue_time import LogSearch
+from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportDispatcher
 from ordinal.gateway.sessions.delivery.levels import Levels
 from ordinal.gateway.sessions.journal_reader import find_first_retained

@@ -20,8 +20,8 @@ from ordinal.dropcopy.booking.entry import (
 from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.orders import Order
 from ordinal.dropcopy.booking.rules import BookingRules
-from ordinal.dropcopy.config.calendar import SECOND
-from ordinal.dropcopy.database.amount import Fees
+from ordinal.dropcopy.config import SECOND
+from ordinal.dropcopy.database.schema import Fees
 
 _ASK_VENUE = "ask the venue which is right"
 _MAX_CANDIDATES = 1000

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from ordinal.dropcopy.booking.entry import Action, BookingError, Entry, sum_fees
-from ordinal.dropcopy.booking.values import (
+from ordinal.dropcopy.booking.fields import (
     SIDES,
     parse_amount,
     parse_choice,
@@ -18,8 +18,8 @@ from ordinal.dropcopy.booking.values import (
     parse_text,
     parse_time,
 )
-from ordinal.dropcopy.config.model import DropCopyConfig
-from ordinal.dropcopy.database.amount import Fees
+from ordinal.dropcopy.config import DropCopyConfig
+from ordinal.dropcopy.database.schema import Fees
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
 
 _REQUIRED = ("exec_id", "transact_time", "account", "symbol", "side", "quantity", "price")

@@ -8,8 +8,8 @@ from typing import Literal
 
 from msgspec import Struct
 
-from ordinal.dropcopy.config.calendar import DAY, SECOND
-from ordinal.dropcopy.database.amount import Fees, format_fees
+from ordinal.dropcopy.config import DAY, SECOND
+from ordinal.dropcopy.database.schema import Fees, format_fees
 from ordinal.dropcopy.errors import IngestionError
 
 ZERO, ONE = Decimal(0), Decimal(1)

@@ -1,25 +1,79 @@
-"""The part of the fill journal that one transaction reads and changes."""
+"""The part of the fill journal that one transaction reads and changes, and the contract of each symbol in it."""
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from copy import copy
 from operator import attrgetter
 
-from sqlalchemy import ColumnElement, Connection, TextClause, bindparam, func, select, text, update
+import msgspec
+from sqlalchemy import ColumnElement, Connection, TextClause, bindparam, delete, func, select, text, update
 
-from ordinal.dropcopy.booking.contracts import Contracts
-from ordinal.dropcopy.booking.entry import Entry, Identity
+from ordinal.dropcopy.booking.entry import CONFLICTING_CONTRACT, BookingError, Entry, Identity
 from ordinal.dropcopy.booking.orders import Orders
 from ordinal.dropcopy.booking.positions import update_positions
 from ordinal.dropcopy.booking.rules import BookingRules
-from ordinal.dropcopy.config.calendar import DAY
+from ordinal.dropcopy.config import DAY
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
-from ordinal.dropcopy.database.schema import fill_journal
+from ordinal.dropcopy.database.schema import contracts, fill_journal
+
+_SECURITY_ID = "48"
+_DISTINGUISHING_TAGS = ("65", "201", "202")
+"""SymbolSfx, PutOrCall and StrikePrice. A fill that lacks one is in another contract than a fill that has it."""
 
 _COLUMNS = fill_journal.c
 _LONGEST_GENERATION = 8 * DAY
 _get_row = attrgetter(*_COLUMNS.keys())
 _get_effect = attrgetter("status", "account", "sort_key", "quantity", "price", "multiplier", "fee")
+
+
+class Contracts:
+    """The values of `profile.contract_tags` that each symbol's fills have reported, within one transaction.
+
+    All fills of one symbol must be in the same contract, so that different contracts are never netted.
+    """
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._known: dict[str, dict[str, str]] = {}
+        self._changed: set[str] = set()
+
+    def load(self, symbols: Collection[str]) -> None:
+        """Load the symbols of the reports that will be added."""
+        query = select(contracts).where(is_among(self._connection, contracts.c.symbol, symbols))
+        for symbol, fields in self._connection.execute(query):
+            self._known.setdefault(symbol, msgspec.json.decode(fields))
+
+    def add(self, report: Entry, compared_tags: Collection[str]) -> None:
+        """Remember what a report says about its contract. Raise BookingError if earlier fills said otherwise."""
+        reported, known = report.contract, self._known.get(report.symbol)
+        if reported is None or reported == known:
+            return
+        if known is not None:
+            tags = known.keys() & reported.keys()
+            if report.action == "fill" and _SECURITY_ID not in tags:
+                tags.update(_DISTINGUISHING_TAGS)
+            if differing := [tag for tag in compared_tags if tag in tags and known.get(tag) != reported.get(tag)]:
+                now, before = (_describe(fields, differing) for fields in (reported, known))
+                raise BookingError(
+                    f"ExecID {report.exec_id} has {now}, but earlier fills of {report.symbol} have {before}; to keep"
+                    " the contracts apart, add these tags to profile.symbol_tag and run `rebuild`",
+                    CONFLICTING_CONTRACT,
+                )
+        if (merged := (known or {}) | reported) != known:
+            self._known[report.symbol] = merged
+            self._changed.add(report.symbol)
+
+    def flush(self) -> None:
+        """Write the changes."""
+        if self._changed:
+            connection = self._connection
+            connection.execute(delete(contracts).where(is_among(connection, contracts.c.symbol, self._changed)))
+            rows = [(name, msgspec.json.encode(self._known[name], order="sorted").decode()) for name in self._changed]
+            insert_rows(connection, contracts, rows)
+
+
+def _describe(fields: dict[str, str], tags: list[str]) -> str:
+    return ", ".join(f"{tag}={fields[tag][:64]}" if tag in fields else f"no tag {tag}" for tag in tags)
 
 
 class Journal:

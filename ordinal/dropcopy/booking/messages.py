@@ -3,9 +3,9 @@
 from decimal import Decimal
 
 from ordinal.dropcopy.booking.entry import EXACT, ONE, ZERO, Action, BookingError, Entry, Multileg, sum_fees
-from ordinal.dropcopy.booking.fields import Fields, split_message
-from ordinal.dropcopy.booking.values import (
+from ordinal.dropcopy.booking.fields import (
     SIDES,
+    Fields,
     build_error,
     parse_amount,
     parse_choice,
@@ -14,10 +14,10 @@ from ordinal.dropcopy.booking.values import (
     parse_quantity,
     parse_text,
     parse_time,
+    split_message,
 )
-from ordinal.dropcopy.config.calendar import DAY
-from ordinal.dropcopy.config.model import DropCopyConfig
-from ordinal.dropcopy.database.amount import Fees, format_amount
+from ordinal.dropcopy.config import DAY, DropCopyConfig
+from ordinal.dropcopy.database.schema import Fees, format_amount
 
 _Actions = dict[str, Action | None]
 

@@ -13,9 +13,8 @@ from sqlalchemy import ColumnElement, Connection, delete, select
 
 from ordinal.dropcopy.booking.entry import EXACT, ZERO, Entry, infer_resolution
 from ordinal.dropcopy.booking.rules import BookingRules
-from ordinal.dropcopy.database.amount import format_amount
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
-from ordinal.dropcopy.database.schema import epochs, orders
+from ordinal.dropcopy.database.schema import epochs, format_amount, orders
 
 _UNBOUNDED = Decimal("Infinity")
 _LOG_START = select(epochs.c.started_at).filter_by(epoch=1)

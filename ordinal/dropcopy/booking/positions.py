@@ -20,9 +20,8 @@ from ordinal.dropcopy.booking.entry import (
     sum_fees,
 )
 from ordinal.dropcopy.booking.rules import BookingRules
-from ordinal.dropcopy.database.amount import Fees, format_amount
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
-from ordinal.dropcopy.database.schema import fill_journal, net_positions, position_checkpoints
+from ordinal.dropcopy.database.schema import Fees, fill_journal, format_amount, net_positions, position_checkpoints
 
 CHECKPOINT_FILLS = 100
 _READ_ROWS = 2000

@@ -6,11 +6,9 @@ from sqlalchemy import Connection, select, text
 
 from ordinal.dropcopy.booking.entry import Action, Entry
 from ordinal.dropcopy.booking.positions import NetPosition
-from ordinal.dropcopy.config.calendar import SECOND
-from ordinal.dropcopy.config.model import DropCopyConfig
-from ordinal.dropcopy.database.amount import Fees, format_amount
-from ordinal.dropcopy.database.schema import fill_journal, holes, net_positions, orders
-from ordinal.dropcopy.database.venue_loss import DATA_LOST, parse_losses
+from ordinal.dropcopy.config import SECOND, DropCopyConfig
+from ordinal.dropcopy.database.log import DATA_LOST, parse_losses
+from ordinal.dropcopy.database.schema import Fees, fill_journal, format_amount, holes, net_positions, orders
 from ordinal.dropcopy.errors import InvalidInputError
 
 MAX_MISMATCHES = 100

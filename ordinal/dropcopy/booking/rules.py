@@ -3,7 +3,7 @@
 from decimal import Decimal
 
 from ordinal.dropcopy.booking.entry import ONE, ZERO, BookingError, Entry, Identity
-from ordinal.dropcopy.config.model import DropCopyConfig, Instrument, to_nanoseconds
+from ordinal.dropcopy.config import DropCopyConfig, Instrument, to_nanoseconds
 
 _FX_TYPES = ("FOR", "FXSPOT", "FXFWD", "FXNDF", "FXSWAP")  # SecurityType(167)
 _PER_UNIT, _PERCENT = "2", "1"  # PriceType(423)

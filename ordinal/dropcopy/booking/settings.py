@@ -15,8 +15,7 @@ from ordinal.dropcopy.booking.clearing import parse_record
 from ordinal.dropcopy.booking.entry import EXACT, ZERO, BookingError, Entry, encode_time
 from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.booking.rules import BookingRules
-from ordinal.dropcopy.config.model import DropCopyConfig, Instrument
-from ordinal.dropcopy.database.amount import format_amount
+from ordinal.dropcopy.config import DropCopyConfig, Instrument
 from ordinal.dropcopy.database.log import read_log
 from ordinal.dropcopy.database.schema import (
     booking_settings,
@@ -24,6 +23,7 @@ from ordinal.dropcopy.database.schema import (
     consumer_watermarks,
     dropcopy_log,
     fill_journal,
+    format_amount,
     net_positions,
 )
 

@@ -8,7 +8,7 @@ from ordinal.dropcopy.booking.entry import EXACT
 from ordinal.dropcopy.booking.orders import Orders
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.booking.settings import CONFIG_CHANGED, BookingSettings, is_log_pruned
-from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.loop import HOLE, MISSING_LOG_ROW, WATERMARK_AHEAD
 from ordinal.dropcopy.database.log import read_open_holes, record_decision, resolve_hole
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, fill_journal, holes, resolutions

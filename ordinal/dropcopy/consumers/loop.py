@@ -6,7 +6,7 @@ from typing import NamedTuple, Protocol
 from sqlalchemy import Connection, func, insert, or_, select, update
 
 from ordinal.dropcopy.booking.settings import CONFIG_CHANGED
-from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config import SECOND
 from ordinal.dropcopy.database.log import LogRow, read_log, read_open_holes
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, resolutions, source
 from ordinal.dropcopy.database.store import RoleLock

@@ -16,7 +16,7 @@ from sqlalchemy import Connection, func, select
 from ordinal.dropcopy.booking.entry import BookingError
 from ordinal.dropcopy.booking.fields import split_message
 from ordinal.dropcopy.booking.messages import unwrap_report
-from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.loop import ConsumerStopError
 from ordinal.dropcopy.database.log import LogRow, read_log
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log

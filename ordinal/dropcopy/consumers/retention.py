@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from sqlalchemy import Connection, delete, func, select
 
-from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.reporting import find_file_start
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, orders, source
 from ordinal.dropcopy.database.store import Database

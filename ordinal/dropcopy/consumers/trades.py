@@ -11,8 +11,7 @@ from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.booking.settings import BookingSettings
-from ordinal.dropcopy.config.calendar import SECOND
-from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.config import SECOND, DropCopyConfig
 from ordinal.dropcopy.consumers.loop import PAGE_ROWS, ConsumerStopError
 from ordinal.dropcopy.database.log import LogRow
 from ordinal.dropcopy.database.schema import source

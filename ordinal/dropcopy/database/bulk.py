@@ -7,7 +7,7 @@ from typing import Any
 
 from sqlalchemy import ColumnElement, Connection, Table, any_, func, select
 
-from ordinal.dropcopy.database.amount import Amount, FeesText, format_amount, format_fees
+from ordinal.dropcopy.database.schema import Amount, FeesText, format_amount, format_fees
 
 _ENCODERS: dict[type, Callable[[Any], str]] = {Amount: format_amount, FeesText: format_fees}
 _COPIED_ROWS = 5000

@@ -1,13 +1,20 @@
 """Reads of the drop-copy log and its holes, and the resolutions that let consumers continue."""
 
+import re
 from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple
 
 from sqlalchemy import Connection, Row, insert, select
 
 from ordinal.dropcopy.database.schema import dropcopy_log, holes, resolutions
+from ordinal.gateway.fix.codec.fields import parse_timestamp
 
 ResolutionKind = Literal["proved_empty", "recovered", "reconciled", "accepted"]
+
+DATA_LOST = "DATA_LOST"
+"""The Headline(148) of Ordinal's News(B) of a loss. Its text is a hole's detail (docs/operators/backup.md)."""
+_LOSS = re.compile(r"(\S+) lost positions (\d{1,19}) to (\d{1,19}) after ([0-9:.-]+)")
+_EXEC_ID = re.compile(r"(.+)-(\d{1,18})-T?\d{1,9}")
 
 
 class LogRow(NamedTuple):
@@ -51,3 +58,28 @@ def record_decision(connection: Connection, kind: str, who: str, why: str, now: 
     """Add a decision about the books to the audit trail. It resolves no hole and skips no message."""
     values = {"consumer": "trades", "first_position": 0, "last_position": 0, "kind": kind, "who": who, "why": why}
     connection.execute(insert(resolutions).values(**values, resolved_at=now))
+
+
+class VenueLoss(NamedTuple):
+    """The venue lost the events that positions `first` to `last` of a partition caused.
+
+    They are later than `after`, in nanoseconds UTC.
+    """
+
+    partition: str
+    first: int
+    last: int
+    after: int
+
+    def includes(self, exec_id: str) -> bool:
+        """Return whether the event with this ExecID(17) is lost."""
+        parts = _EXEC_ID.fullmatch(exec_id)
+        return parts is not None and parts[1] == self.partition and self.first <= int(parts[2]) <= self.last
+
+
+def parse_losses(text: str) -> list[VenueLoss]:
+    """Return the losses that a text lists."""
+    return [
+        VenueLoss(partition, int(first), int(last), parse_timestamp(after.encode()))
+        for partition, first, last, after in _LOSS.findall(text)
+    ]

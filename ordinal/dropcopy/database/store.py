@@ -1,4 +1,4 @@
-"""Transactions, role locks and the creation of tables for the database of one source."""
+"""The database of one source, on SQLite or PostgreSQL: its connections, transactions and role locks."""
 
 import fcntl
 import sqlite3
@@ -8,16 +8,77 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from sqlalchemy import Connection, exc, func, insert, inspect, select, text
+from sqlalchemy import (
+    URL,
+    Connection,
+    Engine,
+    StaticPool,
+    create_engine,
+    event,
+    exc,
+    func,
+    insert,
+    inspect,
+    make_url,
+    select,
+    text,
+)
+from sqlalchemy.exc import ArgumentError
 
-from ordinal.dropcopy.database.engine import LOCK_TIMEOUT_S, build_engine
 from ordinal.dropcopy.database.schema import VERSION, create_tables, roles, schema_version, source
 from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError, reason_of
+
+LOCK_TIMEOUT_S = 30
+_ALLOWED = "allowed: sqlite:///PATH or postgresql://USER@HOST/NAME"
+# Both ends detect a vanished peer within about 20 seconds. The server then releases that peer's role locks.
+_CLIENT_DEFAULTS = {
+    "connect_timeout": "5",
+    "keepalives_idle": "5",
+    "keepalives_interval": "5",
+    "tcp_user_timeout": "20000",
+}
+_SERVER_OPTIONS = (
+    "-c tcp_keepalives_idle=5 -c tcp_keepalives_interval=5 -c tcp_user_timeout=20000"
+    f" -c synchronous_commit=on -c lock_timeout={LOCK_TIMEOUT_S}s"
+    # Statistics and cached plans lag behind a fast-growing table, so the planner would scan or sort it for each page.
+    " -c enable_seqscan=off -c enable_bitmapscan=off -c enable_sort=off -c jit=off -c max_parallel_workers_per_gather=0"
+)
 
 _INCREMENT_TOKEN = text(
     "INSERT INTO roles (name, token) VALUES (:name, :step)"
     " ON CONFLICT (name) DO UPDATE SET token = roles.token + :step RETURNING token"
 )
+
+
+def build_engine(text: str) -> Engine:
+    """Return an engine for a URL, without connecting. Raise InvalidInputError if the URL is not supported."""
+    try:
+        url = make_url(text)
+    except (ArgumentError, ValueError):
+        raise InvalidInputError(f"database: not a URL; {_ALLOWED}") from None
+    if url.drivername == "sqlite" and url.database and url.database != ":memory:" and not url.host:
+        # Lock files are named after the real path, so that a symbolic link cannot bypass them.
+        url = url.set(database=str(Path(url.database).resolve()))
+        engine = create_engine(url, connect_args={"timeout": LOCK_TIMEOUT_S, "isolation_level": None})
+        event.listen(engine, "connect", _configure_sqlite)
+        return engine
+    if url.drivername in ("postgres", "postgresql", "postgresql+psycopg"):
+        return _build_postgresql_engine(url)
+    raise InvalidInputError(f"database: {url.set(query={})} is not allowed; {_ALLOWED}")
+
+
+def _configure_sqlite(connection: sqlite3.Connection, _: object) -> None:
+    connection.execute("PRAGMA synchronous = FULL")
+
+
+def _build_postgresql_engine(url: URL) -> Engine:
+    query = {**_CLIENT_DEFAULTS, **url.query, "options": f"{_SERVER_OPTIONS} {url.query.get('options', '')}"}
+    try:
+        return create_engine(
+            url.set(drivername="postgresql+psycopg", query=query), pool_pre_ping=True, isolation_level="READ COMMITTED"
+        )
+    except ImportError:
+        raise InvalidInputError("database: PostgreSQL needs psycopg; run: pip install 'psycopg[binary]'") from None
 
 
 class Database:
@@ -184,3 +245,32 @@ def _read_version(connection: Connection) -> str | None:
     if not inspect(connection).has_table(schema_version.name):
         return None
     return connection.scalar(select(schema_version))
+
+
+class ScratchDatabase(Database):
+    """Empty tables in a SQLite file without a name, which the system removes even if the process is killed.
+
+    SQLite puts the file in $TMPDIR or /var/tmp. There is one connection, so transactions must not overlap.
+    """
+
+    def __init__(self) -> None:
+        self.engine = create_engine("sqlite://", creator=_connect, poolclass=StaticPool)
+        self.file, self.name = Path(), "the scratch database in $TMPDIR"
+        self._sqlite_writer = threading.Lock()
+        with self.write() as connection:
+            create_tables(connection)
+            connection.execute(insert(source).values(identity="scratch"))
+
+    @contextmanager
+    def lock(self, role: str) -> Iterator[RoleLock]:
+        """Take a role, once. No other process can compete for it."""
+        with self.write() as connection:
+            connection.execute(insert(roles).values(name=role, token=1))
+        with self.engine.connect() as connection:
+            yield RoleLock(self, role, 1, connection)
+
+
+def _connect() -> sqlite3.Connection:
+    connection = sqlite3.connect("", isolation_level=None)
+    connection.execute("PRAGMA cache_size = -32000")  # KiB
+    return connection

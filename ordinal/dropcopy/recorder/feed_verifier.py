@@ -14,9 +14,8 @@ from zlib import crc32
 
 import msgspec
 
-from ordinal.dropcopy.config.calendar import SECOND
-from ordinal.dropcopy.database.log import LogRow, ResolutionKind
-from ordinal.dropcopy.database.venue_loss import DATA_LOST, parse_losses
+from ordinal.dropcopy.config import SECOND
+from ordinal.dropcopy.database.log import DATA_LOST, LogRow, ResolutionKind, parse_losses
 from ordinal.dropcopy.errors import USE_NEW_DATABASE
 from ordinal.dropcopy.recorder.batch import Hole, HoleKind, Resolution, decode_text
 from ordinal.gateway.fix.codec.fields import Fields, parse_seq_num, parse_timestamp, parse_unsigned, timestamp_text

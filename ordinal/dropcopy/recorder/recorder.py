@@ -1,20 +1,25 @@
-"""Runs the recorder: connects, commits what arrives, and reconnects with backoff."""
+"""Runs the recorder: loads its state, connects, commits what arrives, and reconnects with backoff."""
 
 import asyncio
 import logging
 import time
 from collections.abc import Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import fields
 
-from ordinal.dropcopy.config.calendar import SECOND
-from ordinal.dropcopy.config.model import DropCopyConfig, encode_values
+from sqlalchemy import insert, select, update
+
+from ordinal.dropcopy.config import SECOND, DropCopyConfig, encode_values
+from ordinal.dropcopy.database.bulk import insert_rows
+from ordinal.dropcopy.database.log import read_open_holes, resolve_hole
+from ordinal.dropcopy.database.schema import confirmations, dropcopy_log, epochs, holes, source, witness_ledger
 from ordinal.dropcopy.database.store import RoleLock
 from ordinal.dropcopy.errors import reason_of
+from ordinal.dropcopy.recorder.batch import Batch, HoleKind, SourceState
 from ordinal.dropcopy.recorder.logon import LogonBuilder, LogonHookError
 from ordinal.dropcopy.recorder.recording import Recording
 from ordinal.dropcopy.recorder.requests import PROBES_PER_LIMIT
-from ordinal.dropcopy.recorder.store import commit_batch, load_state, read_confirmation
-from ordinal.dropcopy.shutdown import wait_for_stop
 from ordinal.gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
 from ordinal.gateway.fix.limits import Limits
 from ordinal.gateway.fix.session.events import Event
@@ -143,3 +148,49 @@ class _Recorder:
         state, batch = self._recording.take_batch(time.time_ns())
         await asyncio.wrap_future(self._thread.submit(commit_batch, self._lock, state, batch))
         self._committing.release()
+
+
+def load_state(lock: RoleLock) -> tuple[SourceState, int, set[int]]:
+    """Return the state, the start time of its epoch, and the witnessed sequence numbers from `next_in` on."""
+    with lock.write() as connection:
+        state = SourceState(*connection.execute(select(*(source.c[it.name] for it in fields(SourceState)))).one())
+        started_at = connection.scalar(select(epochs.c.started_at).filter_by(epoch=state.epoch))
+        number = witness_ledger.c.first_seq_num  # ahead of next_in, each row has one number
+        witnessed = connection.scalars(select(number).filter_by(epoch=state.epoch).where(number >= state.next_in))
+        return state, started_at or 0, set(witnessed)
+
+
+def read_confirmation(lock: RoleLock) -> int | None:
+    """Return the time of the latest operator confirmation, unless a hole has been detected since."""
+    with lock.database.read() as connection:
+        confirmed_at = connection.scalar(
+            select(confirmations.c.confirmed_at).order_by(confirmations.c.id.desc()).limit(1)
+        )
+        detected_at = connection.scalar(select(holes.c.detected_at).order_by(holes.c.id.desc()).limit(1))
+    return confirmed_at if confirmed_at and confirmed_at > (detected_at or 0) else None
+
+
+def commit_batch(lock: RoleLock, state: SourceState, batch: Batch) -> None:
+    """Write a batch and the state after it in one transaction."""
+    with lock.write() as connection:
+        insert_rows(connection, dropcopy_log, batch.rows)
+        insert_rows(connection, epochs, batch.epochs)
+        insert_rows(connection, witness_ledger, batch.witnesses)
+        if batch.holes:
+            connection.execute(insert(holes), [hole._asdict() for hole in batch.holes])
+        for first, last, kind, why, now in batch.resolutions:
+            for row in read_open_holes(connection, first - 1):
+                if row.position <= last and row.kind != HoleKind.UNRECOVERABLE:
+                    resolve_hole(connection, row.id, kind, "recorder", why, now)
+        connection.execute(update(source), vars(state))
+    for hole in batch.holes:
+        _log.warning("hole at log position %d: %s", hole.position, hole.detail)
+    for resolution in batch.resolutions:
+        _log.info("holes from log position %d are resolved: %s", resolution.first_position, resolution.why)
+
+
+async def wait_for_stop(stop: asyncio.Event, timeout_s: float) -> bool:
+    """Wait until `stop` is set or the timeout expires, and return whether it is set."""
+    with suppress(TimeoutError):
+        await asyncio.wait_for(stop.wait(), timeout_s)
+    return stop.is_set()

@@ -5,10 +5,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import pairwise
 
-from ordinal.dropcopy.config.calendar import SECOND
-from ordinal.dropcopy.config.model import DropCopyConfig, to_nanoseconds
-from ordinal.dropcopy.database.log import LogRow
-from ordinal.dropcopy.database.venue_loss import DATA_LOST
+from ordinal.dropcopy.config import SECOND, DropCopyConfig, to_nanoseconds
+from ordinal.dropcopy.database.log import DATA_LOST, LogRow
 from ordinal.dropcopy.recorder.batch import Batch, Epoch, Hole, HoleKind, Resolution, SourceState, Witness, decode_text
 from ordinal.dropcopy.recorder.feed_verifier import FeedVerifier
 from ordinal.dropcopy.recorder.logon import LogonBuilder

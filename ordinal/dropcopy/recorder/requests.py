@@ -7,8 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from ordinal.dropcopy.config.calendar import SECOND
-from ordinal.dropcopy.config.model import DropCopyConfig, encode_values
+from ordinal.dropcopy.config import SECOND, DropCopyConfig, encode_values
 from ordinal.gateway.fix.codec.fields import Fields, encode_fields, parse_seq_num
 from ordinal.gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,

@@ -1,19 +1,79 @@
-"""The fair value of one instrument, which all bots share. Sans-I/O."""
+"""One instrument and its fair value, which all bots share. Sans-I/O."""
 
 import math
 from random import Random
 
-from msgspec import structs
+from msgspec import Struct, structs
 
+from ordinal.exchange.record_text import price_text, quantity_text
 from ordinal.exchange.records.trading.reference_data import Units
-from ordinal.fix_tools.bots.plan import BotInstrument
 
+_POSITION_LIMIT_SIZES = 1000
+_NOTIONAL_MARGIN = 1.1
+"""The venue values a buy at the best offer if that is below its limit."""
 _MIN_DEPTH = 14
 _REVERSION_S = 1800
 """The time constant with which the fair value returns to the configured price."""
 _IMPACT_SIZES = 20
 """A fill of this many typical sizes moves the fair value all the way to the fill's price."""
 _PAUSE_S = 2.0
+
+
+class BotInstrument(Struct, frozen=True):
+    """An instrument that the bots trade. Prices are in ticks and quantities in lots.
+
+    `price` is the mean of the fair value, and `volatility` the standard deviation of its change in one second. `size`
+    is the typical quantity of an order. `min_notional` is in the quote asset.
+    """
+
+    symbol: str
+    units: Units
+    largest_order: int
+    price: int
+    volatility: float
+    size: int
+    base: str
+    quote: str
+    min_notional: float = 0
+
+    @property
+    def position_limit(self) -> int:
+        """The largest net position of one bot, long or short, in lots."""
+        return _POSITION_LIMIT_SIZES * self.size
+
+    def find_smallest_order(self, price: int) -> int:
+        """Return the fewest lots that an order at a positive price needs to reach `min_notional`."""
+        lot_value = float(self.format_price(price)) * float(self.format_quantity(1))
+        return max(1, math.ceil(_NOTIONAL_MARGIN * self.min_notional / lot_value))
+
+    def convert(self, units: Units) -> "BotInstrument":
+        """Return the instrument with the same prices and quantities, rounded to other units."""
+        other = structs.replace(self, units=units)
+        return structs.replace(
+            other,
+            largest_order=max(
+                1, int(float(self.format_quantity(self.largest_order)) / float(other.format_quantity(1)))
+            ),
+            price=max(2, other.parse_price(self.format_price(self.price))),
+            volatility=self.volatility * float(self.format_price(1)) / float(other.format_price(1)),
+            size=max(1, other.parse_quantity(self.format_quantity(self.size))),
+        )
+
+    def format_price(self, ticks: int) -> str:
+        """Format a price as decimal text."""
+        return price_text(ticks, self.units)
+
+    def format_quantity(self, lots: int) -> str:
+        """Format a quantity as decimal text."""
+        return quantity_text(lots, self.units)
+
+    def parse_price(self, text: str) -> int:
+        """Convert a price from the venue to ticks."""
+        return round(float(text) * 10 ** self.units[1] / self.units[0])  # type: ignore[no-any-return]
+
+    def parse_quantity(self, text: str) -> int:
+        """Convert a quantity from the venue to lots."""
+        return round(float(text) * 10 ** self.units[3] / self.units[2])  # type: ignore[no-any-return]
 
 
 class MarketModel:

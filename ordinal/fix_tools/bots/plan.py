@@ -1,74 +1,21 @@
-"""The config of the bots' process, which `ordinal` derives from the venue's config."""
+"""The config of the bots' process, which `ordinal run --bots` and `ordinal process CONFIG bots` derive and write."""
 
-import math
+from decimal import Decimal
 from pathlib import Path
 
-from msgspec import Struct, structs
+import msgspec
+from msgspec import Struct
 
+from ordinal.config.process_plan import OPERATOR, peer_config, run_dir
+from ordinal.config.tables import BotInstrumentTable, InstrumentTable
+from ordinal.config.venue import BOTS, Process, Venue
+from ordinal.errors import UsageError
 from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.record_text import price_text, quantity_text
-from ordinal.exchange.records.trading.reference_data import Units
+from ordinal.fix_tools.bots.market_model import BotInstrument
 
-_POSITION_LIMIT_SIZES = 1000
-_NOTIONAL_MARGIN = 1.1
-"""The venue values a buy at the best offer if that is below its limit."""
-
-
-class BotInstrument(Struct, frozen=True):
-    """An instrument that the bots trade. Prices are in ticks and quantities in lots.
-
-    `price` is the mean of the fair value, and `volatility` the standard deviation of its change in one second. `size`
-    is the typical quantity of an order. `min_notional` is in the quote asset.
-    """
-
-    symbol: str
-    units: Units
-    largest_order: int
-    price: int
-    volatility: float
-    size: int
-    base: str
-    quote: str
-    min_notional: float = 0
-
-    @property
-    def position_limit(self) -> int:
-        """The largest net position of one bot, long or short, in lots."""
-        return _POSITION_LIMIT_SIZES * self.size
-
-    def find_smallest_order(self, price: int) -> int:
-        """Return the fewest lots that an order at a positive price needs to reach `min_notional`."""
-        lot_value = float(self.format_price(price)) * float(self.format_quantity(1))
-        return max(1, math.ceil(_NOTIONAL_MARGIN * self.min_notional / lot_value))
-
-    def convert(self, units: Units) -> "BotInstrument":
-        """Return the instrument with the same prices and quantities, rounded to other units."""
-        other = structs.replace(self, units=units)
-        return structs.replace(
-            other,
-            largest_order=max(
-                1, int(float(self.format_quantity(self.largest_order)) / float(other.format_quantity(1)))
-            ),
-            price=max(2, other.parse_price(self.format_price(self.price))),
-            volatility=self.volatility * float(self.format_price(1)) / float(other.format_price(1)),
-            size=max(1, other.parse_quantity(self.format_quantity(self.size))),
-        )
-
-    def format_price(self, ticks: int) -> str:
-        """Format a price as decimal text."""
-        return price_text(ticks, self.units)
-
-    def format_quantity(self, lots: int) -> str:
-        """Format a quantity as decimal text."""
-        return quantity_text(lots, self.units)
-
-    def parse_price(self, text: str) -> int:
-        """Convert a price from the venue to ticks."""
-        return round(float(text) * 10 ** self.units[1] / self.units[0])  # type: ignore[no-any-return]
-
-    def parse_quantity(self, text: str) -> int:
-        """Convert a quantity from the venue to lots."""
-        return round(float(text) * 10 ** self.units[3] / self.units[2])  # type: ignore[no-any-return]
+BOTS_MODULE = "ordinal.fix_tools.bots.run_bots"
+_DEFAULT_SIZE_LOTS = 100
+_LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 class BotPlan(Struct, frozen=True):
@@ -95,3 +42,56 @@ class BotPlan(Struct, frozen=True):
     def status_path(self) -> Path:
         """The process's status socket."""
         return Path(self.status_socket)
+
+
+def plan_bots(venue: Venue, data_dir: Path, node: str | None = None) -> BotPlan:
+    """Derive the plan of bots that run on `node`. Raise UsageError if the config has no bots."""
+    bots = venue.bots
+    if bots is None:
+        raise UsageError(f"{venue.file}: has no bots; add a [bots] table, as in config/demo.toml, or omit --bots")
+    instruments = {instrument.symbol: instrument for instrument in venue.instruments}
+    sessions = (*bots.makers, *bots.takers)
+    gateways = [process for process in venue.processes.values() if "order_entry" in process.ports]
+    return BotPlan(
+        addresses=tuple((_find_host(venue, gateway, node), gateway.ports["order_entry"]) for gateway in gateways),
+        target=venue.comp_id,
+        password=bots.password,
+        seed=bots.seed,
+        makers=tuple(bots.makers),
+        takers=tuple(bots.takers),
+        participants=tuple(session.participant for session in venue.sessions if session.comp_id in sessions),
+        instruments=tuple(_build_instrument(table, instruments[table.symbol]) for table in venue.bot_instruments),
+        ledgers=tuple(ledger.name for ledger in venue.processes_in_family("ledger")),
+        operator=peer_config(venue, data_dir, OPERATOR),
+        status_socket=str(run_dir(data_dir) / f"{BOTS}.sock"),
+        state_file=str(data_dir / f"{BOTS}.json"),
+    )
+
+
+def _find_host(venue: Venue, gateway: Process, node: str | None) -> str:
+    host = venue.listen_host(gateway) if gateway.node == node else venue.nodes[str(gateway.node)].host
+    return _LOOPBACK.get(host, host)
+
+
+def _build_instrument(table: BotInstrumentTable, instrument: InstrumentTable) -> BotInstrument:
+    tick, record = Decimal(instrument.tick), instrument.to_record()
+    return BotInstrument(
+        symbol=table.symbol,
+        units=instrument.units,
+        largest_order=record.max_order_qty,
+        price=int(Decimal(table.price) / tick),
+        volatility=float(Decimal(table.volatility) / tick) / 60**0.5,
+        size=_DEFAULT_SIZE_LOTS if table.size is None else instrument.count_lots(table.size),
+        base=record.base_asset,
+        quote=record.quote_asset,
+        min_notional=float(instrument.min_notional or 0),
+    )
+
+
+def write_plan(plan: BotPlan) -> Path:
+    """Write the plan next to the status socket, with mode 0600 because it has a password. Return its path."""
+    path = plan.status_path.with_suffix(".plan")  # a reload reads every *.json there as a process config
+    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+    path.touch(0o600)
+    path.write_bytes(msgspec.json.encode(plan))
+    return path

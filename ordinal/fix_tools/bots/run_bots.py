@@ -1,10 +1,18 @@
-"""The bots' process: `python -m ordinal.fix_tools.bots.run_bots PLAN`."""
+"""The bots' process: `python -m ordinal.fix_tools.bots.run_bots PLAN`.
+
+It first funds the bots' ledger accounts, so that their trades raise no overdraft alerts.
+"""
 
 import asyncio
+import math
 import signal
 import sys
 import time
+from collections import Counter
+from collections.abc import Iterable
 from contextlib import suppress
+from decimal import Decimal
+from functools import partial
 from itertools import cycle
 from pathlib import Path
 from random import Random
@@ -12,6 +20,8 @@ from random import Random
 import msgspec
 import uvloop
 
+from ordinal.client.ledger import LedgerClient
+from ordinal.client.ledger_operator import call_ledger
 from ordinal.config.venue import BOTS
 from ordinal.errors import CommandError
 from ordinal.exchange.hosting.termination import exit_with_supervisor
@@ -19,14 +29,17 @@ from ordinal.exchange.telemetry.log import logger, set_up_logging
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import ProcessStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
-from ordinal.fix_tools.bots.funding import fund_accounts
-from ordinal.fix_tools.bots.market_model import MarketModel
-from ordinal.fix_tools.bots.plan import BotInstrument, BotPlan
+from ordinal.fix_tools.bots.market_model import BotInstrument, MarketModel
+from ordinal.fix_tools.bots.plan import BotPlan
 from ordinal.fix_tools.bots.strategies import Strategy, make_market, take_liquidity
 from ordinal.fix_tools.bots.trader import Trader
 from ordinal.fix_tools.session import ClientSession, LogonSettings
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.ledger_api.operations import Deposit
+
+_FUNDING_FACTOR = 10
+"""The funds of an account, as a multiple of what its largest net positions need."""
 
 _STEP_S = 0.25
 """All bots act at the same moments, because the venue spends more CPU on a wake-up than on an order."""
@@ -36,6 +49,36 @@ _FUNDING_ATTEMPTS = 25
 _FUNDING_RETRY_S = 0.2
 
 log = logger()
+
+
+async def fund_accounts(plan: BotPlan) -> None:
+    """Top up every balance that is below half of its target. Raises ApiError.
+
+    A repeated call deposits nothing more. A fixed reference would ensure that only within the deduplication window.
+    """
+    await call_ledger(plan.operator, plan.ledgers, partial(_top_up, plan), timeout_s=5)
+
+
+async def _top_up(plan: BotPlan, ledger: LedgerClient) -> None:
+    targets = _compute_targets(plan.instruments)
+    deposits = []
+    for account in plan.participants:
+        balances = (await ledger.get_balances(account)).balances
+        for asset, target in targets.items():
+            total = int(Decimal(balances[asset].total)) if asset in balances else 0
+            if total < target / 2:
+                deposits.append(Deposit(account, str(target - total), asset))
+    for deposit in deposits:
+        await ledger.submit(deposit)
+
+
+def _compute_targets(instruments: Iterable[BotInstrument]) -> Counter[str]:
+    targets: Counter[str] = Counter()
+    for instrument in instruments:
+        quantity = Decimal(instrument.format_quantity(_FUNDING_FACTOR * instrument.position_limit))
+        targets[instrument.base] += math.ceil(quantity)
+        targets[instrument.quote] += math.ceil(quantity * Decimal(instrument.format_price(instrument.price)))
+    return targets
 
 
 class _Bot:

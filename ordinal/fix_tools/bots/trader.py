@@ -4,8 +4,7 @@ import re
 from collections import Counter
 from dataclasses import dataclass
 
-from ordinal.fix_tools.bots.market_model import MarketModel
-from ordinal.fix_tools.bots.plan import BotInstrument
+from ordinal.fix_tools.bots.market_model import BotInstrument, MarketModel
 from ordinal.fix_tools.requests import (
     TERMINAL_STATUSES,
     Cancel,

@@ -4,7 +4,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from ordinal.fix_tools.replay.events import CancelEvent, Event, NewEvent, ReplaceEvent, Row, Skip
+from ordinal.fix_tools.replay.formats import CancelEvent, Event, NewEvent, ReplaceEvent, Row, Skip
 from ordinal.fix_tools.requests import (
     TERMINAL_STATUSES,
     Cancel,

@@ -11,9 +11,7 @@ from typing import BinaryIO
 
 from ordinal.errors import UsageError
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.fix_tools.replay.events import FieldError, Row
-from ordinal.fix_tools.replay.lobster import LobsterFormat, find_symbol
-from ordinal.fix_tools.replay.order_csv import OrderCsvFormat
+from ordinal.fix_tools.replay.formats import FieldError, LobsterFormat, OrderCsvFormat, Row, find_symbol
 
 MAX_LINE_BYTES = 4096
 _MAX_ERRORS = 10

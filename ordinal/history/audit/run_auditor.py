@@ -14,7 +14,7 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LinkStatus
 from ordinal.history.audit.continuous_audit import INTERVAL_S, ContinuousAudit, SettledEnds, merge_settled_ends
-from ordinal.polling.partition_poller import PartitionPoller
+from ordinal.polling import PartitionPoller
 
 _NICENESS = 10
 """Gives the auditor a lower CPU priority than the trading processes."""

@@ -26,8 +26,7 @@ from ordinal.monitor.console.operator_responses import (
 )
 from ordinal.monitor.monitor import Monitor
 from ordinal.monitor.pipeline import Pipeline
-from ordinal.monitor.rejected_logons import group_rejected_logons
-from ordinal.polling.status_poller import select_statuses
+from ordinal.polling import group_rejected_logons, select_statuses
 
 _ACCOUNTS_PER_PAGE = 25
 _LEDGER_TIMEOUT_S = 2

@@ -30,7 +30,7 @@ from ordinal.history.trace import trace_order
 from ordinal.history.venue_log import find_partitions, read_log_with_ends
 from ordinal.monitor.console.log_queries import BookQuery, LogQuery, TraceQuery
 from ordinal.monitor.console.operator_responses import OrderList, OrderRow, PastBook, Trace, TraceRow
-from ordinal.polling.partition_poller import PartitionPoller
+from ordinal.polling import PartitionPoller
 
 _TRACED_RECORDS = 1_000
 _LATEST_ORDERS = 25

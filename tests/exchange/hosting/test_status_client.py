@@ -26,7 +26,7 @@ from ordinal.exchange.operating_system import listen_unix
 from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus, ProcessStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.gateway.ledger_api.run_ledger import ApiServer
-from ordinal.polling.status_poller import StatusPoller
+from ordinal.polling import StatusPoller
 from ordinal.supervisor.nats_server import find_server, write_server_config
 from ordinal.supervisor.node import check_node_stopped
 from tests.exchange.ledger.service.harness import funded_venue

@@ -7,7 +7,7 @@ import pytest
 from ordinal.config.loader import load_venue
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError
-from ordinal.fix_tools.bots.launch import plan_bots
+from ordinal.fix_tools.bots.plan import plan_bots
 from tests.kit.configs import CLEARING_DEMO, demo_venue
 
 MINIMAL = """

@@ -5,8 +5,7 @@ from pathlib import Path
 
 from sqlalchemy import insert, select, update
 
-from ordinal.dropcopy.config.loader import load_config
-from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig, load_config
 from ordinal.dropcopy.consumers.loop import Consumer, ConsumerLoop
 from ordinal.dropcopy.database.bulk import insert_rows
 from ordinal.dropcopy.database.log import LogRow

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from ordinal.cli.app import run_command
-from ordinal.dropcopy.log_file import read_messages
+from ordinal.dropcopy.log_check import read_messages
 from tests.ordinal.dropcopy.rig import CONFIG
 
 INNER = "8=FIX.4.4|9=5|35=8|49=X|56=Y|10=000|"
@@ -78,7 +78,7 @@ def test_file_without_a_message_from_the_venue_is_an_error(check):
 
 
 def test_messages_and_lines_are_found_across_reads(monkeypatch):
-    monkeypatch.setattr("ordinal.dropcopy.log_file.MAX_MESSAGE_BYTES", 150)
+    monkeypatch.setattr("ordinal.dropcopy.log_check.MAX_MESSAGE_BYTES", 150)
     text = "".join(f"{'x' * 7 * number}\n{report(number)}" for number in range(100))
     expected = [(number + 2, report(number).replace("|", "\x01").encode(), True) for number in range(100)]
     assert list(read_messages(io.BytesIO(text.encode()))) == expected

@@ -6,12 +6,11 @@ from typing import NamedTuple
 import pytest
 
 from ordinal.dropcopy.booking.reconcile import reconcile
-from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config import SECOND
 from ordinal.dropcopy.consumers.accept_loss import accept_hole
-from ordinal.dropcopy.monitoring.facts import read_facts
-from ordinal.dropcopy.monitoring.health import assess_health
+from ordinal.dropcopy.health import assess_health, read_facts
 from ordinal.dropcopy.recorder.batch import Batch
-from ordinal.dropcopy.recorder.store import commit_batch
+from ordinal.dropcopy.recorder.recorder import commit_batch
 from tests.ordinal.dropcopy.booking.books import Books
 from tests.ordinal.dropcopy.recorder.harness import Harness
 from tests.ordinal.dropcopy.rig import NOW

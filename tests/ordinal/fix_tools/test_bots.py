@@ -16,8 +16,8 @@ from ordinal.errors import ConfigError
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.trading.trade_tape import Trade
-from ordinal.fix_tools.bots.funding import fund_accounts
-from ordinal.fix_tools.bots.launch import plan_bots
+from ordinal.fix_tools.bots.plan import plan_bots
+from ordinal.fix_tools.bots.run_bots import fund_accounts
 from ordinal.supervisor.supervision import pid_of
 from tests.kit.configs import DEMO, write_demo
 from tests.kit.logons import logged_on

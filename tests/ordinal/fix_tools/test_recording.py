@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from ordinal.errors import UsageError
-from ordinal.fix_tools.replay.events import CancelEvent, NewEvent, ReplaceEvent, Row
+from ordinal.fix_tools.replay.formats import CancelEvent, NewEvent, ReplaceEvent, Row
 from ordinal.fix_tools.replay.recording import open_recording
 from ordinal.fix_tools.requests import Side, TimeInForce
 

@@ -4,8 +4,7 @@ from random import Random
 
 import pytest
 
-from ordinal.fix_tools.bots.market_model import MarketModel
-from ordinal.fix_tools.bots.plan import BotInstrument
+from ordinal.fix_tools.bots.market_model import BotInstrument, MarketModel
 from ordinal.fix_tools.bots.strategies import Strategy, make_market, take_liquidity
 from ordinal.fix_tools.bots.trader import Trader
 from ordinal.fix_tools.requests import Cancel, NewOrder, Request, Side, TimeInForce

@@ -6,8 +6,7 @@ import pytest
 from rich.console import Console
 from rich.table import Table
 
-from ordinal.fix_tools.terminal_language import HELP, Terminal, list_completions
-from ordinal.fix_tools.terminal_options import InvalidCommandError
+from ordinal.fix_tools.terminal_language import HELP, InvalidCommandError, Terminal, list_completions
 from ordinal.gateway.fix.codec.fields import Fields
 
 NOON = 1_700_000_000_000_000_000

@@ -21,7 +21,7 @@ from ordinal.exchange.telemetry.status import (
     SequencerStatus,
     SessionStatus,
 )
-from ordinal.polling.status_poller import NOT_POLLED, PollResult
+from ordinal.polling import NOT_POLLED, PollResult
 from tests.kit.configs import demo_venue
 
 ACME_SESSION = SessionStatus("ACME-1", "gateway-1", "ACME", "order_entry", "sym-1", "", False, None, None, 0)

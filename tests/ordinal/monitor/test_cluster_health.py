@@ -28,7 +28,7 @@ from ordinal.exchange.telemetry.status import (
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import PipelineObserver
-from ordinal.polling.status_poller import PollResult
+from ordinal.polling import PollResult
 from tests.kit.configs import CONFIGS
 from tests.ordinal.monitor.demo_status import decoder_status, process_status
 

@@ -23,7 +23,7 @@ from ordinal.exchange.telemetry.status import (
     ReplicaDifference,
 )
 from ordinal.monitor.health import HealthEvaluator
-from ordinal.polling.status_poller import PollResult
+from ordinal.polling import PollResult
 from tests.ordinal.monitor.demo_status import decoder_status, monitor_config, process_status, round_at
 
 Round = dict[str, PollResult]

@@ -17,7 +17,7 @@ from ordinal.exchange.telemetry.status import (
 )
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
-from ordinal.polling.status_poller import PollResult
+from ordinal.polling import PollResult
 from tests.kit.configs import CLEARING_DEMO, LEDGER
 from tests.ordinal.monitor.demo_status import decoder_status, monitor_config, process_status, sequencer_status
 

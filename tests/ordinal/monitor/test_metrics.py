@@ -10,7 +10,7 @@ from ordinal.exchange.telemetry.status import (
 from ordinal.gateway.messages.rejects import CODES
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
-from ordinal.polling.status_poller import PollResult
+from ordinal.polling import PollResult
 from tests.ordinal.monitor.demo_status import monitor_config, round_at
 
 

@@ -13,7 +13,7 @@ from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.telemetry.status import ChildStatus, NodeStatus, ProcessState
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.pipeline import Component, Pipeline, PipelineObserver
-from ordinal.polling.status_poller import NOT_POLLED, PollResult
+from ordinal.polling import NOT_POLLED, PollResult
 from tests.kit.configs import CLEARING_DEMO, LEDGER, PROJECTIONS, write_demo
 from tests.ordinal.monitor.demo_status import ACME_SESSION, monitor_config, round_at
 

@@ -3,7 +3,7 @@
 import pytest
 from sqlalchemy import update
 
-from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config import SECOND
 from ordinal.dropcopy.consumers.loop import ConsumerLoop
 from ordinal.dropcopy.consumers.trades import TradeConsumer
 from ordinal.dropcopy.database.schema import source

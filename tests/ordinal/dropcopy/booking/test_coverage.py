@@ -3,8 +3,7 @@
 import pytest
 from sqlalchemy import insert, select
 
-from ordinal.dropcopy.booking.coverage import Period
-from ordinal.dropcopy.booking.reconcile import reconcile
+from ordinal.dropcopy.booking.reconcile import Period, reconcile
 from ordinal.dropcopy.database.schema import holes, resolutions
 from ordinal.dropcopy.errors import IngestionError
 from tests.ordinal.dropcopy.booking.books import Books, fill, frame

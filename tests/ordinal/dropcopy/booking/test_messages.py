@@ -10,7 +10,7 @@ from msgspec.structs import astuple
 
 from ordinal.dropcopy.booking.entry import BookingError
 from ordinal.dropcopy.booking.messages import MessageReader
-from ordinal.dropcopy.database.amount import format_fees
+from ordinal.dropcopy.database.schema import format_fees
 from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.translation import translate_message
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, WireFormat

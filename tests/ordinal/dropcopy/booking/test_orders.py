@@ -4,14 +4,13 @@ import pytest
 from sqlalchemy import func, insert, select
 
 from ordinal.dropcopy.booking.reconcile import reconcile
-from ordinal.dropcopy.config.calendar import DAY
+from ordinal.dropcopy.config import DAY
 from ordinal.dropcopy.consumers.accept_loss import accept_order
 from ordinal.dropcopy.consumers.rebuild import rebuild
 from ordinal.dropcopy.consumers.retention import prune
 from ordinal.dropcopy.database.schema import epochs, orders, resolutions
 from ordinal.dropcopy.errors import IngestionError
-from ordinal.dropcopy.monitoring.facts import read_facts
-from ordinal.dropcopy.monitoring.health import assess_health
+from ordinal.dropcopy.health import assess_health, read_facts
 from tests.ordinal.dropcopy.booking.books import NOON, Books, bust, correct, fill, frame
 from tests.ordinal.dropcopy.rig import NOW
 

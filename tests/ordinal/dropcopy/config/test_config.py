@@ -6,8 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from ordinal.dropcopy.config.calendar import SECOND, ResetCalendar
-from ordinal.dropcopy.config.loader import load_config
+from ordinal.dropcopy.config import SECOND, ResetCalendar, load_config
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import InvalidInputError
 from tests.ordinal.dropcopy.rig import CONFIG, NOW, make_config

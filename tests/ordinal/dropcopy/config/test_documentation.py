@@ -2,8 +2,7 @@
 
 import re
 
-from ordinal.dropcopy.config.loader import load_config
-from ordinal.dropcopy.config.model import DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig, load_config
 from tests.tidy.sources import ROOT
 
 

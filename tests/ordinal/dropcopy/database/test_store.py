@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from sqlalchemy import Column, Integer, MetaData, Table, select, text
 
-from ordinal.dropcopy.database.amount import Amount
 from ordinal.dropcopy.database.bulk import insert_rows
 from ordinal.dropcopy.database.log import read_log
+from ordinal.dropcopy.database.schema import Amount
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError
 from tests.ordinal.dropcopy.rig import IDENTITY, append

@@ -4,10 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from ordinal.dropcopy.config.calendar import SECOND
-from ordinal.dropcopy.monitoring.facts import ConsumerFacts, Facts, OpenHole, SourceFacts
-from ordinal.dropcopy.monitoring.health import assess_health
-from ordinal.dropcopy.monitoring.metrics import render_metrics
+from ordinal.dropcopy.config import SECOND
+from ordinal.dropcopy.endpoints import render_metrics
+from ordinal.dropcopy.health import ConsumerFacts, Facts, OpenHole, SourceFacts, assess_health
 from tests.ordinal.dropcopy.rig import NOW, make_config
 
 OLD = NOW - 11 * SECOND

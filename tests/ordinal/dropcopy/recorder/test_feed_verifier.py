@@ -4,7 +4,7 @@ from zlib import crc32
 
 import pytest
 
-from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config import SECOND
 from tests.ordinal.dropcopy.recorder.harness import Harness
 from tests.ordinal.dropcopy.rig import NOW
 

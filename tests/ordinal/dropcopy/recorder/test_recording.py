@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.dropcopy.config.calendar import SECOND
+from ordinal.dropcopy.config import SECOND
 from tests.kit.fix_client import framed
 from tests.ordinal.dropcopy.recorder.harness import LOGON, POSS_DUP, Harness
 from tests.ordinal.dropcopy.rig import NOW

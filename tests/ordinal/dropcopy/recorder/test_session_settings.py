@@ -8,12 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.dropcopy.config.loader import load_config
+from ordinal.dropcopy.config import load_config
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError
-from ordinal.dropcopy.monitoring.confirmation import confirm_current
-from ordinal.dropcopy.monitoring.facts import read_facts
-from ordinal.dropcopy.monitoring.health import Check, assess_health
+from ordinal.dropcopy.health import Check, assess_health, confirm_current, read_facts
 from ordinal.dropcopy.service import create_role
 from tests.ordinal.dropcopy.recorder.running import query, read_fill_ids, read_holes, read_source, recording, until
 from tests.ordinal.dropcopy.rig import CONFIG, make_config

@@ -30,7 +30,7 @@ from ordinal.exchange.streams.local.storage.log_reader import open_log
 from ordinal.history.audit.continuous_audit import ContinuousAudit, merge_settled_ends
 from ordinal.history.audit.replay import AuditedStream, DifferenceError, audit_venue
 from ordinal.history.venue_log import observer_config
-from ordinal.monitor.replica_states import ReplicaStates, StateDifference
+from ordinal.monitor.health import ReplicaStates, StateDifference
 from tests.exchange.decoding.echo_venue import EchoVenue, echo_replica, echo_venue
 from tests.kit.configs import demo_venue
 from tests.kit.decoders import encode_snapshot

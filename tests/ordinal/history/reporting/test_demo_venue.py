@@ -11,7 +11,7 @@ from typing import Any
 
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.positions import End
-from ordinal.history.reporting.trading_days import find_boundary
+from ordinal.history.reporting.merged_tape import find_boundary
 from tests.kit.configs import DISTANT_DAY_END, SEQUENCER_2, SPREAD, write_demo
 from tests.kit.logons import logged_on
 from tests.kit.running_demo import DEADLINE_S, ordinal, running_demo

@@ -1,20 +1,21 @@
-"""The HTTP endpoints. Every answer comes from the database, so each process reports on all components."""
+"""The HTTP endpoints and Prometheus metrics. All come from the database, so each process reports on all components.
+
+Metric labels never come from traffic.
+"""
 
 import asyncio
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import asdict
 
 from aiohttp import web
-from prometheus_client import CONTENT_TYPE_LATEST
+from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, generate_latest
 
-from ordinal.dropcopy.config.model import Address, DropCopyConfig
+from ordinal.dropcopy.config import Address, DropCopyConfig
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError
-from ordinal.dropcopy.monitoring.facts import Facts, read_facts
-from ordinal.dropcopy.monitoring.health import Health, assess_health, report_outage
-from ordinal.dropcopy.monitoring.metrics import render_metrics
+from ordinal.dropcopy.health import Facts, Health, assess_health, read_facts, report_outage
 
 READ_TIMEOUT_S = 2
 
@@ -85,3 +86,35 @@ async def serve_http(probe: HealthProbe, address: Address) -> AsyncIterator[Addr
 
 def _respond(document: object, healthy: bool) -> web.Response:
     return web.json_response(document, status=200 if healthy else 503, headers={"Cache-Control": "no-store"})
+
+
+def render_metrics(health: Health) -> bytes:
+    """Return the Prometheus text format. A series whose value is unknown is left out."""
+    registry = CollectorRegistry()
+
+    def add(name: str, summary: str, value: float) -> None:
+        Gauge(f"ordinal_dropcopy_{name}", summary, registry=registry).set(value)
+
+    def add_each(name: str, summary: str, label: str, values: Mapping[str, float | None]) -> None:
+        gauge = Gauge(f"ordinal_dropcopy_{name}", summary, [label], registry=registry)
+        for key, value in values.items():
+            if value is not None:
+                gauge.labels(key).set(value)
+
+    checks, consumers = health.checks, health.consumers
+    add("ready", "1 if the order gate is open.", health.is_ready)
+    add("database_up", "1 if the database can be read.", health.last_position is not None)
+    if health.last_position is not None:
+        add("log_position", "The last position of the log.", health.last_position)
+        add("open_holes", "Holes without a resolution.", len(health.holes))
+    if health.resend_window:
+        add("resend_window_seconds", "Time left to request a resend.", health.resend_window.remaining_s)
+    add_each("connected", "1 if logged on or running.", "check", {it.name: it.connected for it in checks})
+    add_each("caught_up", "1 if no work is overdue.", "check", {it.name: it.caught_up for it in checks})
+    add_each("current", "1 if within the staleness limit.", "check", {it.name: it.current for it in checks})
+    add_each("age_seconds", "Time since last known to be current.", "check", {it.name: it.age_s for it in checks})
+    add_each("watermark", "The last position processed.", "consumer", {it.name: it.watermark for it in consumers})
+    add_each(
+        "stopped", "1 if at a hole or another stop.", "consumer", {it.name: bool(it.stop_code) for it in consumers}
+    )
+    return generate_latest(registry)

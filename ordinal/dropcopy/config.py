@@ -1,12 +1,17 @@
-"""The tables of a drop-copy config."""
+"""The drop-copy config: its reset calendar and other tables, and how a file is merged with its venue profile."""
 
+import datetime as dt
 import os
+import re
 import ssl
+import tomllib
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
-from typing import Annotated, Literal, NamedTuple, Self
+from typing import Annotated, Any, Literal, NamedTuple, Self, get_args
+from urllib.parse import quote
+from zoneinfo import ZoneInfo
 
 from pydantic import (
     AfterValidator,
@@ -16,12 +21,18 @@ from pydantic import (
     ConfigDict,
     Field,
     PositiveInt,
+    ValidationError,
     ValidationInfo,
+    field_validator,
     model_validator,
 )
 
-from ordinal.dropcopy.config.calendar import DAY, ResetCalendar
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
+
+SECOND = 1_000_000_000
+DAY = 86_400 * SECOND
+Weekday = Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
+_WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
 
 _SAMPLE_WEEK = 20_458 * DAY  # 5 January 2026
 _UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -29,6 +40,47 @@ SESSION_TAGS = frozenset({8, 9, 10, 34, 35, 43, 49, 52, 56, 98, 108, 122, 141, 1
 """The tags that the FIX session sets itself."""
 _ROUTING_TAGS = (50, 57, 115, 116, 128, 129, 142, 143, 144, 145)
 _REQUEST_ID_TAGS = {"H": 790, "AF": 584, "AD": 568}
+
+_PROFILES = Path(__file__).with_name("profiles")
+_SQLITE = "sqlite:///"
+_RELATIVE_SQLITE = re.compile(f"{_SQLITE}(?!:memory:)[^/?]")
+
+
+class ResetCalendar(BaseModel):
+    """A reset at a local time on some days of the week. Arguments and results are nanoseconds since 1970 UTC.
+
+    A local time that a daylight saving change skips or repeats uses the UTC offset from before the change.
+    """
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    days: tuple[Weekday, ...] = Field(default=_WEEKDAYS, min_length=1)
+    time: dt.time
+    time_zone: ZoneInfo
+
+    @field_validator("time")
+    @classmethod
+    def _check_local(cls, time: dt.time) -> dt.time:
+        if time.tzinfo:
+            raise ValueError('expected a local time such as "16:00"')
+        return time
+
+    def previous_reset(self, now: int) -> int:
+        """Return the last reset at or before `now`."""
+        return max(reset for reset in self._resets_around(now) if reset <= now)
+
+    def next_reset(self, now: int) -> int:
+        """Return the first reset after `now`."""
+        return min(reset for reset in self._resets_around(now) if reset > now)
+
+    def _resets_around(self, now: int) -> list[int]:
+        today = dt.datetime.fromtimestamp(now // SECOND, self.time_zone).date()
+        days = (today + dt.timedelta(offset) for offset in range(-8, 9))
+        return [
+            int(dt.datetime.combine(day, self.time, self.time_zone).timestamp()) * SECOND
+            for day in days
+            if _WEEKDAYS[day.weekday()] in self.days
+        ]
 
 
 class Address(NamedTuple):
@@ -338,3 +390,78 @@ class DropCopyConfig(Table):
                 raise ValueError(f"instrument: {entry.symbol} has two entries effective {entry.effective}; remove one")
             seen.add((entry.symbol, entry.effective))
         return self
+
+
+def load_config(file: Path, overrides: Mapping[str, Any] | None = None) -> DropCopyConfig:
+    """Load a config. `overrides` has the shape of the file; its values take precedence unless they are None.
+
+    Paths in the file are relative to it, and a database in `overrides` is relative to the working directory.
+    Raises InvalidInputError with one line per problem, naming the file, the key and what is allowed.
+    """
+    tables, target = _read(file), file.resolve()
+    tables["database"] = _locate_database(tables.get("database"), target)
+    tables = _merge({"profile": {"name": "generic"}}, tables, overrides or {})
+    if not isinstance(tables["profile"], dict):
+        raise InvalidInputError(f'{file}: profile: not a table; allowed: [profile] with name = "..."')
+    name, names = tables["profile"]["name"], sorted(path.stem for path in _PROFILES.glob("*.toml"))
+    if name not in names:
+        raise InvalidInputError(f"{file}: profile.name: {name!r} is not allowed; allowed: {', '.join(names)}")
+    tables["profile"] = _merge(_read(_PROFILES / "generic.toml"), _read(_PROFILES / f"{name}.toml"), tables["profile"])
+    try:
+        return DropCopyConfig.model_validate(tables, context=target.parent)
+    except ValidationError as error:
+        raise InvalidInputError("\n".join(f"{file}: {_describe(problem)}" for problem in error.errors())) from None
+
+
+def _locate_database(url: object, file: Path) -> object:
+    """Return the default database, or the configured one with a relative SQLite path made absolute."""
+    if url is None:  # the same rule as for a venue's data directory
+        root = file.parent.parent if file.parent.name == "config" else file.parent
+        return _SQLITE + quote(bytes(root / "data" / file.stem / "dropcopy.db"))
+    if isinstance(url, str) and _RELATIVE_SQLITE.match(url):
+        return f"{_SQLITE}{quote(bytes(file.parent))}/{url.removeprefix(_SQLITE)}"
+    return url
+
+
+def _read(file: Path) -> dict[str, Any]:
+    try:
+        return tomllib.loads(file.read_text(), parse_float=Decimal)
+    except OSError as error:
+        raise InvalidInputError(f"{file}: {error.strerror}; allowed: a readable file") from error
+    except ValueError as error:
+        raise InvalidInputError(f"{file}: not TOML: {reason_of(error)}") from error
+
+
+def _merge(*layers: Mapping[str, Any]) -> dict[str, Any]:
+    merged: dict[str, Any] = {}
+    for layer in layers:
+        for key, value in layer.items():
+            if isinstance(value, dict):
+                below = merged.get(key)
+                merged[key] = _merge(below if isinstance(below, dict) else {}, value)
+            elif value is not None:
+                merged[key] = value
+    return merged
+
+
+def _describe(problem: Mapping[str, Any]) -> str:
+    location = problem["loc"]
+    key = "".join(f"[{part + 1}]" if isinstance(part, int) else f".{part}" for part in location).lstrip(".")
+    if problem["type"] == "extra_forbidden":
+        return f"{key}: no such key; allowed: {', '.join(_table_at(location[:-1]).model_fields)}"
+    if problem["type"] == "missing":
+        return f"{key}: missing; it is required"
+    message: str = problem["msg"].removeprefix("Value error, ").replace("Input should be", "expected")
+    # A table may contain the password.
+    if isinstance(problem["input"], dict | list) or key == "source.password":
+        return f"{key}: {message}" if key else message
+    return f'{key}: "{problem["input"]}" is not allowed; {message}'
+
+
+def _table_at(location: tuple[str | int, ...]) -> type[BaseModel]:
+    table: Any = DropCopyConfig
+    for part in location:
+        if isinstance(part, str):
+            annotation = table.model_fields[part].annotation
+            table = (*get_args(annotation), annotation)[0]  # unwraps `T | None` and `tuple[T, ...]`
+    return table  # type: ignore[no-any-return]

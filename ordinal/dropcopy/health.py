@@ -1,19 +1,98 @@
-"""Health as a pure function of durable facts and the time (docs/reference/drop-copy-health.md)."""
+"""Health, as a pure function of the time and of facts in the database (docs/reference/drop-copy-health.md).
 
-from dataclasses import dataclass
-from typing import Literal
+`database/schema.py` describes the facts. An operator's confirmation of a quiet feed is one of them.
+"""
 
+from dataclasses import dataclass, fields
+from typing import Any, Literal, TypeVar
+
+from sqlalchemy import Connection, insert, select
+
+from ordinal.dropcopy.booking.queries import describe_pending_amendment, read_order_mismatches
 from ordinal.dropcopy.booking.settings import CONFIG_CHANGED
-from ordinal.dropcopy.config.calendar import SECOND
-from ordinal.dropcopy.config.model import DropCopyConfig, VenueProfile
+from ordinal.dropcopy.config import SECOND, DropCopyConfig, VenueProfile
 from ordinal.dropcopy.consumers.loop import HOLE, WATERMARK_AHEAD
 from ordinal.dropcopy.consumers.reporting import REPORTING_WRITE_FAILED
-from ordinal.dropcopy.database.venue_loss import DATA_LOST
-from ordinal.dropcopy.errors import USE_NEW_DATABASE
-from ordinal.dropcopy.monitoring.facts import ConsumerFacts, Facts, OpenHole
+from ordinal.dropcopy.database.log import DATA_LOST, read_open_holes
+from ordinal.dropcopy.database.schema import confirmations, consumer_watermarks, dropcopy_log, source
+from ordinal.dropcopy.database.store import Database
+from ordinal.dropcopy.errors import USE_NEW_DATABASE, IngestionError
+
+MAX_HOLES = 100
 
 PROCESS_TIMEOUT_S = 10
 """The recorder and the consumers report every second. After this long without a report, they count as down."""
+
+
+@dataclass(frozen=True)
+class SourceFacts:
+    """The state that the recorder last stored."""
+
+    last_position: int
+    updated_at: int | None
+    connected: bool
+    recovering: bool
+    in_sync_at: int | None
+    current_at: int | None
+    reason: str | None
+
+
+@dataclass(frozen=True)
+class ConsumerFacts:
+    """The state that a consumer last stored."""
+
+    name: str
+    watermark: int = 0
+    updated_at: int | None = None
+    current_at: int | None = None
+    stop_code: str | None = None
+    stop_detail: str | None = None
+    pending_since: int | None = None
+    """When the first unprocessed message was received."""
+
+
+@dataclass(frozen=True)
+class OpenHole:
+    """A hole without a resolution."""
+
+    id: int
+    position: int
+    kind: str
+    detected_at: int
+    detail: str
+
+
+@dataclass(frozen=True)
+class Facts:
+    """One snapshot of the database, with at most MAX_HOLES holes."""
+
+    source: SourceFacts
+    consumers: tuple[ConsumerFacts, ...]
+    holes: tuple[OpenHole, ...]
+    pending_amendment: str | None = None
+    order_mismatches: tuple[str, ...] = ()
+
+
+def read_facts(connection: Connection) -> Facts:
+    """Read the facts, at a cost that does not depend on the length of the log."""
+    pending = select(dropcopy_log.c.received_at).where(dropcopy_log.c.position == consumer_watermarks.c.watermark + 1)
+    query = select(consumer_watermarks, pending.label("pending_since")).order_by(consumer_watermarks.c.name)
+    consumers = tuple(_convert(ConsumerFacts, row) for row in connection.execute(query))
+    holes = read_open_holes(connection, max((consumer.watermark for consumer in consumers), default=0), MAX_HOLES)
+    return Facts(
+        _convert(SourceFacts, connection.execute(select(source)).one()),
+        consumers,
+        tuple(_convert(OpenHole, row) for row in holes),
+        describe_pending_amendment(connection),
+        tuple(read_order_mismatches(connection)),
+    )
+
+
+_Record = TypeVar("_Record", SourceFacts, ConsumerFacts, OpenHole)
+
+
+def _convert(record: type[_Record], row: Any) -> _Record:
+    return record(*(getattr(row, field.name) for field in fields(record)))
 
 
 @dataclass(frozen=True)
@@ -195,3 +274,17 @@ def _describe_staleness(current_at: int | None, limit_s: float, now: int) -> str
     if current_at is None:
         return "not yet known to be current"
     return f"last known to be current {_age_s(current_at, now):.0f} s ago; staleness_limit_s is {limit_s:g}"
+
+
+def confirm_current(database: Database, config: DropCopyConfig, who: str, why: str, now: int) -> None:
+    """Record evidence as of `now`, in nanoseconds since 1970 UTC. The recorder adopts it within a second.
+
+    Raises IngestionError if the source has a problem other than old evidence, or has feed heartbeats.
+    """
+    if config.profile.feed_heartbeats:
+        raise IngestionError("confirm: only feed heartbeats prove this feed current; see `ordinal dropcopy status`")
+    with database.write() as connection:
+        source = assess_health(read_facts(connection), config, now).checks[0]
+        if not source.caught_up:
+            raise IngestionError(f"confirm: the feed is not merely quiet; first repair {source.code}: {source.reason}")
+        connection.execute(insert(confirmations).values(who=who, why=why, confirmed_at=now))

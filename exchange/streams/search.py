@@ -1,0 +1,47 @@
+"""Binary search in a stream or a partition whose oldest records may have been removed."""
+
+from collections.abc import Callable, Iterator
+
+from ordinal.exchange.streams.api import HistoryRemovedError
+
+
+class LogSearch:
+    """A search for the first position in [first, end) that meets a condition which all later ones meet too. Sans-I/O.
+
+    Iterate over it, read the record at each position, and call `answer` or `skip_removed`. It begins at `guess`.
+    """
+
+    def __init__(self, first: int, end: int, guess: int | None = None) -> None:
+        self.found = first
+        """The result: the first retained position that meets the condition, or `end`."""
+        self.retained_from = first
+        """The position after the last removed record that the search has met."""
+        self._high = end
+        self._position = (first + end) // 2 if guess is None else guess
+
+    def __iter__(self) -> Iterator[int]:
+        while self.found < self._high:
+            yield self._position
+            self._position = (self.found + self._high) // 2
+
+    def answer(self, is_reached: bool) -> None:
+        """State whether the record at the current position meets the condition."""
+        if is_reached:
+            self._high = self._position
+        else:
+            self.found = self._position + 1
+
+    def skip_removed(self) -> None:
+        """Continue after the current position, because retention removes the oldest records."""
+        self.found = self.retained_from = self._position + 1
+
+
+def find_first(end: int, is_reached: Callable[[int], bool]) -> int:
+    """Run a LogSearch from 0 with a blocking condition, which may raise HistoryRemovedError."""
+    search = LogSearch(0, end)
+    for position in search:
+        try:
+            search.answer(is_reached(position))
+        except HistoryRemovedError:
+            search.skip_removed()
+    return search.found

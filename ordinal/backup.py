@@ -1,0 +1,279 @@
+"""`ordinal backup` and `ordinal restore`, on the local engine (docs/operators/backup.md).
+
+A backup is an audited copy of the logs and the config of a running or stopped venue. Its manifest is written last, so a
+backup without one is incomplete. A restore copies it into a data directory, and stores the loss of everything after it.
+"""
+
+import asyncio
+import hashlib
+import time
+from pathlib import Path
+
+import msgspec
+
+from ordinal.admin.client import Attribution
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import sequencer_dir
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError, CommandError, ConfigErrors, UnreachableError, UsageError
+from ordinal.exchange.hosting.local_storage import (
+    SEQUENCERS,
+    copy_file,
+    copy_logs,
+    create_file,
+    delete_log,
+    find_log_directories,
+    has_log,
+    save_accepted_losses,
+    sync_directories,
+    verify_logs,
+)
+from ordinal.exchange.operating_system import count_usable_cpus
+from ordinal.exchange.record_text import time_text
+from ordinal.exchange.records.positions import Nanoseconds
+from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
+from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
+from ordinal.history.audit.replay import AuditReport, audit_venue
+from ordinal.history.audit.workers import Progress
+from ordinal.history.venue_log import DATA_DIR_HINT, fetch_partitions, observer_config, read_log
+from ordinal.supervisor.data_directory import (
+    BACKUP_MARKER,
+    RESTORE_MARKER,
+    check_outside_backups,
+    is_backup,
+    prepare_data_dir,
+)
+from ordinal.supervisor.node import lock_data_dir
+
+CONFIG_DIR = "config"
+"""The subdirectory of a backup that holds the config and the credentials file."""
+_NAME = "manifest.json"
+_REMEDY = "use another backup"
+
+_SETTLE_TIMEOUT_S = 30
+_POLL_S = 0.02
+
+
+class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Describes a verified backup. Paths are relative to its directory.
+
+    `last_time` is the sequencing time of the last record, in nanoseconds UTC. `partitions` gives the directory of the
+    sequencer that holds each partition. `has_all_history` is False if old records were removed or lost, so that an
+    audit must start at the checkpoints. `files` gives the SHA-256 of every other file.
+    """
+
+    venue: str
+    config: str
+    last_time: int
+    partitions: dict[str, str]
+    has_all_history: bool
+    files: dict[str, str]
+
+
+def check_engine(venue: Venue, command: str) -> None:
+    """Raise UsageError for a JetStream venue."""
+    if venue.jetstream is not None:
+        raise UsageError(
+            f"{command}: applies only to the local engine, but {venue.file} uses JetStream; "
+            "use the NATS tools (docs/operators/backup.md, JetStream)"
+        )
+
+
+def hash_file(path: Path) -> str:
+    """Return a file's SHA-256 in hexadecimal. Raises OSError."""
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+def hash_files(backup: Path) -> dict[str, str]:
+    """Return the SHA-256 of each file of a backup except the manifest, by relative path. Raises OSError."""
+    files = (path for path in sorted(backup.rglob("*")) if path.is_file() and path != backup / _NAME)
+    return {str(path.relative_to(backup)): hash_file(path) for path in files}
+
+
+def save_manifest(backup: Path, manifest: Manifest) -> None:
+    """Complete a backup, once all its other files are durable. Raises OSError."""
+    sync_directories(backup)
+    temporary = backup / f"{_NAME}.new"
+    with create_file(temporary) as file:
+        file.write(msgspec.json.format(msgspec.json.encode(manifest)) + b"\n")
+    temporary.replace(backup / _NAME)
+    sync_directories(backup)
+
+
+def load_backup(backup: Path) -> Manifest:
+    """Compare a backup's files with its manifest, and return the manifest. Nothing is written.
+
+    Raises UsageError if the directory is not a backup, and CheckFailedError if it is incomplete or damaged.
+    """
+    path = backup / _NAME
+    try:
+        if not path.exists():
+            if is_backup(backup):
+                raise CheckFailedError(f"{backup}: the backup is incomplete, because it has no {_NAME}; {_REMEDY}")
+            raise UsageError(f"{backup}: not a backup; allowed: a directory that ordinal backup has written")
+        manifest = msgspec.json.decode(path.read_bytes(), type=Manifest)
+        found = hash_files(backup)
+    except msgspec.DecodeError as error:
+        raise CheckFailedError(f"{path}: damaged ({reason_of(error)}); {_REMEDY}") from error
+    except OSError as error:
+        raise CheckFailedError(f"{error.filename or backup}: {system_reason_of(error)}") from error
+    problems = [
+        f"{backup / name}: {'does not match its checksum' if name in found else 'missing'}; {_REMEDY}"
+        for name, digest in manifest.files.items()
+        if found.get(name) != digest
+    ]
+    problems += (f"{backup / name}: not in the manifest; remove it" for name in found if name not in manifest.files)
+    if problems:
+        raise CheckFailedError(problems)
+    return manifest
+
+
+def create_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress) -> tuple[Manifest, AuditReport]:
+    """Write a backup to a new or empty directory, and return its manifest and the result of its audit.
+
+    Raises UsageError or UnreachableError before anything is written. CheckFailedError leaves an incomplete backup.
+    """
+    check_engine(venue, "backup")
+    try:
+        find_log_directories(data_dir)
+    except LogNotFoundError as error:
+        raise UnreachableError(f"{error}; {DATA_DIR_HINT}") from error
+    if (data_dir / RESTORE_MARKER).exists():
+        raise UsageError(f"--data {data_dir}: its restore was interrupted; repeat ordinal restore")
+    _create_directory(backup)
+    incomplete = f"{backup}: the backup is incomplete; delete it"
+    try:
+        return _write_backup(venue, data_dir, backup, progress)
+    except CommandError as error:
+        raise CheckFailedError([*error.lines, incomplete]) from error
+    except LogError as error:
+        raise CheckFailedError([reason_of(error), incomplete]) from error
+    except OSError as error:
+        raise CheckFailedError([f"{error.filename or backup}: {system_reason_of(error)}", incomplete]) from error
+
+
+def _create_directory(backup: Path) -> None:
+    try:
+        backup.mkdir(parents=True, exist_ok=True, mode=0o700)
+        if any(backup.iterdir()):
+            raise UsageError(f"{backup}: not empty; allowed: a new or empty directory")
+        with create_file(backup / BACKUP_MARKER):
+            pass
+    except OSError as error:
+        raise UsageError(f"{backup}: {system_reason_of(error)}; allowed: a new or empty directory") from error
+
+
+def _write_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress) -> tuple[Manifest, AuditReport]:
+    (backup / CONFIG_DIR).mkdir(mode=0o700)
+    for file in filter(None, (venue.file, venue.credentials_file)):
+        copy_file(file, backup / CONFIG_DIR / file.name)
+    config = f"{CONFIG_DIR}/{venue.file.name}"
+    copied_venue = load_venue(backup / config, is_backup=True)  # the audit must need nothing but the backup
+    copy_logs(data_dir, backup, time.time_ns)
+    log = read_log(observer_config(copied_venue, backup))
+    homes = {name: str(sequencer_dir(venue, Path(), table.home)) for name, table in venue.partitions.items()}
+    if unknown := [name for name in log.partitions if name not in homes]:
+        raise CheckFailedError(f"{venue.file}: partition.{unknown[0]}: missing, but {data_dir} has it; add it")
+    if absent := [name for name in homes if name not in log.partitions]:
+        raise CheckFailedError(f"{data_dir}: has no partition {absent[0]}; start or reload the venue with this config")
+    asyncio.run(_wait_until_settled(venue, data_dir, log))
+    last_time, has_all_history = verify_logs(backup)
+    report = audit_venue(copied_venue, backup, None, progress, not has_all_history, max(1, count_usable_cpus() // 2))
+    manifest = Manifest(venue.name, config, last_time, homes, has_all_history, hash_files(backup))
+    save_manifest(backup, manifest)
+    return manifest, report
+
+
+async def _wait_until_settled(venue: Venue, data_dir: Path, copied: History) -> None:
+    """Wait until the venue has settled every copied record. Raises CheckFailedError on timeout."""
+    deadline = time.monotonic() + _SETTLE_TIMEOUT_S
+    while reason := await _describe_unsettled(venue, data_dir, copied):
+        if time.monotonic() > deadline:
+            raise CheckFailedError(f"{data_dir}: after {_SETTLE_TIMEOUT_S} s, {reason}; see ordinal status")
+        await asyncio.sleep(_POLL_S)
+
+
+async def _describe_unsettled(venue: Venue, data_dir: Path, copied: History) -> str:
+    """Return why a copied record may not be settled, or "". The whole log of a stopped venue is settled."""
+    try:
+        partitions = await fetch_partitions(venue, data_dir) or []
+    except UnreachableError as error:
+        return error.lines[0]
+    pairs = [(status, copied.partitions[status.name]) for status in partitions if status.name in copied.partitions]
+    if any(status.epoch != stored.epoch for status, stored in pairs):
+        raise CheckFailedError(f"{data_dir}: a sequencer restarted during the backup; try again")
+    level = f"committed:{venue.settle_level}"
+    return next((f"{status.name} is not settled" for status, stored in pairs if status.levels[level] < stored.end), "")
+
+
+def restore_backup(venue: Venue, backup: Path, data_dir: Path, attribution: Attribution) -> Manifest:
+    """Restore a backup into a data directory that has no log, or whose restore was interrupted. Return its manifest.
+
+    The next start records the loss. Raises UsageError if nothing may be restored, and CheckFailedError if the backup is
+    damaged or cannot be copied.
+    """
+    check_engine(venue, "restore")
+    manifest = load_backup(backup)
+    _check_config(venue, backup, manifest)
+    if time.time_ns() <= manifest.last_time:  # new ids are derived from the clock
+        raise UsageError(f"{backup}: ends at {time_text(manifest.last_time)}, which is ahead of the clock; correct it")
+    check_outside_backups(data_dir)
+    marker = data_dir / RESTORE_MARKER
+    sequencers = [sequencer_dir(venue, data_dir, process.name) for process in venue.processes_in_family("sequencer")]
+    with lock_data_dir(data_dir):
+        if not marker.exists():
+            prepare_data_dir(venue, data_dir)
+            _check_no_logs([data_dir, *(data_dir / SEQUENCERS).glob("*")], "move it away, or choose another --data")
+        _check_no_logs(
+            [data_dir / str(process.directory) for process in venue.processes_in_family("committer")],
+            "it may be newer than the backup (see ordinal admin accept-loss); to restore anyway, move it away",
+        )
+        try:
+            marker.touch()
+            sync_directories(data_dir)
+            _copy_logs(backup, manifest, data_dir)
+            save_accepted_losses(sequencers, Nanoseconds(time.time_ns()), attribution.who, attribution.why)
+            sync_directories(data_dir)
+            marker.unlink()
+            sync_directories(data_dir)
+        except OSError as error:
+            reason = f"{error.filename or data_dir}: {system_reason_of(error)}"
+            raise CheckFailedError(f"{reason}; correct that and repeat ordinal restore") from error
+    return manifest
+
+
+def _check_config(venue: Venue, backup: Path, manifest: Manifest) -> None:
+    """Raise ConfigError unless the config is for the backup's venue, and looks for each partition where it is."""
+    errors, original = ConfigErrors(venue.file), backup / manifest.config
+    if venue.name != manifest.venue:
+        errors.add("venue.name", f'"{venue.name}", but {backup} is a backup of "{manifest.venue}"')
+    for name, home in manifest.partitions.items():
+        if name not in venue.partitions:
+            errors.add(f"partition.{name}", f"missing; restore it as in {original}")
+        elif sequencer_dir(venue, Path(), venue.partitions[name].home) != Path(home):
+            errors.add(f"partition.{name}.home", f"changed; restore it as in {original}")
+    errors.raise_if_any()
+
+
+def _check_no_logs(directories: list[Path], remedy: str) -> None:
+    if found := [f"{directory / 'log'}: a log exists; {remedy}" for directory in directories if has_log(directory)]:
+        raise UsageError(found)
+
+
+def _copy_logs(backup: Path, manifest: Manifest, data_dir: Path) -> None:
+    for directory in (data_dir, *(data_dir / SEQUENCERS).glob("*")):
+        delete_log(directory)  # empty, or left by an interrupted restore
+    for name, digest in manifest.files.items():
+        if name == BACKUP_MARKER or Path(name).parent == Path(CONFIG_DIR):
+            continue
+        (data_dir / name).parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        copy_file(backup / name, data_dir / name)
+        if hash_file(data_dir / name) != digest:
+            raise CheckFailedError(f"{data_dir / name}: differs from the backup; check the disks and repeat")
+
+
+def list_changed_files(venue: Venue, manifest: Manifest) -> list[Path]:
+    """Return those of the config and the credentials file that the backup has no identical copy of."""
+    files = filter(None, (venue.file, venue.credentials_file))
+    return [file for file in files if hash_file(file) not in manifest.files.values()]

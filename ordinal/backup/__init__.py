@@ -1,1 +1,0 @@
-"""Backup and restore of a venue on the local engine (docs/operators/backup.md)."""

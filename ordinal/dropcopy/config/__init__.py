@@ -1,1 +1,0 @@
-"""The drop-copy config, venue profiles and the reset calendar."""

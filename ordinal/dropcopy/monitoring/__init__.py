@@ -1,1 +1,0 @@
-"""Health, metrics and the order gate, all derived from the database."""

@@ -1,0 +1,262 @@
+"""Polls the status of a venue's processes and the ends of its partitions, for the monitor and for commands.
+
+Each process is polled independently, so one that hangs does not delay the others. In a JetStream venue, the polls of
+supervisors and indexers also describe the cluster (decision 74).
+"""
+
+import asyncio
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import TypeVar
+
+from msgspec import Struct
+
+from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.relay import MessageTooLargeError
+from ordinal.exchange.hosting.status_client import TIMEOUT_S, NodeUnreachableError, StatusClient, name_supervisor
+from ordinal.exchange.streams.address import JETSTREAM
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.exchange.telemetry.status import (
+    Check,
+    IndexerStatus,
+    LogDamage,
+    PartitionStatus,
+    ProcessStatus,
+    RejectedLogon,
+    SequencerStatus,
+    StoreStatus,
+)
+
+INTERVAL_S = 0.5
+_Status = TypeVar("_Status", bound=ProcessStatus)
+
+NO_LEADER = "cannot reach a leader: an election is in progress, or a quorum of NATS servers is out of reach"
+NO_INDEXER = "no indexer responds"
+_RUNBOOK = "docs/operators/cluster.md"
+
+
+@dataclass(frozen=True, slots=True)
+class PollResult:
+    """The latest poll result of one process. If the poll failed, `status` is None and `reason` explains why."""
+
+    status: ProcessStatus | None
+    reason: str
+    answered_at: float | None
+    """Time of the last reply in monotonic seconds, or None if there has been none."""
+
+
+NOT_POLLED = PollResult(None, "not polled yet", None)
+
+
+class StatusPoller:
+    """Polls the named processes. `latest` holds the most recent result for each process."""
+
+    def __init__(self, client: StatusClient, names: Iterable[str]) -> None:
+        self.latest: dict[str, PollResult] = dict.fromkeys(names, NOT_POLLED)
+        self._client = client
+        self._group: asyncio.TaskGroup | None = None
+
+    def add(self, names: Iterable[str]) -> None:
+        """Add processes to poll."""
+        added = [name for name in names if name not in self.latest]
+        self.latest |= dict.fromkeys(added, NOT_POLLED)
+        if self._group is not None:
+            for name in added:
+                self._group.create_task(self._poll_one_forever(name))
+
+    async def poll_forever(self) -> None:
+        """Poll until cancelled."""
+        async with asyncio.TaskGroup() as self._group:
+            for name in self.latest:
+                self._group.create_task(self._poll_one_forever(name))
+
+    async def poll_once(self) -> None:
+        """Poll every process once."""
+        await asyncio.gather(*(self._poll(name) for name in self.latest))
+
+    async def _poll_one_forever(self, name: str) -> None:
+        # The polls are spread over the interval. Simultaneous polls would delay orders by milliseconds.
+        first_due = time.monotonic() + INTERVAL_S * list(self.latest).index(name) / len(self.latest)
+        while True:
+            await self._poll(name)
+            intervals = round((time.monotonic() - first_due) / INTERVAL_S) + 1
+            await asyncio.sleep(first_due + intervals * INTERVAL_S - time.monotonic())
+
+    async def _poll(self, name: str) -> None:
+        try:
+            status = await self._client.fetch(name)
+        except (OSError, ValueError) as error:
+            self.latest[name] = PollResult(None, _reason(error), self.latest[name].answered_at)
+        else:
+            self.latest[name] = PollResult(status, "", time.monotonic())
+
+
+def select_statuses(polled: Mapping[str, PollResult], kind: type[_Status]) -> dict[str, _Status]:
+    """Return the documents of one kind, by process name."""
+    return {name: result.status for name, result in polled.items() if isinstance(result.status, kind)}
+
+
+async def poll_statuses(client: StatusClient, names: Iterable[str], kind: type[_Status]) -> dict[str, _Status]:
+    """Poll the named processes once. Return the documents of those that respond with one of this kind."""
+    poller = StatusPoller(client, names)
+    await poller.poll_once()
+    return select_statuses(poller.latest, kind)
+
+
+def _reason(error: Exception) -> str:
+    if isinstance(error, NodeUnreachableError):
+        return str(error)
+    if isinstance(error, MessageTooLargeError):
+        return f"has too large a status: {error}; raise that limit"
+    if isinstance(error, TimeoutError):
+        return f"did not answer within {TIMEOUT_S:g} s"
+    if isinstance(error, FileNotFoundError | ConnectionError):
+        return "is not running"
+    if isinstance(error, ValueError):
+        return f"sent a malformed status document ({error}): check that all processes run the same release"
+    return f"does not answer: {reason_of(error)}"
+
+
+class NodeRow(Struct, frozen=True):
+    """A node of a cluster. `running` says whether its supervisor responds."""
+
+    name: str
+    running: bool
+    processes: tuple[str, ...]
+
+
+def list_nodes(config: ProcessConfig, polled: Mapping[str, PollResult]) -> list[NodeRow]:
+    """Return a row for each node, and none on the local engine."""
+    return [
+        NodeRow(name, polled[name_supervisor(name)].status is not None, node.processes)
+        for name, node in config.nodes.items()
+    ]
+
+
+def list_supervisors(config: ProcessConfig) -> list[str]:
+    """Return the names under which the venue's supervisors are polled."""
+    return [name_supervisor(name) for name in config.nodes] or [name_supervisor(None)]
+
+
+def list_indexers(config: ProcessConfig) -> list[str]:
+    """Return the names of the indexers, that of the process's own node first."""
+    return [config.nodes[name].indexer for name in sorted(config.nodes, key=lambda name: name != config.node)]
+
+
+def select_indexer(config: ProcessConfig, polled: Mapping[str, PollResult]) -> IndexerStatus | None:
+    """Return the one view of the partitions that a process reports, or None if no indexer responds.
+
+    A ready indexer on its own node is used even if it reaches no leader, because that node then cannot trade.
+    """
+    statuses = (polled.get(name, NOT_POLLED).status for name in list_indexers(config))
+    own = None if config.node is None else config.nodes[config.node].indexer
+    return min(
+        (status for status in statuses if isinstance(status, IndexerStatus)),
+        key=lambda status: (not status.ready, status.name != own, len(list_leaderless(status))),
+        default=None,
+    )
+
+
+def list_leaderless(status: IndexerStatus) -> list[str]:
+    """Return the partitions whose leader an indexer cannot reach."""
+    return [name for name, replication in status.replication.items() if replication.leader is None]
+
+
+def list_stores(polled: Mapping[str, PollResult]) -> list[StoreStatus]:
+    """Return the store of each server whose node's indexer responds."""
+    return [status.store for status in select_statuses(polled, IndexerStatus).values() if status.store is not None]
+
+
+def list_damage(polled: Mapping[str, PollResult]) -> list[LogDamage]:
+    """Return what any indexer has found, once for each partition and server."""
+    indexers = select_statuses(polled, IndexerStatus).values()
+    return list({(it.partition, it.server): it for status in indexers for it in status.damage}.values())
+
+
+def explain_no_leader(polled: Mapping[str, PollResult]) -> str:
+    """Return the reason of a partition that has no leader."""
+    full = [store.server for store in list_stores(polled) if store.is_stopped or not store.free_bytes]
+    return f"has no leader: the store is full on {', '.join(full)}" if full else NO_LEADER
+
+
+def check_stores(polled: Mapping[str, PollResult]) -> Iterator[Check]:
+    """Yield a failing check for each NATS server whose store is short of space or damaged."""
+    reasons = {store.server: [reason] for store in list_stores(polled) if (reason := _describe_space(store))}
+    for damage in list_damage(polled):
+        if damage.server is not None:
+            reasons.setdefault(damage.server, []).append(
+                f"its copy of {damage.partition} is damaged at message {damage.sequence}, which another server has: "
+                f"replace this server's store ({_RUNBOOK}, A damaged store)"
+            )
+    for server in sorted(reasons):
+        yield Check(f"server {server}", True, True, False, 0.0, "; ".join(reasons[server]))
+
+
+def _describe_space(store: StoreStatus) -> str:
+    if store.is_stopped:
+        remedy = f"free space, and it resumes ({_RUNBOOK}, A full disk)"
+        return f"has stopped storing, because the disk is full or has failed: {store.free_bytes} bytes free; {remedy}"
+    if not store.free_bytes_low:
+        return ""
+    space = "its max_file_store" if store.is_limited else "the disk"
+    return f"{space} is {'nearly full' if store.free_bytes else 'full'}: {store.free_bytes} bytes free"
+
+
+def check_lost_messages(polled: Mapping[str, PollResult]) -> list[Check]:
+    """Return a failing check for each partition with a message that no server has."""
+    remedy = f"restore the logs from a backup ({_RUNBOOK}, A damaged store)"
+    return [
+        Check(f"{it.partition} log", True, True, False, 0.0, f"no server has message {it.sequence}: {remedy}")
+        for it in list_damage(polled)
+        if it.server is None
+    ]
+
+
+class PartitionPoller:
+    """Polls on demand. `reasons` says, for each sequencer, why its last poll failed, and is "" after a success."""
+
+    def __init__(self, client: StatusClient, config: ProcessConfig) -> None:
+        self._client = client
+        self._config = config
+        self.reasons = dict.fromkeys((home.sequencer for home in config.partitions), "not polled yet")
+        self.is_running = False
+        """Whether any process responded to the last poll."""
+
+    async def poll(self) -> list[PartitionStatus] | None:
+        """Return the status of every partition, or None if that of any is unknown."""
+        is_clustered = select_engine(self._config).is_clustered
+        return await (self._poll_indexers() if is_clustered else self._poll_sequencers())
+
+    async def _poll_sequencers(self) -> list[PartitionStatus] | None:
+        poller = StatusPoller(self._client, self._config.sequencers)
+        await poller.poll_once()
+        statuses = select_statuses(poller.latest, SequencerStatus)
+        self.reasons = {name: polled.reason for name, polled in poller.latest.items()}
+        self.is_running = bool(statuses)
+        if len(statuses) < len(poller.latest):
+            return None
+        return [entry for status in statuses.values() for entry in status.partitions]
+
+    async def _poll_indexers(self) -> list[PartitionStatus] | None:
+        """Ask one indexer after another, until one reaches every leader."""
+        reason, self.is_running = NO_INDEXER, False
+        for name in list_indexers(self._config):
+            for status in (await poll_statuses(self._client, (name,), IndexerStatus)).values():
+                reason, self.is_running = NO_LEADER, True
+                if status.ready and status.sequencers[JETSTREAM].connected:
+                    self.reasons = {JETSTREAM: ""}
+                    return status.partitions
+        self.reasons = {JETSTREAM: reason}
+        return None
+
+
+def group_rejected_logons(rejected: Iterable[RejectedLogon]) -> list[tuple[RejectedLogon, int]]:
+    """Group by session and reason, most recent last. Return each group's latest logon and its size."""
+    groups: dict[tuple[str | None, str], tuple[RejectedLogon, int]] = {}
+    for logon in sorted(rejected, key=lambda logon: logon.time):
+        key = logon.session, logon.reason
+        _, count = groups.pop(key, (logon, 0))
+        groups[key] = logon, count + 1
+    return list(groups.values())

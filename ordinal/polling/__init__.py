@@ -1,1 +1,0 @@
-"""Polls the status of a venue's processes, for the monitor and for commands."""
