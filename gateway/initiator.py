@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.session.events import Event
+from ordinal.gateway.fix.session.handshake import LOGOUT_TIMEOUT_S
 from ordinal.gateway.fix.session.memory_store import STORED_MESSAGES, MemoryStore
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.fix.session.settings import SessionSettings
@@ -75,7 +76,7 @@ class Initiator:
             if not writer.is_closing():  # in Python 3.11, a TLS transport that was closed twice fails in abort()
                 writer.close()
             with suppress(OSError):
-                await asyncio.wait_for(writer.wait_closed(), self._limits.logout_timeout_s)
+                await asyncio.wait_for(writer.wait_closed(), LOGOUT_TIMEOUT_S)
             return reason
         finally:
             self._streams = None

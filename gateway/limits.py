@@ -1,4 +1,4 @@
-"""The `[limits]` keys of a gateway (architecture, rule 15)."""
+"""The limits of a gateway (architecture, rule 15)."""
 
 from dataclasses import dataclass
 
@@ -8,13 +8,6 @@ from ordinal.gateway.fix.limits import Limits
 @dataclass(frozen=True, slots=True)
 class GatewayLimits(Limits):
     """The limits of the FIX sessions, and those that the venue adds for its ports and order flow."""
-
-    identifier_bytes: int = 64
-    """Maximum length of an identifier. A longer one causes Reject 373=5.
-
-    Applies to ClOrdID(11), OrigClOrdID(41), OrderID(37), OrdStatusReqID(790), Account(1) and Symbol(55); to routing
-    fields such as SenderSubID(50) and OnBehalfOfCompID(115); and to TradeRequestID(568) and ApplReqID(1346).
-    """
 
     unsettled_seq_nums: int = 10_000
     """Maximum outbound sequence numbers used but not yet settled in the journal. Further reports wait for the disk.
@@ -31,8 +24,8 @@ class GatewayLimits(Limits):
     connections_per_s: int = 1_000
     """Maximum new connections per address per second. Further ones are closed immediately and logged."""
 
-    credential_checks: int = 2
-    """Maximum concurrent password checks, at most one per session. Further Logons are queued."""
+    failed_logons: int = 30
+    """Maximum wrong passwords per address and session in a minute. Further ones are not checked."""
 
     credential_queue: int = 500
     """Maximum sessions undergoing or awaiting a password check. Further ones are closed and logged, and may retry."""
@@ -40,17 +33,8 @@ class GatewayLimits(Limits):
     outbound_bytes: int = 4_194_304
     """Maximum bytes buffered for a slow peer. Above it, sending pauses until the peer reads."""
 
-    replay_loop_percent: int = 80
-    """Share of a gateway's event loop for all catch-up, resends and replays together. Above it they pause."""
-
     mass_timeout_s: int = 5
     """Time that a mass cancel or mass status request waits for all partitions before a partial reply is sent."""
-
-    disconnect_outcome_timeout_s: int = 2
-    """Time that a Logon waits for partitions to agree on the last disconnect. Unresponsive ones follow the others."""
-
-    election_timeout_s: int = 15
-    """Time that an order-entry session waits for its journal on JetStream. The client is then disconnected."""
 
     throttle_orders: int = 1_000
     """Maximum orders and replaces per session per throttle_window_ms. Further ones are rejected as THROTTLED."""
@@ -64,17 +48,11 @@ class GatewayLimits(Limits):
     throttle_breaches: int = 1_000
     """Maximum THROTTLED orders without a pause of throttle_window_ms between them. One more causes a Logout."""
 
-    throttle_ban_s: int = 10
-    """Time for which a session's Logons are rejected after it exceeds `throttle_breaches`."""
-
     messages_per_s: int = 5_000
     """Messages per second that a port reads from all sessions of one participant. Further ones wait in the socket."""
 
     in_flight_orders: int = 10_000
     """Maximum unanswered requests per session. The gateway then stops reading until half are answered."""
-
-    market_data_depth: int = 100
-    """Maximum MarketDepth(264), other than 0 for the full book. A larger one is rejected with 281=5."""
 
     market_data_subscriptions: int = 500
     """Maximum subscriptions per market data session, counting each symbol. Further ones are rejected with 281=2."""

@@ -9,14 +9,7 @@ from typing import Any
 
 from ordinal.exchange.hosting.cpu_wake_ups import keep_awake_while_busy
 from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.process import (
-    Stop,
-    add_partitions,
-    freeze_memory,
-    run_process,
-    sequencer_status,
-    serve,
-)
+from ordinal.exchange.hosting.process import Stop, add_partitions, freeze_memory, run_process, sequencer_status, serve
 from ordinal.exchange.hosting.process_config import GatewayEntry, ProcessConfig, SessionEntry
 from ordinal.exchange.market_data.feed import MarketDataFeed
 from ordinal.exchange.market_data.limits import MarketDataLimits
@@ -38,12 +31,11 @@ from ordinal.gateway.message_log.limits import MessageLogLimits
 from ordinal.gateway.message_log.writer import MessageLog
 from ordinal.gateway.messages.value_texts import TradeDates
 from ordinal.gateway.operator_reader import OperatorReader, wait_for_reference_data
-from ordinal.gateway.order_entry.admission import STALL_CHECK_MS
+from ordinal.gateway.order_entry.admission import ELECTION_TIMEOUT_S, STALL_CHECK_MS
 from ordinal.gateway.order_entry.application import OrderEntryApplication
 from ordinal.gateway.order_entry.converter import RequestConverter
 from ordinal.gateway.sessions.acquirer import SessionAcquirer
 from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.credentials import LogonLimits
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
 from ordinal.gateway.sessions.delivery.levels import Levels
 from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
@@ -80,7 +72,7 @@ class Gateway:
         user_partitions = sorted(set(entry.user_partitions.values())) if entry.serves_reports else []
         self._dispatchers = {name: self._create_dispatcher(name) for name in user_partitions}
         clients, limits = self._clients, self._limits
-        converter, levels = RequestConverter(self._references, limits.identifier_bytes), Levels(clients)
+        converter, levels = RequestConverter(self._references), Levels(clients)
         self.order_entry = OrderEntryApplication(
             config.name, clients, entry.symbol_partitions, self._dispatchers, converter, levels, limits
         )
@@ -106,9 +98,8 @@ class Gateway:
         messages_per_s = self._limits.messages_per_s
         registry = SessionRegistry(application, self._acquirer, self._resets_of, self._list_losses, messages_per_s)
         passwords = Passwords(self._clients[SESSION])
-        logon_limits = self._config.limits.select(LogonLimits)
         message_log = self._message_log if self._entry.message_log else None
-        return FixPort(self._entry.comp_id, registry, passwords, self._limits, logon_limits, message_log)
+        return FixPort(self._entry.comp_id, registry, passwords, self._limits, message_log)
 
     @property
     def _listening(self) -> bool:
@@ -247,7 +238,7 @@ class Gateway:
     async def monitor_stalls(self) -> None:
         """Log stalled partitions and stale market data, and notify the clients, until cancelled."""
         timeout_ms = self._config.limits.select(MatcherLimits).stall_timeout_ms
-        election_ms = self._limits.election_timeout_s * 1000 if select_engine(self._config).is_clustered else 0
+        election_ms = ELECTION_TIMEOUT_S * 1000 if select_engine(self._config).is_clustered else 0
         while True:
             await asyncio.sleep(STALL_CHECK_MS / 1000)
             if not self._listening:

@@ -40,7 +40,7 @@ class LimitTable:
     values: Mapping[str, int]
 
     def select(self, group: type[_Group]) -> _Group:
-        """Build a group of limits, such as StreamLimits, from the keys that match its fields."""
+        """Build a group of limits, such as StreamLimits. A field that is not a key gets its default."""
         return msgspec.convert(self.values, group)
 
 

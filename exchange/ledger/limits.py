@@ -1,4 +1,4 @@
-"""The `[limits]` keys of the transactor, which receives them as records and never as config (architecture, rule 1)."""
+"""The limits of the transactor, which receives them as records and never as config (architecture, rule 1)."""
 
 from dataclasses import dataclass
 
@@ -16,7 +16,7 @@ class LedgerLimits:
     open_holds: int = 1_000_000
     """Maximum number of open holds. Placing another is rejected."""
     hold_expiries_per_tick: int = 1_000
-    """Maximum number of holds that one clock tick releases. The rest follow on later ticks."""
+    """Maximum holds that a clock tick releases; the rest follow later. The default is for a tick every 100 ms."""
     remembered_reversals: int = 100_000
     """Number of reversed ids kept. Beyond it the lowest is dropped, and no transaction up to it can be reversed."""
     ledger_functions: int = 256

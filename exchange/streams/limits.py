@@ -1,4 +1,4 @@
-"""The limits of streams: name, default, consequence (architecture, rule 15). Keys of `[limits]` in the config."""
+"""The limits of streams: name, default, consequence (architecture, rule 15)."""
 
 from dataclasses import dataclass
 

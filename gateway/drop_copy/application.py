@@ -44,7 +44,7 @@ from ordinal.gateway.fix.session.events import LoggedOn
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject
+from ordinal.gateway.order_entry.converter import IDENTIFIER_BYTES, RequestConverter, SessionReject
 from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
@@ -203,9 +203,9 @@ class DropCopyHandler(SessionHandler):
             self._on_status_request(message, now)
 
     def _on_replay_request(self, message: ApplicationMessage, now: Instant) -> None:
-        id_tag, max_bytes = _REQUEST_IDS[message.msg_type], self._application.limits.identifier_bytes
-        if len(message.fields[id_tag]) > max_bytes:
-            detail = f"longer than {max_bytes} bytes"
+        id_tag = _REQUEST_IDS[message.msg_type]
+        if len(message.fields[id_tag]) > IDENTIFIER_BYTES:
+            detail = f"longer than {IDENTIFIER_BYTES} bytes"
             self._owned.reject(message, SessionRejectReason.VALUE_INCORRECT, id_tag, detail, now)
             return
         self._connection.charge(BULK_COST)

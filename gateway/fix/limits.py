@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Limits on FIX peers. Each field name is a key in the `[limits]` section of the config."""
+    """Limits on FIX peers."""
 
     message_bytes: int = 65_536
     """Maximum frame size, from `8=` to the last SOH. A longer frame cannot be skipped safely and causes a Logout."""
@@ -25,36 +25,14 @@ class Limits:
     resend_requests: int = 16
     """Maximum ResendRequests queued after the one being served. One more closes the connection."""
 
-    garbled_wait_ms: int = 200
-    """Time to wait for the peer to resend a garbled message unprompted, before a ResendRequest is sent."""
-
-    resend_retry_s: int = 1
-    """Time without progress before the session repeats a ResendRequest that its own gap fill has skipped.
-
-    This happens when both sides have gaps: some engines drop a queued request that a gap fill skips. The limit also
-    applies when the peer should resend in response to NextExpectedMsgSeqNum(789).
-    """
-
-    resend_timeout_s: int = 30
-    """Time without progress after the session's ResendRequest before the connection is closed."""
-
     logon_timeout_s: int = 5
     """Timeout from connect to a complete Logon, and again from authentication to the reply. Closes the connection."""
-
-    logout_timeout_s: int = 2
-    """Time to wait for a Logout reply, or for the peer to disconnect after ours, before the connection is closed."""
 
     probe_after_s: int = 5
     """Idle time after which a connection gets a TestRequest if another connection tries to log on to its session."""
 
-    probe_timeout_s: int = 2
-    """Timeout for that TestRequest. The idle connection is then closed, so that the next Logon succeeds."""
-
     sending_time_skew_s: int = 120
     """Maximum offset of SendingTime(52) from the local clock. More causes Reject 373=10 and a Logout."""
-
-    heart_bt_int_min_s: int = 1
-    """Minimum HeartBtInt(108). A Logon with a lower value is rejected with a Logout."""
 
     heart_bt_int_max_s: int = 300
     """Maximum HeartBtInt(108). A Logon with a higher value is rejected with a Logout."""

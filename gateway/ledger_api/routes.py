@@ -10,7 +10,7 @@ import msgspec
 from ordinal.exchange.hosting.process_config import TokenEntry
 from ordinal.exchange.ledger.service.errors import LedgerError, NotFoundError
 from ordinal.exchange.ledger.service.pipeline import WaitLevel
-from ordinal.exchange.ledger.service.queries import LedgerQueries
+from ordinal.exchange.ledger.service.queries import LEDGER_PAGE_SIZE, LedgerQueries
 from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.positions import End
@@ -276,13 +276,13 @@ def convert_ledger_errors() -> Iterator[None]:
         raise ApiError(error.code, str(error)) from error
 
 
-def build_document(page_size: int) -> Json:
-    """Return the OpenAPI document. `page_size` is the largest `limit` that this venue allows."""
+def build_document() -> Json:
+    """Return the OpenAPI document."""
     statuses = describe_codes(ERROR_CODES)
     statuses[REJECTED] = "The ledger recorded a reject. The code is the transaction's status."
     document = build_openapi("Ordinal ledger", ROUTES, responses.Error, statuses)
     for route in ROUTES:
         for parameter in document["paths"][route.path][route.method.lower()]["parameters"]:
             if parameter["name"] == "limit":
-                parameter["schema"]["maximum"] = page_size
+                parameter["schema"]["maximum"] = LEDGER_PAGE_SIZE
     return document

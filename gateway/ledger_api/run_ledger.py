@@ -82,9 +82,7 @@ class ApiServer:
 
     def _create_application(self, identity: TokenEntry | None) -> web.Application:
         """Return an application whose clients are all `identity` or, if that is None, need a token."""
-        application = create_application(
-            "/openapi.json", partial(build_document, self._service.page_size), self._limits.timeout_ms
-        )
+        application = create_application("/openapi.json", build_document, self._limits.timeout_ms)
         add_routes(application, ROUTES, partial(self._serve, identity), allow_head=False)
         return application
 

@@ -19,6 +19,7 @@ from ordinal.gateway.market_data.subscriber import FixSubscriber, Market, render
 from ordinal.gateway.messages.dictionary.wire_format import WireFormat
 from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.operator_reader import OperatorReader
+from ordinal.gateway.order_entry.converter import IDENTIFIER_BYTES
 from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
@@ -72,7 +73,7 @@ class MarketDataApplication:
         """See Application. There is nothing to recover, because subscriptions end with their connection."""
         wire_format, limits = wire_format_of(owned.fix), self.limits
         if wire_format not in self._encoders:
-            echoed_bytes = (1 + len(ROUTING_TAGS)) * limits.identifier_bytes  # the request ID and the routing fields
+            echoed_bytes = (1 + len(ROUTING_TAGS)) * IDENTIFIER_BYTES  # the request ID and the routing fields
             entries_bytes = limits.message_bytes - echoed_bytes - _ENVELOPE_BYTES
             self._encoders[wire_format] = MarketDataEncoder(wire_format, entries_bytes)
         return MarketDataHandler(self, session, owned, self._encoders[wire_format])
@@ -162,10 +163,10 @@ class MarketDataHandler(SessionHandler):
         self.schedule_pending()
 
     def _answer(self, message: ApplicationMessage, now: Instant) -> list[Message]:
-        longest = self._application.limits.identifier_bytes
         for tag in (REQUEST_ID_TAGS[message.msg_type], *sorted(ROUTING_TAGS.intersection(message.fields))):
-            if len(message.fields[tag]) > longest:
-                self._owned.reject(message, SessionRejectReason.VALUE_INCORRECT, tag, f"over {longest} bytes", now)
+            if len(message.fields[tag]) > IDENTIFIER_BYTES:
+                detail = f"over {IDENTIFIER_BYTES} bytes"
+                self._owned.reject(message, SessionRejectReason.VALUE_INCORRECT, tag, detail, now)
                 return []
         try:
             return self.subscriber.on_request(message, now.wall)

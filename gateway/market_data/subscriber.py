@@ -57,6 +57,8 @@ _BUSINESS_REJECT_REASONS: Final[Mapping[object, int]] = {
     GatewayRejectReason.MD_UNKNOWN_REQUEST_ID: 1,
     GatewayRejectReason.MD_UNKNOWN_SYMBOL: 2,
 }
+MARKET_DATA_DEPTH = 100
+"""Maximum MarketDepth(264), other than 0 for the full book. A larger one is rejected with 281=5."""
 
 
 @dataclass(slots=True)
@@ -146,7 +148,7 @@ class FixSubscriber:
         (validate_session_request if is_session_request else validate_instrument)(fields)
         listed, book, route = self._market.listed, None, encode_reply_routing(fields)
         if msg_type == MARKET_DATA_REQUEST:
-            book = parse_book_request(fields, listed, self._encoder.entry_types, self._limits.market_data_depth)
+            book = parse_book_request(fields, listed, self._encoder.entry_types, MARKET_DATA_DEPTH)
             symbols = book.symbols
         elif is_session_request:
             symbols = (_ALL_SYMBOLS,)

@@ -1,4 +1,4 @@
-"""The `[limits]` keys of the message log (architecture, rule 15)."""
+"""The limits of the message log (architecture, rule 15)."""
 
 from dataclasses import dataclass
 
@@ -9,9 +9,6 @@ class MessageLogLimits:
 
     message_log_bytes: int = 268_435_456
     """Maximum size of the log of an order-entry or drop-copy session. The oldest files are deleted."""
-
-    message_log_market_data_bytes: int = 16_777_216
-    """Maximum size of the log of a market data session. The oldest files are deleted."""
 
     message_log_logon_bytes: int = 4_194_304
     """Maximum size of each log of unauthenticated connections. The oldest files are deleted."""

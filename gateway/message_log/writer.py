@@ -28,6 +28,8 @@ _MAX_UNAUTHENTICATED_BYTES = 4_096
 """The input that is logged for a connection that never authenticates. It bounds the time spent on redaction."""
 _MAX_HELD_BYTES = 65_536
 """Once a connection has sent this much without naming a session, its further input is not logged."""
+MESSAGE_LOG_MARKET_DATA_BYTES = 16_777_216
+"""Maximum size of the log of a market data session. The oldest files are deleted."""
 log = logger()
 
 
@@ -58,7 +60,7 @@ class MessageLog:
     def select_log(self, session: str, purpose: str | None) -> RotatingLog:
         """Return a session's log. `purpose` is None for unauthenticated connections, which have a separate one."""
         limits = self._limits
-        sizes = {None: limits.message_log_logon_bytes, "market_data": limits.message_log_market_data_bytes}
+        sizes = {None: limits.message_log_logon_bytes, "market_data": MESSAGE_LOG_MARKET_DATA_BYTES}
         directory = log_directory(self._directory, session, is_authenticated=purpose is not None)
         if directory not in self._logs:
             self._logs[directory] = RotatingLog(directory, sizes.get(purpose, limits.message_log_bytes))

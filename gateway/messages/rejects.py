@@ -52,7 +52,7 @@ class GatewayRejectReason(RejectCode):
     )  # fmt: skip
     TOO_MANY_FAILED_LOGONS = (
         NO_REPLY, NO_REASON, "this address exceeded the limit `failed_logons`; the password was not checked",
-        "Correct the password, and log on again after `failed_logons_s`.",
+        "Correct the password, and log on again after a minute.",
     )  # fmt: skip
     TOO_MANY_LOGONS = (
         NO_REPLY, NO_REASON, "more sessions are awaiting authentication than the limit `credential_queue`",
@@ -92,7 +92,7 @@ class GatewayRejectReason(RejectCode):
     )  # fmt: skip
     TOO_MANY_BREACHES = (
         LOGOUT, NO_REASON, "more than {} orders were rejected as THROTTLED",
-        "Wait for `throttle_ban_s` before the next Logon, and reduce the order rate.",
+        "Wait 10 s before the next Logon, and reduce the order rate.",
     )  # fmt: skip
     REPORTS_UNREADABLE = (
         LOGOUT, NO_REASON, "reports cannot be read from the venue's history any more",
@@ -133,7 +133,7 @@ class GatewayRejectReason(RejectCode):
     )  # fmt: skip
     MD_UNSUPPORTED_DEPTH = (
         MARKET_DATA_REQUEST_REJECT, 5, "MarketDepth(264) is not supported",
-        "Send 0 for the full book, or a number of levels up to `market_data_depth`.",
+        "Send 0 for the full book, or a number of levels up to 100.",
     )  # fmt: skip
     MD_UNSUPPORTED_UPDATE_TYPE = (
         MARKET_DATA_REQUEST_REJECT, 6, "MDUpdateType(265) is not supported",

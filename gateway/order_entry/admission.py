@@ -20,6 +20,10 @@ from ordinal.gateway.transport.allowance import Allowance
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
 _MILLISECOND = 1_000_000
+ELECTION_TIMEOUT_S = 15
+"""Time that an order-entry session waits for its journal on JetStream. The client is then disconnected."""
+THROTTLE_BAN_S = 10
+"""Time for which a session's Logons are rejected after it exceeds `throttle_breaches`."""
 
 
 class Verdict(Enum):
@@ -46,7 +50,6 @@ class Throttle:
         interval = self._window // limits.throttle_orders
         self._orders = Allowance(limits.throttle_orders, self._window, burst_ns=interval * (limits.throttle_burst - 1))
         self._breaches_allowed = limits.throttle_breaches
-        self._ban = limits.throttle_ban_s * NANOSECONDS_PER_SECOND
         self._breaches = 0
         self._last_breach = 0
         self._ban_ends = 0
@@ -68,7 +71,7 @@ class Throttle:
         if self._breaches <= self._breaches_allowed:
             return Verdict.REJECTED
         self._breaches = 0
-        self._ban_ends = now + self._ban
+        self._ban_ends = now + THROTTLE_BAN_S * NANOSECONDS_PER_SECOND
         return Verdict.REJECTED_WITH_LOGOUT
 
     def ban_left_s(self, now: int) -> int:

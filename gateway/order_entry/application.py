@@ -58,7 +58,7 @@ class OrderEntryApplication:
     ) -> None:
         self.converter = converter
         self.limits = limits
-        self.cancel_on_disconnect = CancelOnDisconnect(gateway, clients, limits.disconnect_outcome_timeout_s)
+        self.cancel_on_disconnect = CancelOnDisconnect(gateway, clients)
         self.handlers: dict[SessionContext, OrderEntryHandler] = {}
         self.throttles: WeakKeyDictionary[SessionContext, Throttle] = WeakKeyDictionary()
         """A throttle outlasts connections, and ends when its session is removed."""

@@ -22,17 +22,18 @@ from ordinal.gateway.sessions.handler import ConnectionEnd
 
 _HEARTBEAT_INTERVAL_S = 1.0
 """Gateway heartbeat interval. After GATEWAY_TIMEOUT_TICKS without one, its sessions count as disconnected."""
+DISCONNECT_OUTCOME_TIMEOUT_S = 2
+"""Time that a Logon waits for partitions to agree on the last disconnect. Unresponsive ones follow the others."""
 log = logger()
 
 
 class CancelOnDisconnect:
     """Cancel on disconnect for one run of a gateway. Gateway heartbeats start when a session first needs them."""
 
-    def __init__(self, gateway: str, clients: Mapping[str, StreamClient], timeout_s: int) -> None:
+    def __init__(self, gateway: str, clients: Mapping[str, StreamClient]) -> None:
         self._gateway = gateway
         self._instance_id = time.time_ns() // 1_000_000
         self._clients = clients
-        self._timeout_s = timeout_s
         self._heartbeat_tasks: dict[str, asyncio.Task[None]] = {}
 
     async def begin(
@@ -62,7 +63,7 @@ class CancelOnDisconnect:
         dispatcher: ReportDispatcher,
     ) -> None:
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + self._timeout_s
+        deadline = loop.time() + DISCONNECT_OUTCOME_TIMEOUT_S
         while not connection_state.agreed:
             updated = dispatcher.next_update()
             self._complete(orders, connection_state)

@@ -46,7 +46,6 @@ from ordinal.gateway.fix.dictionary.tags import (
 )
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
 from ordinal.gateway.messages.dictionary.inbound import ZERO, describe_unsupported_field
 from ordinal.gateway.messages.value_texts import ORDER_TYPE_CODES
 from ordinal.gateway.order_entry.field_parsers import (
@@ -78,6 +77,12 @@ _PRICED_TYPES = frozenset((_LIMIT, int(OrderType.STOP_LIMIT)))
 _PRICED_TYPES_IN_REPLACE = _PRICED_TYPES | {int(OrderType.MARKET_TO_LIMIT)}
 _ECHOED_AMOUNT = re.compile(rb"-?\d{1,30}(?:\.\d{1,30})?")
 _CURRENCY_PAIR = re.compile(rb"(\w{3,})/\w{3,}")
+IDENTIFIER_BYTES = 64
+"""Maximum length of an identifier. A longer one causes Reject 373=5.
+
+Applies to ClOrdID(11), OrigClOrdID(41), OrderID(37), OrdStatusReqID(790), Account(1) and Symbol(55); to routing
+fields such as SenderSubID(50) and OnBehalfOfCompID(115); and to TradeRequestID(568) and ApplReqID(1346).
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,11 +161,8 @@ class RequestConverter:
     order of `RejectReason`.
     """
 
-    def __init__(
-        self, references: Mapping[str, ReferenceView], identifier_bytes: int = DEFAULT_GATEWAY_LIMITS.identifier_bytes
-    ) -> None:
+    def __init__(self, references: Mapping[str, ReferenceView]) -> None:
         self._references = references
-        self._identifier_bytes = identifier_bytes
         self._listings: dict[bytes, _Listing] = {}
 
     def forget_listings(self) -> None:
@@ -296,13 +298,13 @@ class RequestConverter:
         cl_ord_id, account, symbol = fields[Tag.CL_ORD_ID], fields.get(Tag.ACCOUNT), fields[Tag.SYMBOL]
         if fields[Tag.SIDE] not in _FIX_SIDES:
             return _WRONG_SIDE
-        limit = self._identifier_bytes
+        limit = IDENTIFIER_BYTES
         is_too_long = len(cl_ord_id) > limit or len(symbol) > limit or (account is not None and len(account) > limit)
         if is_too_long and (reject := self._validate_lengths(fields, (Tag.CL_ORD_ID, Tag.SYMBOL, Tag.ACCOUNT))):
             return reject
         is_plain = lacks_options(fields)
-        if not is_plain and len(fields.get(Tag.SELF_MATCH_PREVENTION_ID, b"")) > limit:
-            return _build_too_long(Tag.SELF_MATCH_PREVENTION_ID, limit)
+        if not is_plain and len(fields.get(Tag.SELF_MATCH_PREVENTION_ID, b"")) > IDENTIFIER_BYTES:
+            return _build_too_long(Tag.SELF_MATCH_PREVENTION_ID)
         try:
             listing = self._listings.get(symbol) or self._require_listing(symbol)
             side = _SIDES[fields[Tag.SIDE]]
@@ -355,10 +357,9 @@ class RequestConverter:
         return self._validate_lengths(fields, sorted(ROUTING_TAGS))
 
     def _validate_lengths(self, fields: Fields, tags: Sequence[bytes]) -> SessionReject | None:
-        limit = self._identifier_bytes
         for tag in tags:
-            if len(fields.get(tag, b"")) > limit:
-                return _build_too_long(tag, limit)
+            if len(fields.get(tag, b"")) > IDENTIFIER_BYTES:
+                return _build_too_long(tag)
         return None
 
     def _find_listing(self, symbol: bytes) -> _Listing | None:
@@ -384,8 +385,8 @@ class RequestConverter:
         raise InvalidRequestError(RejectReason.UNKNOWN_SYMBOL, symbol)
 
 
-def _build_too_long(tag: bytes, limit: int) -> SessionReject:
-    return SessionReject(SessionRejectReason.VALUE_INCORRECT, tag, f"longer than {limit} bytes")
+def _build_too_long(tag: bytes) -> SessionReject:
+    return SessionReject(SessionRejectReason.VALUE_INCORRECT, tag, f"longer than {IDENTIFIER_BYTES} bytes")
 
 
 def _rank_listing(listings: Listings, symbol: str) -> tuple[bool, bool]:

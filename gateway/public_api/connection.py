@@ -16,6 +16,10 @@ from ordinal.gateway.public_api.messages import is_full_depth
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, parse_message
 
+WEBSOCKET_MESSAGE_BYTES = 1_024
+"""Size of a client's message. A larger one closes the connection."""
+WEBSOCKET_MESSAGES_PER_S = 100
+"""Messages and pings from one client in a second. More close the connection."""
 log = logger()
 
 SLOW_CONSUMER = 4000
@@ -39,7 +43,7 @@ class WebSocketConnection:
             timeout=self._timeout_s,
             autoping=False,
             compress=False,
-            max_msg_size=limits.websocket_message_bytes + 1,
+            max_msg_size=WEBSOCKET_MESSAGE_BYTES + 1,
             writer_limit=_SOCKET_BUFFER_BYTES,
         )
         self._queue: deque[bytes] = deque()
@@ -97,7 +101,7 @@ class WebSocketConnection:
         return self._closing.result()
 
     async def _read(self) -> None:
-        limit, second_end, count = self._limits.websocket_messages_per_s, 0.0, 0
+        limit, second_end, count = WEBSOCKET_MESSAGES_PER_S, 0.0, 0
         async for message in self._socket:
             if (now := time.monotonic()) >= second_end:
                 second_end, count = now + 1, 0

@@ -29,6 +29,8 @@ from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_h
 
 STREAM_PATH = "/api/v1/stream"
 OPENAPI_PATH = "/api/v1/openapi.json"
+HTTP_RESPONSE_BYTES = 32 * 1024 * 1024
+"""Size of the unsent market data responses at which further REST requests are rejected."""
 
 
 class _BookQuery(Request, frozen=True):
@@ -107,7 +109,7 @@ class PublicApi:
         async with self._pacer.take_turn(is_full_depth(query)):
             if request.transport is None:  # the client has left, and no longer counts as a connection
                 return web.Response()
-            if self._unsent_bytes >= self._limits.http_response_bytes:
+            if self._unsent_bytes >= HTTP_RESPONSE_BYTES:
                 raise ApiError("overloaded", "too many responses are waiting for their clients; retry later")
             body = msgspec.json.encode(route.handler(self._source.get_market(), query))
         self._unsent_bytes += len(body)

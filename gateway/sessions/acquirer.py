@@ -37,6 +37,8 @@ from ordinal.gateway.transport.fix_connection import FixConnection
 _CLAIM_RETRY_S = 0.02
 _RELEASE_WAIT_S = 0.5
 """How long to wait for another gateway to finish releasing a session."""
+REPLAY_LOOP_PERCENT = 80
+"""Share of a gateway's event loop for all catch-up, resends and replays together. Above it they pause."""
 log = logger()
 
 
@@ -67,7 +69,7 @@ class SessionAcquirer:
         self.symbol_partitions = symbol_partitions
         self._feed_names = feed_names
         self._limits = limits
-        self._pacer = Pacer(limits.replay_loop_percent, lambda: instant().monotonic)
+        self._pacer = Pacer(REPLAY_LOOP_PERCENT, lambda: instant().monotonic)
 
     async def acquire(
         self,

@@ -6,7 +6,6 @@ import secrets
 from collections import Counter
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from ipaddress import IPv6Address, ip_address, ip_network
 from typing import TypeVar
 
@@ -22,20 +21,10 @@ _hasher = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
 """19 MiB and two passes, which a gateway can afford. Verification uses the parameters stored in each hash."""
 _NICE = 10
 _Outcome = TypeVar("_Outcome")
-
-
-@dataclass(frozen=True, slots=True)
-class LogonLimits:
-    """Limits on passwords and failed logons. Each field name is a key in the config's `[limits]` table."""
-
-    failed_logons: int = 30
-    """Maximum wrong passwords per address and session in each failed_logons_s. Further ones are not checked."""
-
-    failed_logons_s: int = 60
-    """The window for `failed_logons`, in seconds."""
-
-    new_password_bytes: int = 8
-    """Minimum length of NewPassword(925) in bytes. A Logon with a shorter one is rejected."""
+CREDENTIAL_CHECKS = 2
+"""Maximum concurrent password checks, at most one per session. Further Logons are queued."""
+FAILED_LOGONS_S = 60
+"""The window for `failed_logons`, in seconds."""
 
 
 class NotCheckedError(Exception):
@@ -67,18 +56,18 @@ class FailedLogons:
     Counting by both prevents an attacker from locking out a member that connects from another address.
     """
 
-    def __init__(self, limits: LogonLimits) -> None:
-        self._limits = limits
+    def __init__(self, max_failures: int) -> None:
+        self._max_failures = max_failures
         self._window = 0
         self._failed: Counter[tuple[str | int, str]] = Counter()
 
     def is_too_many(self, address: str, session: str, now_s: float) -> bool:
         """Return whether the address has reached `failed_logons` for the session. `now_s` is monotonic."""
-        window = int(now_s // self._limits.failed_logons_s)
+        window = int(now_s // FAILED_LOGONS_S)
         if window > self._window:
             self._window = window
             self._failed.clear()
-        return self._failed[site_of(address), session] >= self._limits.failed_logons
+        return self._failed[site_of(address), session] >= self._max_failures
 
     def count(self, address: str, session: str) -> None:
         """Count one wrong password."""
@@ -86,19 +75,18 @@ class FailedLogons:
 
 
 class Authenticator:
-    """Verifies passwords, at most `threads` at once and one per session. Each check takes tens of milliseconds.
+    """Verifies passwords, at most CREDENTIAL_CHECKS at once and one per session. Each takes tens of milliseconds.
 
     An attack on one session therefore does not delay the others. At most `max_pending` checks run or wait. The last
     valid password is cached as a keyed digest and accepted immediately, so an attacker cannot lock out the member even
     from the same address.
     """
 
-    def __init__(self, threads: int, max_pending: int, limits: LogonLimits) -> None:
-        self.executor = ThreadPoolExecutor(threads, "credentials", _lower_thread_priority)
-        self._slots = asyncio.Semaphore(threads)
+    def __init__(self, max_pending: int, max_failures: int) -> None:
+        self.executor = ThreadPoolExecutor(CREDENTIAL_CHECKS, "credentials", _lower_thread_priority)
+        self._slots = asyncio.Semaphore(CREDENTIAL_CHECKS)
         self._max_pending = max_pending
-        self.limits = limits
-        self._failed = FailedLogons(limits)
+        self._failed = FailedLogons(max_failures)
         self._waiting = 0
         self._session_locks: dict[str, asyncio.Lock] = {}
         self._key = secrets.token_bytes(32)

@@ -21,6 +21,7 @@ from ordinal.exchange.records.codec import encode, try_decode
 from ordinal.exchange.records.ledger.operations import DefineAsset, LedgerRefdata, decode_ledger_refdata
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import Position
+from ordinal.exchange.records.trading.clock import BASE_TICK_MS
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES, STREAM, LimitSet, Listing
 from ordinal.history.venue_log import observer_config, read_log
 
@@ -42,6 +43,8 @@ def missing_limits(venue: Venue, published: Sequence[LedgerRefdata]) -> list[Lim
         return []
     in_force = {record.name: record.value for record in published if isinstance(record, LimitSet)}
     configured = asdict(venue.limits.select(LedgerLimits))
+    # Holds expire at the same rate whatever the tick interval.
+    configured["hold_expiries_per_tick"] *= venue.limits.values["tick_interval_ms"] // BASE_TICK_MS
     if venue.symbol_partitions:
         configured[REMEMBERED_TRADES] = venue.limits.values[REMEMBERED_TRADES]
     return [LimitSet(name, value) for name, value in configured.items() if in_force.get(name) != value]

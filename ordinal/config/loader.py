@@ -105,7 +105,7 @@ def load_venue(
     check_bots(venue, errors)
     check_roles(venue, errors)
     check_durability(venue, errors)
-    check_limits(venue.limits, venue.has_ledger, errors)
+    check_limits(venue.limits, errors)
     check_time_zone(venue, errors)
     check_session_reset(venue, errors)
     check_streams_tls(venue, errors)

@@ -58,6 +58,7 @@ from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.order_entry.order_streams import OrderStreams
 from ordinal.gateway.run_gateway import Gateway
 from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.credentials import CREDENTIAL_CHECKS
 from ordinal.gateway.sessions.ports.port import FixPort
 from ordinal.gateway.transport.fix_connection import FixConnection
 from tests.kit.fix_client import FixClient
@@ -456,7 +457,7 @@ async def blocked_password_checks(running: Venue) -> AsyncIterator[threading.Eve
     """Block all password threads until the event is set."""
     resume = threading.Event()
     try:
-        for _ in range(running.gateway._limits.credential_checks):
+        for _ in range(CREDENTIAL_CHECKS):
             running.fix_port().authenticator.executor.submit(resume.wait)
         yield resume
     finally:

@@ -1,15 +1,19 @@
 """The documentation matches the code: commands, links, limits, config keys and packages."""
 
+import math
 import re
-from dataclasses import fields
+from dataclasses import asdict, fields
 from importlib import import_module
 from operator import attrgetter
 from pathlib import Path
+from types import ModuleType
 
 import pytest
+from pydantic import BaseModel
 
 from ordinal.cli.app import app
-from ordinal.config.limits import DEFAULTS, GROUPS
+from ordinal.config import tables as venue_tables
+from ordinal.config.limits import DEFAULTS, KEYS
 from ordinal.config.tables import (
     BotInstrumentTable,
     BotsTable,
@@ -26,6 +30,8 @@ from ordinal.config.tables import (
     TlsTable,
     VenueTable,
 )
+from ordinal.dropcopy import config as drop_copy_tables
+from ordinal.exchange.ledger.service.limits import LedgerApiLimits
 from tests.tidy.sources import PACKAGES, ROOT
 
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
@@ -86,15 +92,45 @@ def test_the_order_path_names_functions_that_exist() -> None:
         assert callable(attrgetter(name)(module))
 
 
+def read_limit_rows(heading: str) -> dict[str, int]:
+    """Return the values by name, from the tables of the limits page whose first column has this heading."""
+    page = (ROOT / "docs" / "reference" / "limits.md").read_text()
+    tables = "\n".join(block for block in page.split("\n\n") if block.startswith(f"| {heading} |"))
+    rows = re.findall(r"^\| `([a-z_]+)` \| ([0-9 ]+) \| \S", tables, re.MULTILINE)
+    return {name: int(value.replace(" ", "")) for name, value in rows}
+
+
 def test_every_limit_is_declared_once() -> None:
-    assert [limit.name for group in GROUPS for limit in fields(group)] == list(DEFAULTS)
+    names = [limit.name for group in KEYS for limit in fields(group)]
+    assert len(names) == len(set(names))
 
 
-def test_every_limit_is_documented_with_its_default() -> None:
-    rows = re.findall(
-        r"^\| `([a-z_]+)` \| ([0-9 ]+) \| \S", (ROOT / "docs" / "reference" / "limits.md").read_text(), re.MULTILINE
-    )
-    assert {name: int(default.replace(" ", "")) for name, default in rows} == DEFAULTS
+def test_every_key_of_the_limits_is_documented_with_its_default() -> None:
+    assert read_limit_rows("Key") == DEFAULTS
+
+
+def test_fixed_limits_are_documented_with_their_values() -> None:
+    documented = read_limit_rows("Fixed limit")
+    groups = (*KEYS, LedgerApiLimits)
+    fixed = {name: value for group in groups for name, value in asdict(group()).items() if name not in DEFAULTS}
+    source = "".join(file.read_text() for name in ("exchange", "gateway") for file in (ROOT / name).rglob("*.py"))
+    for name, product in re.findall(r"^([A-Z_]+) = ([0-9_ *]+)$", source, re.MULTILINE):
+        if name.lower() in documented.keys() - fixed.keys():
+            fixed[name.lower()] = math.prod(map(int, product.split("*")))
+    assert documented == fixed
+
+
+def count_keys(module: ModuleType, base: type[BaseModel]) -> int:
+    """Count the fields of a module's config tables. A field that a table inherits from another counts once."""
+    tables = [it for it in vars(module).values() if isinstance(it, type) and issubclass(it, base) and it is not base]
+    return sum(len(table.model_fields.keys() - table.__mro__[1].model_fields.keys()) for table in tables)
+
+
+def test_the_number_of_config_keys_does_not_grow_unnoticed() -> None:
+    """A new key needs an operator's reason (decision 117)."""
+    assert len(DEFAULTS) <= 46
+    assert count_keys(venue_tables, venue_tables.Table) <= 116
+    assert count_keys(drop_copy_tables, drop_copy_tables.Table) <= 65
 
 
 def test_every_key_of_the_config_is_documented() -> None:

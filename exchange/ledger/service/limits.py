@@ -1,4 +1,4 @@
-"""The `[limits]` keys of the ledger service, each with a default and a consequence (architecture, rule 15)."""
+"""The limits of the ledger service, each with a default and a consequence (architecture, rule 15)."""
 
 from dataclasses import dataclass
 
@@ -17,8 +17,6 @@ class LedgerServiceLimits:
     """Requests that wait to submit, and requests that wait to read the log. A further one is rejected."""
     ledger_timeout_ms: int = 10_000
     """Time for a request to reach its wait level, and for a read of the log."""
-    ledger_page_size: int = 1_000
-    """The largest `limit` of a paged query."""
     ledger_read_percent: int = 20
     """Share of the time for which queries may occupy the sequencer with reads of the log. Further reads wait."""
 

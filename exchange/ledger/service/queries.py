@@ -40,6 +40,8 @@ ValueKey = tuple[str, str, int]
 _Item = TypeVar("_Item")
 _Cursor = TypeVar("_Cursor")
 _Key = TypeVar("_Key", str, ValueKey)
+LEDGER_PAGE_SIZE = 1_000
+"""The largest `limit` of a paged query."""
 
 
 class PacedReader:
@@ -242,8 +244,8 @@ class LedgerQueries:
         return Page(found[:limit], found[limit - 1] if len(found) > limit else None)
 
     def _check_limit(self, limit: int) -> None:
-        if not 1 <= limit <= self._limits.ledger_page_size:
-            raise InvalidRequestError(f"limit: {limit} is not allowed; allowed: 1 to {self._limits.ledger_page_size}")
+        if not 1 <= limit <= LEDGER_PAGE_SIZE:
+            raise InvalidRequestError(f"limit: {limit} is not allowed; allowed: 1 to {LEDGER_PAGE_SIZE}")
 
     def _require_account(self, name: str) -> Account:
         if name not in self._state.accounts:

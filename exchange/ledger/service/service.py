@@ -56,7 +56,6 @@ class LedgerService:
         self._clients = clients
         self._client = clients[CLEARING]
         self._limits = limits
-        self.page_size = limits.ledger_page_size
         self._clock = clock or asyncio.get_running_loop().time
         self._publication = self._client.publication(CLEARING, operations_stream(process), None, from_end=True)
         self._pipeline = Pipeline(self._publication, limits)

@@ -23,7 +23,7 @@ from ordinal.exchange.records.trading.ids import format_trade_id
 ENTRIES_BEFORE_FEES = 4
 MAX_ENTRIES = 256
 MAX_TRANSACTION_BYTES = 128 * 1024
-"""A venue with clearing must have a `record_bytes` of at least this size."""
+"""It must fit in the streams' `record_bytes`."""
 
 
 class Status(IntEnum):

@@ -223,10 +223,10 @@ class JetStreamClient:
         if not self._access.may_write(self._process, partition.name, stream):
             raise StreamClientError(f"{self._process} may not write {partition.name} {stream}")
         if len(stream.encode()) > limits.stream_name_bytes:
-            raise StreamClientError(f"{stream!r} is longer than limits.stream_name_bytes = {limits.stream_name_bytes}")
+            raise StreamClientError(f"{stream!r} is longer than stream_name_bytes = {limits.stream_name_bytes}")
         if stream not in streams and len(streams) >= limits.streams_per_partition:
             raise StreamClientError(
-                f"{partition.name} {stream} would exceed limits.streams_per_partition = {limits.streams_per_partition}"
+                f"{partition.name} {stream} would exceed streams_per_partition = {limits.streams_per_partition}"
             )
 
     # --- reading

@@ -109,7 +109,7 @@ async def check_server(connection: Connection, record_bytes: int) -> None:
     needed = max(record_bytes, MESSAGE_BYTES) + ENVELOPE_BYTES
     if connection.connected and connection.max_payload < needed:
         raise LogError(
-            f"the NATS server's max_payload is {connection.max_payload}, too small for limits.record_bytes = "
+            f"the NATS server's max_payload is {connection.max_payload}, too small for record_bytes = "
             f"{record_bytes}; set max_payload to at least {needed}"
         )
     try:

@@ -105,7 +105,7 @@ class JetStreamPublication(Publication):
             self._retain(first, payloads[: count // 2], event_time)
             self._retain(first + count // 2, payloads[count // 2 :], event_time)
         elif len(payloads[0]) > self._sender.record_bytes:
-            reason = f"a record of {len(payloads[0])} bytes exceeds limits.record_bytes = {self._sender.record_bytes}"
+            reason = f"a record of {len(payloads[0])} bytes exceeds record_bytes = {self._sender.record_bytes}"
             self._sender.fail(StreamClientError(f"{self.partition} {self.name}: {reason}"))
         elif first + count > self.end:
             run = _Run(first, first + count, event_time, payloads, size, time.monotonic())

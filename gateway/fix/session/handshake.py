@@ -27,6 +27,10 @@ from ordinal.gateway.fix.session.writer import MessageWriter, encode_text
 
 _MAX_LOGON_SKEW = 24 * 3600 * NANOSECONDS_PER_SECOND
 """A larger SendingTime offset indicates a replayed Logon rather than clock skew, so the peer gets no reply."""
+HEART_BT_INT_MIN_S = 1
+"""Minimum HeartBtInt(108). A Logon with a lower value is rejected with a Logout."""
+LOGOUT_TIMEOUT_S = 2
+"""Time to wait for a Logout reply, or for the peer to disconnect after ours, before the connection is closed."""
 
 
 class UnidentifiedConnection:
@@ -300,7 +304,7 @@ class Handshake:
         state = self._state
         if state.can_send_logout:
             self._writer.send(LOGOUT, b"", now, reason, acknowledge)
-            self._wait(SessionTrigger.LOGOUT_SENT, self._limits.logout_timeout_s, now)
+            self._wait(SessionTrigger.LOGOUT_SENT, LOGOUT_TIMEOUT_S, now)
         elif state.is_established and reason:
             state.close_silently(reason)
         elif state.is_established:
@@ -326,7 +330,7 @@ class Handshake:
             state.close("Logouts exchanged", SessionTrigger.LOGOUT_RECEIVED)
         else:
             self._writer.send(LOGOUT, b"", now)
-            self._wait(SessionTrigger.LOGOUT_ANSWERED, self._limits.logout_timeout_s, now)
+            self._wait(SessionTrigger.LOGOUT_ANSWERED, LOGOUT_TIMEOUT_S, now)
             state.resends.clear()
 
     # Both roles.
@@ -371,7 +375,7 @@ class Handshake:
             return describe_invalid_option("DefaultApplVerID", Tag.DEFAULT_APPL_VER_ID, fields, version.decode())
         if fields.get(Tag.ENCRYPT_METHOD) != b"0":
             return describe_invalid_option("EncryptMethod", Tag.ENCRYPT_METHOD, fields, "0")
-        lowest, highest = self._limits.heart_bt_int_min_s, self._limits.heart_bt_int_max_s
+        lowest, highest = HEART_BT_INT_MIN_S, self._limits.heart_bt_int_max_s
         if not lowest <= parse_unsigned(fields.get(Tag.HEART_BT_INT, b""), 9) <= highest:
             return describe_invalid_option("HeartBtInt", Tag.HEART_BT_INT, fields, f"{lowest} to {highest} seconds")
         if fields.get(Tag.RESET_SEQ_NUM_FLAG, b"N") not in (b"Y", b"N"):

@@ -10,6 +10,8 @@ from ordinal.gateway.fix.session.writer import MessageWriter
 
 _GRACE = NANOSECONDS_PER_SECOND * 6 // 5
 """Silence allowed per second of HeartBtInt, with 20% for transmission. A TestRequest's reply gets as long again."""
+PROBE_TIMEOUT_S = 2
+"""Time to answer the TestRequest of a probe. The idle connection is then closed, so that the next Logon succeeds."""
 
 
 class HeartbeatTimer:
@@ -45,14 +47,14 @@ class HeartbeatTimer:
     def check_peer(self, now: Instant) -> Reason | None:
         """Return the reason to disconnect if the peer has been silent for too long."""
         state = self._state
-        if state.last_received > self._probe_deadline - self._limits.probe_timeout_s * NANOSECONDS_PER_SECOND:
+        if state.last_received > self._probe_deadline - PROBE_TIMEOUT_S * NANOSECONDS_PER_SECOND:
             self._probe_deadline = 0
         if state.resends.active and state.acks.request_at:
             state.schedule_ack_request(now)  # the peer cannot acknowledge until the resend completes
         if now.monotonic - state.last_received >= 2 * state.heart_bt_int * _GRACE:
             return SessionRejectReason.PEER_SILENT.format(state.heart_bt_int)
         if 0 < self._probe_deadline <= now.monotonic:
-            return SessionRejectReason.PROBE_UNANSWERED.format(self._limits.probe_timeout_s)
+            return SessionRejectReason.PROBE_UNANSWERED.format(PROBE_TIMEOUT_S)
         return None
 
     def send_due(self, now: Instant) -> None:
@@ -69,7 +71,7 @@ class HeartbeatTimer:
         """Send a TestRequest with a short timeout if the peer is idle."""
         is_idle = now.monotonic - self._state.last_received >= self._limits.probe_after_s * NANOSECONDS_PER_SECOND
         if self._state.is_established and is_idle and not self._probe_deadline:
-            self._probe_deadline = now.monotonic + self._limits.probe_timeout_s * NANOSECONDS_PER_SECOND
+            self._probe_deadline = now.monotonic + PROBE_TIMEOUT_S * NANOSECONDS_PER_SECOND
             self._send_test_request(now)
 
     def _send_test_request(self, now: Instant) -> None:

@@ -41,6 +41,16 @@ from ordinal.gateway.fix.session.validator import (
 from ordinal.gateway.fix.session.writer import MessageWriter
 
 _FATAL_REJECTS = (SessionRejectReason.COMP_ID_PROBLEM, SessionRejectReason.SENDING_TIME_ACCURACY)
+GARBLED_WAIT_MS = 200
+"""Time to wait for the peer to resend a garbled message unprompted, before a ResendRequest is sent."""
+RESEND_RETRY_S = 1
+"""Time without progress before the session repeats a ResendRequest that its own gap fill has skipped.
+
+This happens when both sides have gaps: some engines drop a queued request that a gap fill skips. The limit also
+applies when the peer should resend in response to NextExpectedMsgSeqNum(789).
+"""
+RESEND_TIMEOUT_S = 30
+"""Time without progress after the session's ResendRequest before the connection is closed."""
 
 
 class MessageReceiver:
@@ -279,8 +289,8 @@ class MessageReceiver:
         """Return when `on_gap_timeout` is due for the outstanding request, in monotonic nanoseconds."""
         gap = self._state.gap
         if gap.is_request_deferred:
-            return gap.progress_at + self._limits.garbled_wait_ms * 1_000_000
-        timeout_s = self._limits.resend_timeout_s if gap.request_seq_num else self._limits.resend_retry_s
+            return gap.progress_at + GARBLED_WAIT_MS * 1_000_000
+        timeout_s = RESEND_TIMEOUT_S if gap.request_seq_num else RESEND_RETRY_S
         return gap.progress_at + timeout_s * NANOSECONDS_PER_SECOND
 
     def on_gap_timeout(self, now: Instant) -> None:

@@ -23,6 +23,8 @@ from ordinal.gateway.transport.acceptor import RejectedLogons
 from ordinal.gateway.transport.allowance import BULK_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
 
+NEW_PASSWORD_BYTES = 8
+"""Minimum length of NewPassword(925) in bytes. A Logon with a shorter one is rejected."""
 log = logger()
 
 
@@ -159,9 +161,8 @@ class LogonHandler:
             return reason
         if not session.entry.options.password_change:
             return GatewayRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.format()
-        min_bytes = self._authenticator.limits.new_password_bytes
-        if len(logon.fields[Tag.NEW_PASSWORD]) < min_bytes:
-            return GatewayRejectReason.PASSWORD_TOO_SHORT.format(min_bytes)
+        if len(logon.fields[Tag.NEW_PASSWORD]) < NEW_PASSWORD_BYTES:
+            return GatewayRejectReason.PASSWORD_TOO_SHORT.format(NEW_PASSWORD_BYTES)
         return None
 
     def _restart_timer(self) -> None:

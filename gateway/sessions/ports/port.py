@@ -6,7 +6,7 @@ from contextlib import suppress
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.message_log.writer import MessageLog
 from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.sessions.credentials import Authenticator, LogonLimits
+from ordinal.gateway.sessions.credentials import Authenticator
 from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.sessions.passwords import Passwords
 from ordinal.gateway.sessions.ports.logon import LogonHandler
@@ -26,12 +26,11 @@ class FixPort:
         registry: SessionRegistry,
         passwords: Passwords,
         limits: GatewayLimits,
-        logon_limits: LogonLimits,
         message_log: MessageLog | None,
     ) -> None:
         self.registry = registry
         self.rejected_logons = RejectedLogons()
-        self.authenticator = Authenticator(limits.credential_checks, limits.credential_queue, logon_limits)
+        self.authenticator = Authenticator(limits.credential_queue, limits.failed_logons)
         self.acceptor = Acceptor(
             limits,
             self.rejected_logons,

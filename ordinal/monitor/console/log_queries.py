@@ -46,7 +46,7 @@ class LogQueryRunner:
         """Return the result of a query. Raises ApiError."""
         limits = config.limits.select(HttpLimits)
         if self._running >= limits.console_queries:
-            raise ApiError("overloaded", f"{self._running} log queries are running (limits.console_queries); retry")
+            raise ApiError("overloaded", f"{self._running} log queries are running (console_queries); retry")
         self._running += 1
         try:
             output = await run_child_query(
@@ -54,7 +54,7 @@ class LogQueryRunner:
             )
             return msgspec.json.decode(output, type=result)
         except TimeoutError as error:
-            limit = f"{limits.console_query_timeout_ms} ms (limits.console_query_timeout_ms)"
+            limit = f"{limits.console_query_timeout_ms} ms (console_query_timeout_ms)"
             raise ApiError("query_timeout", f"the query took over {limit}; use the command line instead") from error
         finally:
             self._running -= 1

@@ -256,7 +256,7 @@ async def test_unsuitable_server_is_rejected(admin: Connection, tmp_path: Path, 
     with plain.running():
         await run_to_failure(configure(tmp_path, plain.address()))
     assert errors == [
-        "the NATS server's max_payload is 1048576, too small for limits.record_bytes = 1048576; "
+        "the NATS server's max_payload is 1048576, too small for record_bytes = 1048576; "
         "set max_payload to at least 1052672",
         f"cannot create JetStream stream {name}: replicas > 1 not supported in non-clustered mode; "
         "use a cluster of 3 servers",

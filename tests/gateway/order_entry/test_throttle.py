@@ -7,9 +7,7 @@ from ordinal.gateway.order_entry.admission import Throttle, Verdict
 ADMITTED, REJECTED, LOGOUT = Verdict.ADMITTED, Verdict.REJECTED, Verdict.REJECTED_WITH_LOGOUT
 MS = 1_000_000
 START = 7_000 * MS
-TEN_A_SECOND = GatewayLimits(
-    throttle_orders=10, throttle_window_ms=1_000, throttle_burst=3, throttle_breaches=2, throttle_ban_s=5
-)
+TEN_A_SECOND = GatewayLimits(throttle_orders=10, throttle_window_ms=1_000, throttle_burst=3, throttle_breaches=2)
 
 
 def verdicts(throttle: Throttle, *times_ms: int, msg_type: bytes = b"D") -> list[Verdict]:
@@ -43,8 +41,8 @@ def test_repeated_breaches_cause_a_logout_and_a_ban() -> None:
     assert verdicts(throttle, *[0] * 5) == [ADMITTED, ADMITTED, ADMITTED, REJECTED, REJECTED]
     assert throttle.ban_left_s(START) == 0
     assert verdicts(throttle, 1) == [LOGOUT]
-    left = [throttle.ban_left_s(START + time * MS) for time in (1, 2, 1_001, 5_000, 5_001, 9_000)]
-    assert left == [5, 5, 4, 1, 0, 0]
+    left = [throttle.ban_left_s(START + time * MS) for time in (1, 2, 1_001, 10_000, 10_001, 19_000)]
+    assert left == [10, 10, 9, 1, 0, 0]
 
 
 def test_breach_count_restarts_after_a_quiet_window() -> None:

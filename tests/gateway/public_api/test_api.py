@@ -33,7 +33,6 @@ stall_timeout_ms = 120_000
 http_client_timeout_ms = 120_000
 websocket_connections = 6
 websocket_subscriptions = 2
-websocket_messages_per_s = 1_000
 websocket_buffer_bytes = 65_536
 """
 
@@ -300,7 +299,7 @@ async def test_misbehaving_client_is_closed_with_a_code(api: ApiClient) -> None:
     assert [await stream.wait_closed() for stream in (large, binary, rapid)] == [
         (1009, ""),
         (1003, "binary message; send JSON as text"),
-        (1008, "more than 1000 messages in a second; send fewer"),
+        (1008, "more than 100 messages in a second; send fewer"),
     ]
 
 

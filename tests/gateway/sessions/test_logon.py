@@ -338,7 +338,7 @@ async def test_logon_fails_if_another_gateway_acquires_the_session_meanwhile() -
 
 @on_uvloop
 async def test_logon_at_another_gateway_evicts_a_dead_connection() -> None:
-    async with venue(probe_after_s=0, probe_timeout_s=1) as running:
+    async with venue(probe_after_s=0) as running:
         dead = await running.logged_on()
         first, first_port = running.gateway, running.port
         await running.start_gateway()

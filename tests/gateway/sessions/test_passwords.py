@@ -6,7 +6,7 @@ import pytest
 
 from ordinal.exchange.records.platform.passwords import decode_password
 from ordinal.exchange.records.trading.reference_data import SessionOptions
-from ordinal.gateway.sessions.credentials import FailedLogons, LogonLimits, hashed_password
+from ordinal.gateway.sessions.credentials import FailedLogons, hashed_password
 from ordinal.gateway.sessions.passwords import Passwords
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import Venue, on_uvloop, venue
@@ -122,7 +122,7 @@ async def test_password_guessing_is_blocked_without_locking_out_the_member() -> 
     [("2001:db8::7", True), ("2001:db8::ffff:7", True), ("2001:db8:0:1::7", False), ("10.1.2.3", False), ("", False)],
 )
 def test_failed_logons_are_counted_by_address_session_and_window(address: str, is_the_same: bool) -> None:
-    failed = FailedLogons(LogonLimits(failed_logons=2, failed_logons_s=60))
+    failed = FailedLogons(2)
     for _ in range(2):
         assert not failed.is_too_many("2001:db8::7", "ACME-1", 61.0)
         failed.count("2001:db8::7", "ACME-1")

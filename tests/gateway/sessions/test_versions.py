@@ -122,7 +122,7 @@ async def test_unsupported_logon_option_gets_a_logout(version: Version, body: st
 
 @on_uvloop
 async def test_second_logon_evicts_an_unresponsive_connection() -> None:
-    async with venue(probe_after_s=0, probe_timeout_s=1) as running:
+    async with venue(probe_after_s=0) as running:
         first = await running.logged_on()
         second = await running.connect(number=2)
         await second.log_on()

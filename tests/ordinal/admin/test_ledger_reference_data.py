@@ -43,8 +43,8 @@ ALFA = '[[asset]]\nname = "ALFA"\nscale = 1\n'
         ),
         (
             [],
-            "[limits]\ndelivery_interval_ms = 501\nstale_after_ms = 1000\n",
-            "limits.delivery_interval_ms: 501 is too large; allowed: at most 500, half of limits.stale_after_ms",
+            "[limits]\nstale_after_ms = 99\n",
+            "limits.stale_after_ms: 99 is too small; allowed: at least 100",
         ),
     ],
 )
@@ -99,3 +99,9 @@ def test_only_changed_limits_are_published_again(tmp_path: Path) -> None:
     published = missing_limits(demo_venue(clearing=True), [])
     changed = load_venue(write_demo(tmp_path, append="[limits]\ndeduplication_window = 7\n", clearing=True))
     assert missing_limits(changed, published) == [LimitSet("deduplication_window", 7)]
+
+
+@pytest.mark.parametrize(("interval_ms", "expiries"), [(100, 1_000), (1_000, 10_000)])
+def test_holds_expire_at_the_same_rate_with_any_tick_interval(tmp_path: Path, interval_ms: int, expiries: int) -> None:
+    venue = load_venue(write_demo(tmp_path, append=f"[limits]\ntick_interval_ms = {interval_ms}\n", clearing=True))
+    assert LimitSet("hold_expiries_per_tick", expiries) in missing_limits(venue, [])

@@ -218,35 +218,29 @@ def test_a_partition_without_a_matcher_is_rejected(tmp_path: Path) -> None:
     ]
 
 
-def test_unknown_limit_is_rejected(tmp_path: Path) -> None:
-    (line,) = config_errors(tmp_path, append="[limits]\nremembered_order = 5\n")
-    assert line.startswith("venue.toml: limits.remembered_order: no such key; allowed: frame_bytes, record_bytes, ")
+@pytest.mark.parametrize("key", ["remembered_order", "frame_bytes", "identifier_bytes"])
+def test_unknown_or_fixed_limit_is_rejected(tmp_path: Path, key: str) -> None:
+    (line,) = config_errors(tmp_path, append=f"[limits]\n{key} = 5\n")
+    assert line.startswith(f"venue.toml: limits.{key}: no such key; allowed: segment_bytes, segment_blocks, ")
 
 
 def test_limit_must_be_a_positive_integer(tmp_path: Path) -> None:
-    assert config_errors(tmp_path, append="[limits]\nin_flight_orders = 0\nsegment_bytes = 1.5\n") == [
-        "venue.toml: limits.in_flight_orders: 0 is not allowed; allowed: a whole number from 1",
+    assert config_errors(tmp_path, append="[limits]\nconnections = 0\nsegment_bytes = 1.5\n") == [
+        "venue.toml: limits.connections: 0 is not allowed; allowed: a whole number from 1",
         "venue.toml: limits.segment_bytes: 1.5 is not allowed; allowed: a whole number from 1",
     ]
 
 
 def test_a_limit_that_does_not_fit_into_another_is_rejected(tmp_path: Path) -> None:
-    assert config_errors(tmp_path, append="[limits]\nblock_bytes = 33554432\n") == [
-        "venue.toml: limits.block_bytes: above limits.frame_bytes; allowed: at most 16777216",
+    assert config_errors(tmp_path, append="[limits]\nwebsocket_connections = 1025\n") == [
+        "venue.toml: limits.websocket_connections: above limits.http_connections; allowed: at most 1024",
     ]
-
-
-def test_identifier_limit_must_fit_a_matcher_record(tmp_path: Path) -> None:
-    assert config_errors(tmp_path, append="[limits]\nidentifier_bytes = 1025\n") == [
-        "venue.toml: limits.identifier_bytes: too large; allowed: at most 1024",
-    ]
-    assert load_venue(write_demo(tmp_path, append="[limits]\nidentifier_bytes = 1024\n"))
 
 
 def test_configured_limit_overrides_the_default(tmp_path: Path) -> None:
-    venue = load_venue(write_demo(tmp_path, append="[limits]\nin_flight_orders = 7\n"))
-    assert venue.limits.values == load_venue(DEMO).limits.values | {"in_flight_orders": 7}
-    assert venue.limits.select(GatewayLimits) == GatewayLimits(in_flight_orders=7, cpus_awake_ms=0)
+    venue = load_venue(write_demo(tmp_path, append="[limits]\nconnections = 7\n"))
+    assert venue.limits.values == load_venue(DEMO).limits.values | {"connections": 7}
+    assert venue.limits.select(GatewayLimits) == GatewayLimits(connections=7, cpus_awake_ms=0)
 
 
 def test_limit_that_is_off_by_default_accepts_zero(tmp_path: Path) -> None:
@@ -555,24 +549,22 @@ def test_a_stall_timeout_below_the_minimum_is_rejected(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("limits", "interval_ms", "expiries"),
+    ("limits", "interval_ms"),
     [
-        ("", 1_000, 10_000),
-        ("stall_timeout_ms = 2999", 500, 5_000),
-        ("stall_timeout_ms = 300", 100, 1_000),
-        ("stale_after_ms = 400", 200, 2_000),
-        ("stale_after_ms = 150", 100, 1_000),
-        ("market_data_stale_ms = 1000", 500, 5_000),
-        ("hold_expiries_per_tick = 7", 100, 7),
-        ("hold_expiries_per_tick = 7\ntick_interval_ms = 500", 500, 7),
+        ("", 1_000),
+        ("stall_timeout_ms = 2999", 500),
+        ("stall_timeout_ms = 300", 100),
+        ("stale_after_ms = 400", 200),
+        ("stale_after_ms = 150", 100),
+        ("market_data_stale_ms = 1000", 500),
     ],
 )
-def test_the_tick_interval_follows_from_other_limits(limits: str, interval_ms: int, expiries: int) -> None:
+def test_the_tick_interval_follows_from_other_limits(limits: str, interval_ms: int) -> None:
     errors = ConfigErrors("venue.toml")
     table = read_limits(tomllib.loads(limits), errors)
-    check_limits(table, True, errors)
+    check_limits(table, errors)
     errors.raise_if_any()
-    assert (table.values["tick_interval_ms"], table.values["hold_expiries_per_tick"]) == (interval_ms, expiries)
+    assert table.values["tick_interval_ms"] == interval_ms
 
 
 def test_timeouts_must_cover_several_clock_ticks(tmp_path: Path) -> None:

@@ -164,8 +164,8 @@ def test_reload_sets_and_clears_the_reset_schedule(running: RunningVenue) -> Non
     [
         ([("order_entry_port = 9001", "order_entry_port = 9005")], "",
          "process.gateway-1.order_entry_port: changed to {9005}; while the venue is running it must stay {9001}"),
-        ([], "[limits]\nin_flight_orders = 5\n",
-         "limits.in_flight_orders: changed to 5; while the venue is running it must stay 10000"),
+        ([], "[limits]\nmessages_per_s = 5\n",
+         "limits.messages_per_s: changed to 5; while the venue is running it must stay 5000"),
         ([], '[process.committer-2]\nruns = ["committer"]\ndirectory = "elsewhere"\n',
          "process.committer-2: cannot be added by a reload; restart the venue to add it"),
         ([('"clock:sym-1:a", ', "")], "",

@@ -283,7 +283,7 @@ async def test_messages_that_disagree_with_their_subject_are_ignored(venue: Venu
 async def test_record_above_the_limit_fails_the_client(venue: Venue) -> None:
     async with venue.client("one", record_bytes=1000) as one:
         one.publication("sym-1", "tape", "a").stage([b"small", bytes(1001)])
-        with pytest.raises(StreamClientError, match=r"tape: a record of 1001 bytes exceeds limits.record_bytes = 1000"):
+        with pytest.raises(StreamClientError, match=r"tape: a record of 1001 bytes exceeds record_bytes = 1000"):
             await asyncio.wait_for(one.failed, 30)
 
 
