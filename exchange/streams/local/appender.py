@@ -38,8 +38,14 @@ _ENTRY_BYTES = 16
 class Writer(Protocol):
     """The connection that writes a stream, compared by identity."""
 
-    def mark_progress(self, appender: "Appender", stream: int) -> None:
+    def mark_progress(self, appender: "Appender", stream: "Stream") -> None:
         """Note that the stream's end or settled end has advanced."""
+
+    def notify_wanted(self, appender: "Appender", stream: "Stream") -> None:
+        """Tell the owner that another process wants the stream, so that it can yield it if unused."""
+
+    def fence_out(self, appender: "Appender", stream: "Stream") -> None:
+        """Tell the former owner that the stream has a new one, and drop its further writes to the stream."""
 
 
 class AbsorbedRange(NamedTuple):
@@ -201,7 +207,7 @@ class Appender:
         self._by_name = {stream.name: stream for stream in self.streams}
         self.sequenced = table.end
         """The end of the last sealed block: the live edge for readers."""
-        self.progressed: dict[Stream, None] = {}
+        self._progressed: dict[Stream, None] = {}
         """The streams whose end or settled end has advanced since their writers were last notified."""
         self.sequencing_time = table.sequencing_time
         self._runs: list[Run] = []
@@ -210,6 +216,10 @@ class Appender:
     def stream(self, name: str) -> Stream | None:
         """Return the named stream, or None if it is not bound."""
         return self._by_name.get(name)
+
+    def select_streams(self, names: tuple[str, ...] | None) -> list[Stream]:
+        """Return the named streams that exist, or all streams."""
+        return self.streams if names is None else list(filter(None, map(self.stream, names)))
 
     def bind(self, name: str, now: Nanoseconds, ignore_limit: bool = False) -> Stream | None:
         """Return the named stream, binding it if necessary, or None if the partition is at its stream limit.
@@ -263,7 +273,7 @@ class Appender:
         self.open_size += len(run.data)
         self.end = End(self.end + run.record_count)
         stream.end = run.end
-        self.progressed[stream] = None
+        self._progressed[stream] = None
 
     def seal(self, sequencing_time: Nanoseconds, synced: int) -> SealedBlock | None:
         """Seal the open block. Return None if it is empty."""
@@ -305,10 +315,14 @@ class Appender:
         for run in sealed.runs:
             stream = self.streams[run.stream]
             stream.settled = run.end
-            self.progressed[stream] = None
+            self._progressed[stream] = None
 
-    def release(self) -> None:
-        """Evict settled blocks that exceed the cache limit."""
+    def report_progress(self) -> None:
+        """Notify the writers of the streams that have advanced, and evict settled blocks above the cache limit."""
+        progressed, self._progressed = self._progressed, {}
+        for stream in progressed:
+            for writer in stream.writers.values():
+                writer.mark_progress(self, stream)
         self.recent.release(self.settled)
 
 

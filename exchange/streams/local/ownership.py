@@ -8,9 +8,10 @@ connections, including those of live owners, so `ReconnectTracker` gives them ti
 """
 
 import math
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
-from ordinal.exchange.records.positions import End, Nanoseconds
+from ordinal.exchange.records.positions import Nanoseconds
 from ordinal.exchange.streams.api import NEXT_TOKEN, ClaimRejectReason
 from ordinal.exchange.streams.local.appender import Appender, Stream, Writer
 
@@ -26,7 +27,7 @@ def claim(
 ) -> ClaimRejectReason | None:
     """Make `claimant` the stream's only writer. Return a reject reason, or None on success.
 
-    The claim is confirmed once `stream.owned_from` is settled. A claim with ISSUE is rejected if another live process
+    The claim is confirmed once `stream.owned_from` is settled. A claim with NEXT_TOKEN is rejected if another process
     holds the stream, or if the stream is unclaimed since the restart and its owner may still reconnect
     (`owner_may_reconnect`). A claim with a fencing token issued for a journal preempts the holder. Reclaiming with the
     current token appends nothing.
@@ -49,9 +50,17 @@ def claim(
     return None
 
 
-def is_settled(appender: Appender, stream: Stream) -> bool:
-    """Return whether the current owner's claim is settled. It must not be confirmed earlier."""
-    return appender.settled >= (stream.owned_from or End(0))
+class Claim(NamedTuple):
+    """A successful claim. `reply` must not be called before it is settled."""
+
+    appender: Appender
+    stream: Stream
+    reply: Callable[[], None]
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the claim of the stream's current owner is settled."""
+        return self.appender.settled >= self.stream.owned_from
 
 
 class ReconnectTracker:

@@ -1,4 +1,4 @@
-"""The sequencer: the appenders of its partitions, their shared log, and the peers that publish and read.
+"""The sequencer: drives the appenders of its partitions and their shared log, and decides when peers are served.
 
 Each event loop iteration processes input from all peers, seals a few blocks, sends them to readers at the live edge and
 has them written and synced, inline or on the committer thread (decision 10). Once a group is on enough disks, its
@@ -11,17 +11,17 @@ import time
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
 from itertools import takewhile
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.positions import End, Nanoseconds, StreamPosition
 from ordinal.exchange.streams.access import AccessTable
-from ordinal.exchange.streams.api import SEQUENCED, level_name
+from ordinal.exchange.streams.api import SEQUENCED, ClaimRejectReason, level_name
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.appender import Appender, SealedBlock, Stream, epoch_payloads
-from ordinal.exchange.streams.local.ownership import ReconnectTracker, is_settled
+from ordinal.exchange.streams.local.appender import Appender, SealedBlock, epoch_payloads
+from ordinal.exchange.streams.local.ownership import Claim, ReconnectTracker
 from ordinal.exchange.streams.local.protocol.block import make_run
 from ordinal.exchange.streams.local.protocol.wire import FrameType
 from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
@@ -29,7 +29,10 @@ from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, firs
 from ordinal.exchange.streams.local.storage.committer import Committed
 from ordinal.exchange.streams.local.storage.log import Log
 from ordinal.exchange.streams.local.storage.log_table import LogState
-from ordinal.exchange.streams.local.subscription import ReplicaGroup, Subscription
+from ordinal.exchange.streams.local.subscription import (
+    SubscriberConnection,
+    SubscriptionTable,
+)
 from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.histogram import Histogram
 from ordinal.exchange.telemetry.log import logger
@@ -41,7 +44,7 @@ _UPDATES_PER_TURN = 10
 log = logger()
 
 
-class ClientConnection(Protocol):
+class ClientConnection(SubscriberConnection, Protocol):
     """The calls that the sequencer makes on a connected client."""
 
     def send_partitions(self, kind: FrameType) -> None:
@@ -50,30 +53,14 @@ class ClientConnection(Protocol):
     def queue_appended(self) -> None:
         """Queue an acknowledgement of the appends that have just been written."""
 
-    def write_queued(self) -> None:
-        """Send the queued frames in one write."""
-
     def send_progress(self) -> None:
         """Send the blocks that standbys are due, and the stream ends and levels that have advanced."""
-
-    def reply_to_claim(self, pending: "Claim") -> None:
-        """Reply to a claim that is now settled."""
 
     def set_reading_paused(self, paused: bool) -> None:
         """Pause or resume reading from a publisher."""
 
     def close(self) -> None:
         """Send buffered data and disconnect."""
-
-
-class Claim(NamedTuple):
-    """A claim to a stream that waits to be settled."""
-
-    peer: ClientConnection
-    request: int
-    appender: Appender
-    stream: Stream
-    fencing_token: int
 
 
 class Sequencer:
@@ -129,9 +116,7 @@ class Sequencer:
         self.begun: asyncio.Future[None] = self._loop.create_future()
         self.appenders: dict[str, Appender] = {}
         self.by_number: dict[int, Appender] = {}
-        self._readers: dict[tuple[int, int], list[Subscription]] = {}
-        self._committed_readers: dict[int, list[list[Subscription]]] = {}
-        self._replica_groups: dict[tuple[int, int, str], ReplicaGroup] = {}
+        self.subscriptions = SubscriptionTable()
         self._progress_updates = 0
         for name in partitions:
             self._add_appender(name)
@@ -141,10 +126,8 @@ class Sequencer:
         self._progress_due = False
         self._claims: list[Claim] = []
         self._reconnects = ReconnectTracker(limits.owner_grace_ms / 1000)
-        self.acknowledging: dict[ClientConnection, None] = {}
+        self._acknowledging: dict[ClientConnection, None] = {}
         """The peers whose appends must be acknowledged once this iteration's blocks are written."""
-        self.writing: dict[ClientConnection, None] = {}
-        """The peers with queued frames."""
         self._full = False
         self._sync_ns: deque[int] = deque(maxlen=_SYNC_SAMPLES)
         self._sync_times = Histogram()
@@ -158,8 +141,6 @@ class Sequencer:
     def _add_appender(self, name: str) -> Appender:
         table, limits = self.log.reader.partitions[name], self.limits
         appender = Appender(table, limits.recent_bytes, limits.streams_per_partition, len(self._levels))
-        self._readers |= {(appender.number, level): [] for level in (SEQUENCED, *self._levels)}
-        self._committed_readers[appender.number] = [self._readers[appender.number, level] for level in self._levels]
         self.appenders[name] = self.by_number[appender.number] = appender
         self._clocks[appender] = self._clock
         return appender
@@ -172,9 +153,7 @@ class Sequencer:
 
     def _record_start(self, loss: AcceptedLoss | None, ticking: Container[str]) -> None:
         """Record the new epochs first, so that no reader sees an epoch's records without its EpochBegan."""
-        command = self.appenders.get(COMMAND)
-        if command is not None:
-            self._record_epochs(command, loss)
+        self._record_epochs(self.appenders.values(), loss)
         for name, appender in self.appenders.items():
             if name in ticking and loss is not None:
                 self._record_loss(appender, loss)
@@ -186,13 +165,15 @@ class Sequencer:
         self._awaited = True
         self.flush()
 
-    def _record_epochs(self, command: Appender, loss: AcceptedLoss | None) -> None:
-        payloads = epoch_payloads(self.appenders.values(), self.limits.record_bytes)
-        runs = [(self.now(), payload) for payload in payloads]
+    def _record_epochs(self, begun: Iterable[Appender], loss: AcceptedLoss | None = None) -> None:
+        """Append the new epochs to the command partition, if this sequencer hosts it."""
+        command = self.appenders.get(COMMAND)
+        if command is None:
+            return
+        for payload in epoch_payloads(begun, self.limits.record_bytes):
+            self._append_epoch_record(command, self.now(), payload)
         if loss is not None:
-            runs.append((loss.at, encode(epochs.LossAccepted(loss.who, loss.why))))
-        for event_time, payload in runs:
-            self._append_epoch_record(command, event_time, payload)
+            self._append_epoch_record(command, loss.at, encode(epochs.LossAccepted(loss.who, loss.why)))
 
     def _record_loss(self, appender: Appender, loss: AcceptedLoss) -> None:
         """Append a partition's RecordsLost. It is the first record of the epoch, so no order can precede it."""
@@ -217,10 +198,7 @@ class Sequencer:
         """Add partitions at run time, wait until that is settled, then apply `access`. Existing ones are unaffected."""
         begun = [self._begin(name) for name in partitions if name not in self.appenders]
         if begun:
-            command = self.appenders.get(COMMAND)
-            if command is not None:
-                for payload in epoch_payloads(begun, self.limits.record_bytes):
-                    self._append_epoch_record(command, self.now(), payload)
+            self._record_epochs(begun)
             self.flush()
             self.begun, self._start = self._loop.create_future(), self.log.end
             self._commit()
@@ -288,8 +266,13 @@ class Sequencer:
         else:
             log.error("clock disagrees", reason=self._clock.explain())
 
-    def schedule_flush(self, appender: Appender) -> None:
-        """Schedule a flush at the end of this iteration, and seal the block now if it is full."""
+    def schedule_flush(self, appender: Appender, acknowledge: ClientConnection | None = None) -> None:
+        """Schedule a flush at the end of this iteration, and seal the block now if it is full.
+
+        `acknowledge` is a peer that waits for its appends to be written.
+        """
+        if acknowledge is not None:
+            self._acknowledging[acknowledge] = None
         if appender.open_size >= self.limits.block_bytes:
             self._seal(appender)
         if not self._flush_due:
@@ -308,14 +291,18 @@ class Sequencer:
         self.log.write()  # before delivery, so that killing this process never forces a reader to rewind
         if self.failed is not None:
             return
-        while self.acknowledging:
-            self.acknowledging.popitem()[0].queue_appended()
+        queued: list[SubscriberConnection] = []
+        while self._acknowledging:
+            acknowledged, _ = self._acknowledging.popitem()
+            acknowledged.queue_appended()
+            queued.append(acknowledged)
         if not self.log.can_commit_inline:
             self._feed_committers()
             self.log.submit()
         for appender in sealed:
-            self._deliver(appender, SEQUENCED)
-        self._write_queued()
+            queued += self.subscriptions.queue_blocks(appender, SEQUENCED)
+        for peer in dict.fromkeys(queued):
+            peer.write_queued()
         # Sync after delivery, so that readers at the live edge work in parallel with the disk. If no reader or claim is
         # waiting, defer to the next sync or progress update: an order thus shares a sync with its trade tape records.
         if sealed and self._awaited:
@@ -341,9 +328,7 @@ class Sequencer:
         self.log.append(sealed.block, sealed.header, sealed.runs)
         self._unsynced.append((self.log.end, appender, sealed))
         self._sealed[appender] = None
-        for readers in self._committed_readers[appender.number]:
-            for reader in readers:
-                self._awaited = self._awaited or reader.wants_any(sealed.streams)
+        self._awaited = self._awaited or self.subscriptions.awaits_commit(appender, sealed.streams)
 
     def mark_reconnected(self, process: str) -> None:
         """Record that a process has reclaimed all its streams."""
@@ -362,53 +347,10 @@ class Sequencer:
     def _reply_to_claims(self) -> None:
         claims, self._claims = self._claims, []
         for claim in claims:
-            if is_settled(claim.appender, claim.stream):
-                claim.peer.reply_to_claim(claim)
+            if claim.is_settled:
+                claim.reply()
             else:
                 self._claims.append(claim)
-
-    def add_subscription(self, subscription: Subscription) -> None:
-        """Start delivering to a subscription."""
-        partition, level = subscription.appender.number, subscription.level
-        key = partition, level, subscription.replica_group
-        if key in self._replica_groups:
-            self._replica_groups[key].add(subscription)
-            return
-        if subscription.replica_group:
-            self._replica_groups[key] = ReplicaGroup(subscription)
-        self._readers[partition, level].append(subscription)
-
-    def remove_subscription(self, subscription: Subscription) -> None:
-        """Stop delivering to a subscription. If it was a lead replica's, serve the standby at once."""
-        partition, level = subscription.appender.number, subscription.level
-        key = partition, level, subscription.replica_group
-        group = self._replica_groups.get(key)
-        if group is None or group.members == [subscription]:
-            self._replica_groups.pop(key, None)
-            self._readers[partition, level].remove(subscription)
-            return
-        lead = group.lead
-        group.remove(subscription)
-        self._replace_reader(lead, group.lead)
-        self._loop.call_soon(self._serve_replicas)  # after the peer has removed its other subscriptions
-
-    def _replace_reader(self, old: Subscription, new: Subscription) -> None:
-        readers = self._readers[old.appender.number, old.level]
-        readers[readers.index(old)] = new
-
-    def _deliver(self, appender: Appender, level: int) -> None:
-        for subscription in tuple(self._readers[appender.number, level]):  # a failed delivery removes subscriptions
-            subscription.subscriber.queue_blocks(subscription)
-
-    def _serve_replicas(self) -> None:
-        for subscription in [member for group in self._replica_groups.values() for member in group.members]:
-            subscription.subscriber.queue_blocks(subscription)
-        self._write_queued()
-
-    def _write_queued(self) -> None:
-        writing, self.writing = self.writing, {}
-        for peer in writing:
-            peer.write_queued()
 
     def _on_committed(self, outcome: Committed | OSError) -> None:
         if isinstance(outcome, OSError):
@@ -442,10 +384,12 @@ class Sequencer:
             self._reply_to_claims()
         if not self.begun.done():
             self._check_begun()
+        queued: list[SubscriberConnection] = []
         for appender, levels in moved:
             for level in levels:
-                self._deliver(appender, level)
-        self._write_queued()
+                queued += self.subscriptions.queue_blocks(appender, level)
+        for peer in dict.fromkeys(queued):
+            peer.write_queued()
         self.schedule_progress()
         self._apply_backpressure()
 
@@ -492,16 +436,9 @@ class Sequencer:
         self._progress_due = False  # only now, or an inline commit would schedule another update
         self._progress_updates += 1
         self._report_clock()
-        for group in self._replica_groups.values():
-            lead = group.lead
-            group.start_turn(self._progress_updates // _UPDATES_PER_TURN)
-            self._replace_reader(lead, group.lead)
+        self.subscriptions.start_turn(self._progress_updates // _UPDATES_PER_TURN)
         for appender in self.appenders.values():
-            appender.release()
-            progressed, appender.progressed = appender.progressed, {}
-            for stream in progressed:
-                for writer in stream.writers.values():
-                    writer.mark_progress(appender, stream.number)
+            appender.report_progress()
         for peer in self.peers:
             peer.send_progress()
 
@@ -531,6 +468,21 @@ class Sequencer:
             return self.log.reader.disk.free_bytes(self.log.directory), None
         except OSError as error:
             return 0, _reason(error)
+
+    def add_peer(self, peer: ClientConnection) -> None:
+        """Start to send a connection its updates."""
+        self.peers[peer] = None
+
+    def remove_peer(self, peer: ClientConnection) -> None:
+        """Forget a connection that has closed."""
+        self.peers.pop(peer, None)
+
+    def request_rejected(self, code: str, reason: str, process: str | None) -> None:
+        """Count and log a request that was answered with FAILED."""
+        self.rejected_requests += 1
+        # These two are routine and retried fifty times a second, so they are not logged.
+        if code not in (ClaimRejectReason.HELD, ClaimRejectReason.RETURNING):
+            log.warning("request rejected", peer=process, code=code, reason=reason)
 
     def peer_rejected(self, reason: str, process: str | None) -> None:
         """Count and log a peer's protocol or access violation. Other peers are unaffected."""

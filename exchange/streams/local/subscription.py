@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Protocol
 
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import SEQUENCED, LogError
 from ordinal.exchange.streams.local.appender import Appender, DeliveryBlock
+from ordinal.exchange.streams.local.protocol import replies
 from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, HEADER_SIZE, filter_block, parse_runs
-from ordinal.exchange.streams.local.protocol.wire import block_frame
+from ordinal.exchange.streams.local.protocol.wire import FrameType, block_frame, reply_frame
 from ordinal.exchange.streams.local.storage.log_reader import LogReader
 
 
@@ -18,11 +20,16 @@ class SubscriberConnection(Protocol):
     """The connection of a subscription."""
 
     process: str | None
-    publish_count: int
-    """The number of PUBLISH frames received on the connection."""
 
-    def queue_blocks(self, subscription: Subscription) -> None:
-        """Queue the subscription's next blocks for sending."""
+    @property
+    def publish_count(self) -> int:
+        """The number of PUBLISH frames received on the connection."""
+
+    def queue_blocks(self, subscription: Subscription) -> bool:
+        """Queue the subscription's next blocks. Return whether frames now wait for `write_queued`."""
+
+    def write_queued(self) -> None:
+        """Send the queued frames in one write."""
 
 
 @dataclass(slots=True, eq=False)
@@ -142,6 +149,20 @@ class Subscription:
         return self._numbers
 
 
+def take_level_updates(subscriptions: Iterable[Subscription]) -> list[bytes]:
+    """Return a LEVELS frame for the readers that do not know their level or position yet, or no frame.
+
+    Blocks normally imply both. A separate update is needed if the reader's socket was full or all blocks were skipped.
+    """
+    updates: list[replies.LevelUpdate] = []
+    for each in subscriptions:
+        level_end = each.level_end
+        if level_end > max(each.next, each.sent_level_end) or each.next > each.sent_position:
+            updates.append(replies.LevelUpdate(each.number, level_end, each.sent_position, each.next))
+            each.sent_position, each.sent_level_end = each.next, level_end
+    return [reply_frame(FrameType.LEVELS, replies.Levels(updates))] if updates else []
+
+
 class ReplicaGroup:
     """The subscriptions of one decoder's replicas to one partition.
 
@@ -176,3 +197,65 @@ class ReplicaGroup:
         if member is not self.lead and member.subscriber.publish_count > self._publish_counts[member]:
             self._publish_counts[self.lead] = self.lead.subscriber.publish_count
             self.lead = member
+
+
+class SubscriptionTable:
+    """The subscriptions without a delivery interval, by partition and level. Of a replica group it serves the lead."""
+
+    def __init__(self) -> None:
+        self._served: defaultdict[Appender, dict[int, list[Subscription]]] = defaultdict(lambda: defaultdict(list))
+        self._groups: dict[tuple[Appender, int, str], ReplicaGroup] = {}
+
+    def add(self, subscription: Subscription) -> None:
+        """Start delivering to a subscription."""
+        key = subscription.appender, subscription.level, subscription.replica_group
+        if key in self._groups:
+            self._groups[key].add(subscription)
+            return
+        if subscription.replica_group:
+            self._groups[key] = ReplicaGroup(subscription)
+        self._served[subscription.appender][subscription.level].append(subscription)
+
+    def remove(self, subscription: Subscription) -> None:
+        """Stop delivering to a subscription. If it was a lead replica's, a standby takes its place."""
+        key = subscription.appender, subscription.level, subscription.replica_group
+        group = self._groups.get(key)
+        if group is None or group.members == [subscription]:
+            self._groups.pop(key, None)
+            self._served[subscription.appender][subscription.level].remove(subscription)
+            return
+        lead = group.lead
+        group.remove(subscription)
+        self._replace(lead, group.lead)
+
+    def start_turn(self, turn: int) -> None:
+        """Give the lead of each replica group to the member whose turn it is."""
+        for group in self._groups.values():
+            lead = group.lead
+            group.start_turn(turn)
+            if group.lead is not lead:
+                self._replace(lead, group.lead)
+
+    def _replace(self, old: Subscription, new: Subscription) -> None:
+        served = self._served[old.appender][old.level]
+        served[served.index(old)] = new
+
+    def awaits_commit(self, appender: Appender, streams: frozenset[int]) -> bool:
+        """Return whether a reader at a committed level needs a block that contains these streams."""
+        for level, served in self._served[appender].items():
+            if level != SEQUENCED:
+                for subscription in served:
+                    if subscription.wants_any(streams):
+                        return True
+        return False
+
+    def queue_blocks(self, appender: Appender, level: int) -> list[SubscriberConnection]:
+        """Queue the blocks that have reached a level. Return the connections that the caller must have write them."""
+        served = tuple(self._served[appender][level])  # a failed delivery removes subscriptions
+        return [each.subscriber for each in served if each.subscriber.queue_blocks(each)]
+
+    def serve_replicas(self) -> None:
+        """Send the members of all replica groups the blocks that they are due."""
+        for subscription in [member for group in self._groups.values() for member in group.members]:
+            subscription.subscriber.queue_blocks(subscription)
+            subscription.subscriber.write_queued()

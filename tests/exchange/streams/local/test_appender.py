@@ -80,11 +80,11 @@ def test_recent_blocks_are_evicted_only_when_settled() -> None:
     for index in range(4):
         appender.publish(tape, None, run(index, b"x"))
         sealed.append(appender.seal(Nanoseconds(index), 0))
-        appender.release()
+        appender.report_progress()
     assert appender.recent.first == 0
     assert sealed[1] is not None
     appender.settle(sealed[1])
-    appender.release()
+    appender.report_progress()
     assert appender.recent.first == 3
     assert [len(appender.recent.blocks_from(Position(p))) for p in (3, 4)] == [2, 1]
 

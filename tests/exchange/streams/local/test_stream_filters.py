@@ -177,7 +177,7 @@ async def test_filtered_reader_is_not_delayed_by_other_streams(tmp_path: Path) -
 
 
 async def test_sparse_stream_is_read_in_batches(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.local.sequencer_peer._READ_SCAN_BYTES", 1)
+    monkeypatch.setattr("ordinal.exchange.streams.local.peer_requests._READ_SCAN_BYTES", 1)
     limits = StreamLimits(recent_bytes=1, level_interval_ms=1)
     async with sequencer(tmp_path, limits) as running, client(tmp_path, "writer") as writer:
         order = writer.publication("sym-1", "orders/A/1", None)

@@ -1,0 +1,433 @@
+"""What the sequencer does with the requests of one authenticated client. Sans-I/O.
+
+Each request method takes the body of a frame. It raises ProtocolError if the request is malformed, which disconnects
+the client, and RequestRejectedError if it is not allowed.
+"""
+
+from collections.abc import Container, Iterator
+from functools import partial
+from typing import Protocol
+
+from ordinal.exchange.records.platform import venue_time
+from ordinal.exchange.records.positions import Position, StreamPosition
+from ordinal.exchange.streams.api import (
+    NEXT_TOKEN,
+    SETTLED,
+    ClaimRejectReason,
+    HistoryRemovedError,
+    LogError,
+    PartitionState,
+    RecordsLostError,
+)
+from ordinal.exchange.streams.local.appender import Appender, Stream
+from ordinal.exchange.streams.local.ownership import Claim, claim
+from ordinal.exchange.streams.local.protocol import replies
+from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, filter_block, parse_runs
+from ordinal.exchange.streams.local.protocol.wire import (
+    HISTORY_DAMAGED,
+    HISTORY_LOST,
+    HISTORY_REMOVED,
+    PUBLISH_BODY,
+    FrameType,
+    ProtocolError,
+    records_frame,
+    reply_frame,
+    typed_fields,
+)
+from ordinal.exchange.streams.local.sequencer import ClientConnection, Sequencer
+from ordinal.exchange.streams.local.subscription import Subscription
+from ordinal.exchange.telemetry.log import logger
+
+_MAX_SUBSCRIPTION = 2**32 - 1
+"""Subscription numbers are encoded in four bytes."""
+_READ_BYTES = 64 * 1024
+_READ_SCAN_BYTES = 4 * _READ_BYTES
+"""Bytes that one READ may scan, about 1 ms of work. A member that is catching up causes hundreds per second."""
+_READ_SCAN_BLOCKS = 100
+"""Blocks that one READ may return. Small, scattered blocks each need their own disk read."""
+log = logger()
+
+
+class RequestRejectedError(Exception):
+    """A request is answered with FAILED and `code`."""
+
+    def __init__(self, request: int, code: str, reason: str) -> None:
+        super().__init__(reason)
+        self.request = request
+        self.code = code
+
+
+class ReplyConnection(ClientConnection, Protocol):
+    """The connection on which requests are answered."""
+
+    def send(self, frame: bytes) -> None:
+        """Send a frame now."""
+
+    def reject_request(self, error: RequestRejectedError) -> None:
+        """Reply with FAILED."""
+
+
+class PeerWriter:
+    """The streams that a client has opened or claimed, and the news of them that it has not been sent yet."""
+
+    def __init__(self, sequencer: Sequencer, connection: ReplyConnection, process: str) -> None:
+        self._sequencer = sequencer
+        self._connection = connection
+        self._process = process
+        self.publish_count = 0
+        self._open_streams: dict[tuple[int, int], str | None] = {}
+        """The replica tag of each stream, by partition number and stream number."""
+        self._lost: set[tuple[int, int]] = set()
+        self._acknowledged: set[tuple[int, int]] = set()
+        self._appended: dict[Appender, dict[Stream, None]] = {}
+        self._progressed: dict[Appender, dict[Stream, None]] = {}
+
+    @property
+    def has_streams(self) -> bool:
+        """Whether the client has opened or claimed any stream."""
+        return bool(self._open_streams)
+
+    def close(self) -> None:
+        """Stop being the writer of any stream."""
+        for (partition, number), tag in self._open_streams.items():
+            writers = self._sequencer.by_number[partition].streams[number].writers
+            if writers.get(tag) is self:
+                del writers[tag]
+
+    def open(self, body: bytes) -> None:
+        """Open a stream for a replica, or for its only writer."""
+        request, name, stream_name, tag = typed_fields(body, int, str, str, (str, type(None)))
+        appender = _find_appender(self._sequencer, name)
+        stream = self._bind_for_writing(request, appender, stream_name)
+        if stream.fencing_token:
+            raise RequestRejectedError(
+                request, "owned", f"{appender.name} {stream_name} can be written only by its owner"
+            )
+        if stream.writers.get(tag, self) is not self and tag is None:
+            raise RequestRejectedError(request, "writer_alive", f"{appender.name} {stream_name} has a live writer")
+        tags = {*stream.writers, tag}
+        if None in tags and len(tags) > 1:
+            raise RequestRejectedError(
+                request, "tagged", f"{appender.name} {stream_name} cannot have both tagged and untagged writers"
+            )
+        stream.writers[tag] = self
+        self._register_writer(appender, stream, tag)
+        self._connection.send(
+            reply_frame(FrameType.OPENED, replies.Opened(request, stream.number, stream.end, stream.settled))
+        )
+
+    def _bind_for_writing(self, request: int, appender: Appender, stream_name: str) -> Stream:
+        """Return the stream to write, binding it if necessary."""
+        length, limit = len(stream_name.encode()), self._sequencer.limits.stream_name_bytes
+        if length > limit:  # checked first, so that no reply or log line repeats the name
+            reason = f"a stream name of {length} bytes exceeds stream_name_bytes {limit}"
+            raise RequestRejectedError(request, "stream_name_bytes", reason)
+        if not self._sequencer.access.may_write(self._process, appender.name, stream_name):
+            raise RequestRejectedError(
+                request, "no_access", f"{self._process} may not write {appender.name} {stream_name}"
+            )
+        stream = appender.bind(stream_name, self._sequencer.now())
+        if stream is None:
+            raise RequestRejectedError(
+                request, "streams_per_partition", f"{appender.name} has reached streams_per_partition"
+            )
+        self._sequencer.schedule_flush(appender)
+        return stream
+
+    def _register_writer(self, appender: Appender, stream: Stream, tag: str | None) -> None:
+        self._open_streams[appender.number, stream.number] = tag
+        self._lost.discard((appender.number, stream.number))
+        if self._sequencer.publishers_paused:
+            self._connection.set_reading_paused(True)
+
+    def own(self, body: bytes) -> None:
+        """Handle an ownership claim. It is confirmed once it is settled."""
+        request, name, stream_name, fencing_token, acknowledged, is_wanted = typed_fields(
+            body, int, str, str, int, bool, bool
+        )
+        appender = _find_appender(self._sequencer, name)
+        stream = self._bind_for_writing(request, appender, stream_name)
+        holder = stream.writers.get(None)
+        owner_may_reconnect = fencing_token == NEXT_TOKEN and self._sequencer.owner_may_reconnect(
+            self._process, name, stream_name
+        )
+        reject_reason = claim(
+            appender, stream, self, self._process, fencing_token, self._sequencer.now(), owner_may_reconnect
+        )
+        if reject_reason is not None:
+            if reject_reason == ClaimRejectReason.HELD and holder is not None and is_wanted:
+                holder.notify_wanted(appender, stream)
+            reason = f"{appender.name} {stream_name} is owned with fencing token {stream.fencing_token}"
+            raise RequestRejectedError(request, reject_reason, reason)
+        if holder is not None and holder is not self:
+            holder.fence_out(appender, stream)
+        self._register_writer(appender, stream, None)
+        if acknowledged:
+            self._acknowledged.add((appender.number, stream.number))
+        reply = partial(self._reply_to_claim, request, appender, stream, stream.fencing_token)
+        self._sequencer.add_claim(Claim(appender, stream, reply))
+
+    def _reply_to_claim(self, request: int, appender: Appender, stream: Stream, fencing_token: int) -> None:
+        """Reply to a settled claim. Only the current owner receives the stream's end."""
+        if stream.fencing_token > fencing_token:
+            reason = f"{appender.name} {stream.name} has been claimed by another owner"
+            self._connection.reject_request(RequestRejectedError(request, ClaimRejectReason.FENCED, reason))
+            return
+        opened = replies.Opened(request, stream.number, stream.end, stream.settled, fencing_token)
+        self._connection.send(reply_frame(FrameType.OPENED, opened))
+
+    def notify_wanted(self, appender: Appender, stream: Stream) -> None:
+        """Send WANTED."""
+        self._connection.send(reply_frame(FrameType.WANTED, replies.OwnerNotice(appender.number, stream.number)))
+
+    def fence_out(self, appender: Appender, stream: Stream) -> None:
+        """Send FENCED_OUT, and drop further writes to the stream."""
+        self._lost.add((appender.number, stream.number))
+        self._connection.send(reply_frame(FrameType.FENCED_OUT, replies.OwnerNotice(appender.number, stream.number)))
+
+    def yield_stream(self, body: bytes) -> None:
+        """Make a stream claimable. The owner may keep writing until another process claims it.
+
+        A YIELD applies to one fencing token, so it has no effect if the owner has since claimed the stream again.
+        """
+        number, stream_number, fencing_token = typed_fields(body, int, int, int)
+        appender = self._sequencer.by_number.get(number)
+        if appender is None or (number, stream_number) not in self._open_streams:
+            raise ProtocolError(f"stream number {stream_number} of partition number {number} is not open for writing")
+        stream = appender.streams[stream_number]
+        if stream.writers.get(None) is self and stream.fencing_token == fencing_token:
+            stream.yielded = True
+
+    def publish(self, body: bytes) -> None:
+        """Append runs by the positional rule."""
+        sequencer = self._sequencer
+        number, epoch = PUBLISH_BODY.unpack_from(body)
+        appender = sequencer.by_number.get(number)
+        if appender is None:
+            raise ProtocolError(f"partition number {number} is not hosted here")
+        if epoch != appender.epoch:
+            raise ProtocolError(f"PUBLISH for epoch {epoch} received in epoch {appender.epoch}")
+        if sequencer.failed is not None:
+            return
+        self.publish_count += 1
+        for run in parse_runs(body, PUBLISH_BODY.size):
+            key = (number, run.stream)
+            if key in self._lost:
+                continue
+            if key not in self._open_streams:
+                raise ProtocolError(f"stream number {run.stream} of {appender.name} is not open for writing")
+            if len(run.data) > sequencer.limits.record_bytes:
+                self._check_length(run.max_payload_size())
+            stream = appender.streams[run.stream]
+            if stream.name == venue_time.STREAM and run.first == StreamPosition(stream.end):
+                sequencer.accept_clock(appender)
+            differing_at = stream.differing_at
+            gap = appender.publish(stream, self._open_streams[key], run)
+            if gap is not None:
+                self._reject_gap(appender, gap.stream, gap.first)
+            elif stream.differing_at is not differing_at:
+                self._report_difference(appender, stream)
+            if key in self._acknowledged:
+                self._appended.setdefault(appender, {})[stream] = None
+        sequencer.schedule_flush(appender, self._connection if self._appended else None)
+
+    def take_acknowledgements(self) -> list[bytes]:
+        """Return frames with the ends of the streams whose writer, such as a journal, waits for each append."""
+        frames = []
+        while self._appended:
+            appender, streams = self._appended.popitem()
+            ends = [(stream.number, stream.end) for stream in streams]
+            frames.append(reply_frame(FrameType.APPENDED, replies.Appended(appender.number, ends)))
+        return frames
+
+    def mark_progress(self, appender: Appender, stream: Stream) -> None:
+        """Include a stream in the next progress update."""
+        self._progressed.setdefault(appender, {})[stream] = None
+
+    def take_progress(self) -> list[bytes]:
+        """Return frames with the ends and the settled ends of the streams that have advanced."""
+        frames = []
+        for appender, streams in self._progressed.items():
+            rows = [(stream.number, stream.end, stream.settled) for stream in streams]
+            frames.append(reply_frame(FrameType.PROGRESS, replies.Progress(appender.number, rows)))
+        self._progressed = {}
+        return frames
+
+    def _report_difference(self, appender: Appender, stream: Stream) -> None:
+        log.error(
+            "replicas differ", partition=appender.name, stream=stream.name, stream_position=stream.differing_at,
+            peer=self._process,
+        )  # fmt: skip
+
+    def _check_length(self, longest: int) -> None:
+        limit = self._sequencer.limits.record_bytes
+        if longest > limit:
+            raise ProtocolError(f"a record of {longest} bytes exceeds record_bytes {limit}")
+
+    def _reject_gap(self, appender: Appender, stream: Stream, first: StreamPosition) -> None:
+        log.warning(
+            "gap rejected", peer=self._process, partition=appender.name, stream=stream.name, first=first, end=stream.end
+        )
+        self._connection.send(
+            reply_frame(FrameType.GAP, replies.Gap(appender.number, stream.number, first, stream.end))
+        )
+
+
+class PeerReader:
+    """Answers a client's requests for subscriptions, records and ends."""
+
+    def __init__(self, sequencer: Sequencer, connection: ReplyConnection, process: str) -> None:
+        self._sequencer = sequencer
+        self._connection = connection
+        self._process = process
+
+    def subscribe(self, body: bytes, numbers_in_use: Container[int]) -> Subscription | None:
+        """Confirm a subscription and return it, or tell the reader to rewind and return None."""
+        absent = type(None)
+        request, name, first, level, streams, epoch, interval_ms, replica_group = typed_fields(
+            body, int, str, (int, absent), int, (tuple, absent), int, int, str
+        )
+        if streams is not None and not all(type(stream) is str for stream in streams):
+            raise ProtocolError("a stream name in SUBSCRIBE is not a string")
+        appender = _find_appender(self._sequencer, name)
+        if request > _MAX_SUBSCRIPTION:
+            raise ProtocolError(f"subscription {request} is above {_MAX_SUBSCRIPTION}")
+        if request in numbers_in_use:
+            raise ProtocolError(f"subscription {request} already exists")
+        if level == SETTLED:
+            level = self._sequencer.settle_level
+        if level > len(appender.committed):
+            raise ProtocolError(f"level {level} exceeds the number of committers")
+        if not self._sequencer.access.may_read(self._process, appender.name, streams):
+            raise RequestRejectedError(
+                request, "no_access", f"{self._process} may not read {streams or 'all'} of {appender.name}"
+            )
+        self._sequencer.flush()
+        table = self._sequencer.log.reader.partitions[appender.name]
+        cut = table.cut_after(epoch) if epoch else None
+        if cut is not None and first is not None and first > cut:
+            # The reader is past the end of its epoch and must rewind before it receives more (architecture, rule 5).
+            self._connection.send(reply_frame(FrameType.TRUNCATED, replies.Truncated(request, appender.epoch, cut)))
+            return None
+        start = appender.sequenced if first is None else first
+        if start > appender.sequenced:
+            raise RequestRejectedError(
+                request, "beyond_end", f"{appender.name} ends at {appender.sequenced}, before {start}"
+            )
+        position = Position(start)
+        named = [(stream.number, stream.name, stream.end) for stream in appender.select_streams(streams)]
+        self._connection.send(
+            reply_frame(FrameType.SUBSCRIBED, replies.Subscribed(request, appender.epoch, position, named))
+        )
+        wanted = None if streams is None else frozenset(streams)
+        return Subscription(
+            subscriber=self._connection,
+            number=request,
+            appender=appender,
+            level=level,
+            next=position,
+            streams=wanted,
+            sent_position=position,
+            interval_ms=interval_ms,
+            replica_group=replica_group,
+        )
+
+    def read(self, body: bytes) -> None:
+        """Reply to a READ with a batch of blocks, filtered to one stream, up to the live edge."""
+        request, name, stream_name, first, max_records = typed_fields(body, int, str, str, int, int)
+        appender = _find_appender(self._sequencer, name)
+        if not self._sequencer.access.may_read(self._process, appender.name, [stream_name]):
+            raise RequestRejectedError(
+                request, "no_access", f"{self._process} may not read {stream_name} of {appender.name}"
+            )
+        self._sequencer.flush()
+        stream = appender.stream(stream_name)
+        if stream is None or first >= stream.end:
+            self._connection.send(records_frame(request, True, b""))
+            return
+        try:
+            blocks, end = self._stream_blocks(appender, stream, StreamPosition(first), max_records)
+        except RecordsLostError as error:
+            self._connection.send(
+                reply_frame(FrameType.FAILED, replies.Failed(request, HISTORY_LOST, str(error), error.end))
+            )
+            return
+        except LogError as error:
+            code = HISTORY_REMOVED if isinstance(error, HistoryRemovedError) else HISTORY_DAMAGED
+            raise RequestRejectedError(request, code, str(error)) from error
+        self._connection.send(records_frame(request, end >= stream.end, b"".join(blocks)))
+
+    def _stream_blocks(
+        self, appender: Appender, stream: Stream, first: StreamPosition, max_records: int
+    ) -> tuple[list[bytes], int]:
+        """Return filtered blocks from position `first`, and the stream end they reach.
+
+        `max_records` is a soft record limit.
+        """
+        wanted = frozenset((stream.number,))
+        found: list[bytes] = []
+        size, scanned, end = 0, 0, int(first)
+        for block in self._blocks_for(appender, stream, first):
+            # Bound the scan: the index gets close to the first block, but a sparse stream's others may be far apart.
+            if found and (scanned >= _READ_SCAN_BYTES or len(found) >= _READ_SCAN_BLOCKS):
+                break
+            scanned += len(block)
+            filtered = filter_block(block, wanted)
+            if filtered is None:
+                continue
+            last = max(run.end for run in parse_runs(filtered, HEADER_SIZE))
+            if last <= first:
+                continue
+            found.append(filtered)
+            size += len(filtered)
+            end = last
+            if size >= _READ_BYTES or end >= min(stream.end, first + max_records):
+                break
+        return found, end
+
+    def _blocks_for(self, appender: Appender, stream: Stream, first: StreamPosition) -> Iterator[bytes]:
+        recent = appender.recent.of_stream(stream.number, first)
+        if recent is not None:
+            yield from recent
+            return
+        found = False
+        try:
+            for header, block in self._sequencer.log.reader.stream_blocks(appender.number, stream.number, first):
+                if header.first >= appender.recent.first:
+                    break
+                found = True
+                yield block
+        except LogError:
+            if found:
+                return  # deliver the intact blocks; the next READ gets the error
+            raise
+        yield from appender.recent.all_of_stream(stream.number)
+
+    def report_state(self, body: bytes) -> None:
+        """Reply with the ends of a partition, and of the streams that the client may see."""
+        request, name, names = typed_fields(body, int, str, (tuple, type(None)))
+        if names is not None and not all(type(stream) is str for stream in names):
+            raise ProtocolError("a stream name in STATE is not a string")
+        appender = _find_appender(self._sequencer, name)
+        access = self._sequencer.access
+        if not access.may_see_ends(self._process, name, names or ()):
+            raise RequestRejectedError(
+                request, "no_access", f"{self._process} may not read {names or 'the state'} of {name}"
+            )
+        self._sequencer.flush()
+        streams = [
+            stream
+            for stream in appender.select_streams(names)
+            if access.may_see_ends(self._process, name, (stream.name,))
+        ]
+        ends = {stream.name: stream.end for stream in streams}
+        settled_ends = {stream.name: stream.settled for stream in streams}
+        state = PartitionState(appender.epoch, appender.sequenced, appender.settled, ends, settled_ends)
+        self._connection.send(reply_frame(FrameType.STATE_REPLY, replies.State(request, state)))
+
+
+def _find_appender(sequencer: Sequencer, name: str) -> Appender:
+    appender = sequencer.appenders.get(name)
+    if appender is None:
+        raise ProtocolError(f"partition {name!r} is not hosted here")
+    return appender
