@@ -36,14 +36,13 @@ from ordinal.gateway.order_entry.application import OrderEntryApplication
 from ordinal.gateway.order_entry.converter import RequestConverter
 from ordinal.gateway.sessions.acquirer import SessionAcquirer
 from ordinal.gateway.sessions.context import SessionContext
+from ordinal.gateway.sessions.credentials import Passwords, first_password
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
-from ordinal.gateway.sessions.delivery.levels import Levels
+from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels
 from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
 from ordinal.gateway.sessions.journal import LOSS, Resets
-from ordinal.gateway.sessions.passwords import Passwords, first_password
-from ordinal.gateway.sessions.ports.application import Application
 from ordinal.gateway.sessions.ports.port import FixPort
-from ordinal.gateway.sessions.ports.registry import SessionRegistry
+from ordinal.gateway.sessions.ports.registry import Application, SessionRegistry
 
 _FIRST_HEARTBEAT_POLL_S = 0.01
 log = logger()
@@ -72,7 +71,7 @@ class Gateway:
         user_partitions = sorted(set(entry.user_partitions.values())) if entry.serves_reports else []
         self._dispatchers = {name: self._create_dispatcher(name) for name in user_partitions}
         clients, limits = self._clients, self._limits
-        converter, levels = RequestConverter(self._references), Levels(clients)
+        converter, levels = RequestConverter(self._references), CommitLevels(clients)
         self.order_entry = OrderEntryApplication(
             config.name, clients, entry.symbol_partitions, self._dispatchers, converter, levels, limits
         )

@@ -7,11 +7,10 @@ from collections.abc import Mapping
 
 from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.decoding.spec import DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
-from ordinal.exchange.partitioners.projection_entry import ProjectionEntry, kind_of_projection
 from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, trades_stream
 from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.records.platform.projection import projection_stream
+from ordinal.exchange.records.platform.projection import ProjectionEntry, kind_of_projection, projection_stream
 from ordinal.exchange.records.trading import heartbeat, market_data, trade_tape
 
 

@@ -12,10 +12,10 @@ from typing import Literal, TypeVar
 
 import msgspec
 
-from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.platform.checkpoints import STREAMS
+from ordinal.exchange.records.platform.projection import ProjectionEntry
 from ordinal.exchange.records.trading import operator_commands, reference_data
 from ordinal.exchange.records.trading.reference_data import NO_OPTIONS, SessionOptions
 from ordinal.exchange.streams.access import Access

@@ -30,7 +30,7 @@ from ordinal.exchange.records.trading.reference_data import (
     RefdataRecord,
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject
-from ordinal.exchange.reference.phase_schedule import Period
+from ordinal.exchange.reference.trading_calendar import ScheduledPhase
 
 _MIN_CAPACITY = 1_024
 
@@ -133,7 +133,7 @@ class Market:
         self.accounts = Accounts()
         self.trades = TradeHistory()
         self.day = TradingDay()
-        self.schedule: tuple[Schedule, Period] | None = None
+        self.schedule: tuple[Schedule, ScheduledPhase] | None = None
         """The schedule, with the period that was last applied."""
         self.connections = ConnectionTracker()
         self.quotas = Quotas()

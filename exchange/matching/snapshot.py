@@ -23,7 +23,7 @@ from ordinal.exchange.records.trading.order_entry import OrderAttributes, Route
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reference_data import ParticipantLimitsSet, Units
 from ordinal.exchange.records.trading.trade_tape import Notional, pack_notional
-from ordinal.exchange.reference.phase_schedule import Period
+from ordinal.exchange.reference.trading_calendar import ScheduledPhase
 
 _STATE = "state"
 
@@ -94,7 +94,7 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     limits: list[ParticipantLimitsSet]
     amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]]
     """Those of the older and of the younger generation, for each participant that has any."""
-    schedule: tuple[Schedule, Period] | None
+    schedule: tuple[Schedule, ScheduledPhase] | None
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:

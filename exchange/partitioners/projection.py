@@ -11,10 +11,16 @@ from hashlib import sha256
 import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.partitioners.projection_entry import ProjectionEntry, kind_of_projection
 from ordinal.exchange.records.codec import DECODE_ERRORS, Payload, encode
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.platform.projection import STREAMS, NotProjected, Projected, projection_stream
+from ordinal.exchange.records.platform.projection import (
+    STREAMS,
+    NotProjected,
+    Projected,
+    ProjectionEntry,
+    kind_of_projection,
+    projection_stream,
+)
 from ordinal.exchange.records.positions import Outputs
 from ordinal.exchange.records.registry import SCHEMAS, decode_record
 from ordinal.exchange.records.trading import clock, market_data, user_feed

@@ -48,8 +48,7 @@ from ordinal.gateway.order_entry.converter import IDENTIFIER_BYTES, RequestConve
 from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
-from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
-from ordinal.gateway.sessions.delivery.levels import Levels
+from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels, FeedReader
 from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.journal_reader import read_records
@@ -87,7 +86,7 @@ class DropCopyApplication:
         clients: Mapping[str, StreamClient],
         dispatchers: Mapping[str, ReportDispatcher],
         converter: RequestConverter,
-        levels: Levels,
+        levels: CommitLevels,
         limits: GatewayLimits,
         scopes_of: Callable[[SessionEntry], ScopeHistory],
         dispatcher_of: Callable[[str], ReportDispatcher | None],

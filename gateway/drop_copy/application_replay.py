@@ -14,7 +14,13 @@ from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_u
 from ordinal.exchange.reference.drop_copy_scope import OrderEvent, ScopeHistory
 from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.drop_copy.trade_replay import MatchedRange, ReadRequest, RemovedDuringReplayError, Replay, Steps
+from ordinal.gateway.drop_copy.trade_replay import (
+    HistoryReplay,
+    MatchedRange,
+    ReadRequest,
+    RemovedDuringReplayError,
+    Steps,
+)
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
 from ordinal.gateway.messages.application_sequencing import (
@@ -63,7 +69,7 @@ def replayed_copy(stream: DropCopyEncoder, position: int, session: str, report: 
     return stream.wrap(position, session, (msg_type, _RESEND_FLAG + body))
 
 
-class ApplicationReplay(Replay[Message | ReplayedCopies]):
+class ApplicationReplay(HistoryReplay[Message | ReplayedCopies]):
     """Responds to one ApplicationMessageRequest within a scope.
 
     `ends` gives how far each user stream has been sent. Later records are delivered normally.

@@ -22,8 +22,8 @@ from ordinal.gateway.drop_copy.encoder import DropCopyEncoder, MassCancelCopies
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.messages.news import FEED_HEARTBEAT_BUILDERS, RunningTotals, TotalsState, not_delivered_news
 from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
+from ordinal.gateway.sessions.delivery.dispatcher import ReportBatch
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
-from ordinal.gateway.sessions.delivery.recipients import ReportBatch
 
 _StatusResponse = StatusReport | StatusUnknown
 """The records that respond to a session's own status requests."""

@@ -13,14 +13,13 @@ from ordinal.exchange.records.trading.user_feed import UserFeedPayload, cause_of
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies, create_application_replay
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.drop_copy.trade_replay import Replay, TradeReplay, create_trade_replay
+from ordinal.gateway.drop_copy.trade_replay import HistoryReplay, TradeReplay, create_trade_replay
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST
 from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportDispatcher
+from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportBatch, ReportDispatcher
 from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
-from ordinal.gateway.sessions.delivery.recipients import ReportBatch
 from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
 from ordinal.gateway.sessions.owned_session import OwnedSession
 
@@ -127,7 +126,7 @@ class DropCopyRenderer:
     def on_replay_request(self, delivery: ReportDelivery, message: ApplicationMessage, now: Instant) -> None:
         """Answer a TradeCaptureReportRequest(AD) or ApplicationMessageRequest(BW), or start the replay that does."""
         response = self._create_replay(delivery, message)
-        if not isinstance(response, Replay):
+        if not isinstance(response, HistoryReplay):
             self._owned.fix.send_stored(*response, now)
             return
         self._send_replayed(delivery, response.start(), now)

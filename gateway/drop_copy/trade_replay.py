@@ -67,7 +67,7 @@ Steps = Generator[ReadRequest, Sequence[bytes] | None, _Result]
 """A generator that yields read requests and receives the records, or None if they were removed."""
 
 
-class Replay(ABC, Generic[_Output]):
+class HistoryReplay(ABC, Generic[_Output]):
     """Responds to a request for history from the user streams, one read at a time."""
 
     def __init__(self) -> None:
@@ -126,7 +126,7 @@ class Replay(ABC, Generic[_Output]):
         return payloads
 
 
-class TradeReplay(Replay[Message]):
+class TradeReplay(HistoryReplay[Message]):
     """Responds to one TradeCaptureReportRequest within a scope.
 
     `ends` are the current ends of the user streams. Later records are sent as live drop copies instead.

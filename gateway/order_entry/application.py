@@ -32,8 +32,7 @@ from ordinal.gateway.order_entry.order_streams import OrderStreams
 from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
-from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
-from ordinal.gateway.sessions.delivery.levels import Levels
+from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels, FeedReader
 from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.order_latency import LatencyTracker
@@ -53,7 +52,7 @@ class OrderEntryApplication:
         symbol_partitions: tuple[str, ...],
         dispatchers: Mapping[str, ReportDispatcher],
         converter: RequestConverter,
-        levels: Levels,
+        levels: CommitLevels,
         limits: GatewayLimits,
     ) -> None:
         self.converter = converter
@@ -126,7 +125,7 @@ class OrderEntryHandler(SessionHandler):
         owned: OwnedSession,
         orders: OrderStreams,
         dispatcher: ReportDispatcher,
-        levels: Levels,
+        levels: CommitLevels,
     ) -> None:
         self.orders = orders
         self._renderer = OrderReports(session, owned, orders, dispatcher.dates)

@@ -15,8 +15,14 @@ from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.value_texts import TradeDates
 from ordinal.gateway.order_entry.order_streams import OrderStreams
 from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.dispatcher import ControlRecord, Feed, Records, ReportDispatcher, render_reports
-from ordinal.gateway.sessions.delivery.recipients import ReportBatch
+from ordinal.gateway.sessions.delivery.dispatcher import (
+    ControlRecord,
+    Feed,
+    Records,
+    ReportBatch,
+    ReportDispatcher,
+    render_reports,
+)
 from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
 from ordinal.gateway.sessions.owned_session import OwnedSession
 

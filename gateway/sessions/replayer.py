@@ -27,12 +27,11 @@ from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.messages.application_sequencing import NOT_RESENT_AFTER_RESET
 from ordinal.gateway.messages.dictionary.translation import translate_message
 from ordinal.gateway.messages.dictionary.wire_format import WireFormat
-from ordinal.gateway.messages.news import journal_lost_news
+from ordinal.gateway.messages.news import LostRange, history_removed_news, journal_lost_news
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
 from ordinal.gateway.sessions.message_store import MessageStore
-from ordinal.gateway.sessions.removed_messages import RemovedMessages
 
 log = logger()
 
@@ -83,6 +82,30 @@ class _ReplayedSession(Protocol):
 def batch_size(unsettled_seq_nums: int) -> int:
     """Return how many new messages a replay may send at once, given the limit `unsettled_seq_nums`."""
     return max(1, min(_RECORDS_PER_BATCH, unsettled_seq_nums // 4))
+
+
+class _RemovedMessages:
+    """A range of sequence numbers, first sent at `sending_time`, that retention has removed. One News replaces them.
+
+    If `end` is given, the journal records up to that sequence number are missing too.
+    """
+
+    def __init__(self, begin: int, sending_time: int, end: int = 0) -> None:
+        self._begin = begin
+        self._end = end or begin
+        self._sending_time = sending_time
+        self._ranges: dict[str, tuple[int, int]] = {}
+
+    def add(self, msg_seq_num: int, stream: str, position: int) -> None:
+        """Extend the range by a message that was rendered from the record at `position` of a user stream."""
+        self._end = msg_seq_num
+        first, _ = self._ranges.get(stream, (position, position))
+        self._ranges[stream] = first, position
+
+    def message(self) -> tuple[int, int, bytes, bytes]:
+        """Return (MsgSeqNum, original sending time, MsgType, body) of the News. It uses the range's first number."""
+        lost = [LostRange(stream, *bounds) for stream, bounds in self._ranges.items()]
+        return self._begin, self._sending_time, *history_removed_news(self._begin, self._end, lost)
 
 
 class Replayer:
@@ -154,12 +177,12 @@ class Replayer:
         A range of removed messages is replaced by one News with the range's first sequence number. Its wire format is
         None, because it was never sent before.
         """
-        lost: RemovedMessages | None = None
+        lost: _RemovedMessages | None = None
         async for first, sending_time, run, wire_format in runs:
             if first > request.end:
                 break
             if isinstance(run, MissingRun):
-                lost = RemovedMessages(first, sending_time, min(first + run.count - 1, request.end))
+                lost = _RemovedMessages(first, sending_time, min(first + run.count - 1, request.end))
             if isinstance(run, MissingRun | AdministrativeRun):
                 continue
             for msg_seq_num in range(max(first, request.begin), min(first + run.count, request.end + 1)):
@@ -167,7 +190,7 @@ class Replayer:
                     position = run.positions[msg_seq_num - first]
                     retained = await self._render_retained(run, position, wire_format.dialect)
                     if retained is None:
-                        lost = lost or RemovedMessages(msg_seq_num, sending_time)
+                        lost = lost or _RemovedMessages(msg_seq_num, sending_time)
                         lost.add(msg_seq_num, run.stream, position)
                         continue
                 else:

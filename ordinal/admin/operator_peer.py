@@ -28,7 +28,7 @@ from ordinal.exchange.streams.api import (
     StreamClientError,
 )
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.sessions.passwords import claim_passwords
+from ordinal.gateway.sessions.credentials import claim_passwords
 from ordinal.history.venue_log import name_venue
 
 TIMEOUT_S = 10.0

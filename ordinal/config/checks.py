@@ -23,10 +23,10 @@ from ordinal.errors import ConfigErrors
 from ordinal.exchange.decoding.spec import DecoderSpec
 from ordinal.exchange.hosting.decoders import DECODERS
 from ordinal.exchange.hosting.process_config import CLOCK
-from ordinal.exchange.partitioners.projection_entry import kind_of_projection
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.partitions import PartitionKind, Ticks, select_by_ticks
+from ordinal.exchange.records.platform.projection import kind_of_projection
 from ordinal.exchange.records.trading import market_data
 from ordinal.exchange.records.trading.reference_data import CONFIG
 from ordinal.exchange.records.trading.user_feed import user_stream

@@ -61,8 +61,8 @@ from ordinal.config.venue import AUDITOR, BOTS, INDEXER, PROJECTION, REPLICA_TAG
 from ordinal.errors import ConfigError, ConfigErrors
 from ordinal.exchange.hosting.decoders import DECODERS
 from ordinal.exchange.hosting.process_config import CLOCK, Role, TokenEntry
-from ordinal.exchange.partitioners.projection_entry import kind_of_projection
 from ordinal.exchange.records.partitions import VENUE_PARTITIONS
+from ordinal.exchange.records.platform.projection import kind_of_projection
 from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.streams.tls import TlsEntry, server_context
 from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of

@@ -11,9 +11,9 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Fie
 
 from ordinal.config.ports import NODE_PORTS, PORTS, PURPOSES
 from ordinal.exchange.hosting.process_config import Permission
-from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.amounts import MAX_SCALE
+from ordinal.exchange.records.platform.projection import ProjectionEntry
 from ordinal.exchange.records.trading.reference_data import (
     CONFIG,
     NO_OPTIONS,

@@ -9,8 +9,8 @@ from ordinal.exchange.decoding.spec import DecoderSpec
 from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.hosting.process_config import LimitTable, Role, TokenEntry
 from ordinal.exchange.ledger.risk import RiskDecoder
-from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.records.partitions import CLEARING, PartitionKind
+from ordinal.exchange.records.platform.projection import ProjectionEntry
 from ordinal.exchange.records.trading import market_data
 from ordinal.exchange.streams.tls import TlsEntry
 

@@ -10,7 +10,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import ConfigErrors
 from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.telemetry.status import GatewayStatus, NodeStatus
-from ordinal.gateway.sessions.passwords import first_password
+from ordinal.gateway.sessions.credentials import first_password
 
 _REFERENCE_DATA = (
     "instrument", "participant", "account", "asset", "session",

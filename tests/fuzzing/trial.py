@@ -22,7 +22,7 @@ from ordinal.gateway.drop_copy.application import RECEIVED_TYPES
 from ordinal.gateway.drop_copy.application_replay import create_application_replay
 from ordinal.gateway.drop_copy.encoder import build_business_reject
 from ordinal.gateway.drop_copy.renderer import AnyReplay
-from ordinal.gateway.drop_copy.trade_replay import Replay, create_trade_replay
+from ordinal.gateway.drop_copy.trade_replay import HistoryReplay, create_trade_replay
 from ordinal.gateway.fix.codec.fields import FieldViolation
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.codec.parser import split_fields
@@ -197,7 +197,7 @@ class Trial:
             answer = create_application_replay(message, _SCOPE, {}, False)
         else:
             answer = build_business_reject(message, GatewayRejectReason.NOT_ON_A_DROP_COPY)
-        for reply in answer.start() if isinstance(answer, Replay) else [answer]:
+        for reply in answer.start() if isinstance(answer, HistoryReplay) else [answer]:
             self._session.send_stored(*reply, now)
 
     def _enter(self, order: ApplicationMessage, now: Instant) -> None:

@@ -17,7 +17,7 @@ from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
 from ordinal.exchange.partitioners.projection import Projection
-from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
+from ordinal.exchange.records.platform.projection import ProjectionEntry
 from ordinal.exchange.records.positions import Record
 
 DIRECTORY = Path(__file__).parent

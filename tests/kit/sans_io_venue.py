@@ -40,8 +40,8 @@ from ordinal.gateway.order_entry.converter import (
     RequestConverter,
     SessionReject,
 )
+from ordinal.gateway.sessions.delivery.dispatcher import recipients
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
-from ordinal.gateway.sessions.delivery.recipients import recipients
 from tests.kit.records import day_end_at
 from tests.kit.wire import NINE_O_CLOCK, at, framed, frames, stamp
 

@@ -18,10 +18,10 @@ from ordinal.exchange.matching import cl_ord_ids
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
 from ordinal.exchange.partitioners.projection import Projection
-from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.platform.epochs import EpochBegan
+from ordinal.exchange.records.platform.projection import ProjectionEntry
 from ordinal.exchange.records.positions import Nanoseconds, Outputs, Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved

@@ -25,8 +25,8 @@ from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttribut
 from ordinal.exchange.records.trading.trade_tape import MassResponse, decode_tape
 from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.sessions.delivery.dispatcher import recipients
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
-from ordinal.gateway.sessions.delivery.recipients import recipients
 from tests.kit.clearing_partition import funded
 from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS

@@ -9,8 +9,8 @@ from ordinal.exchange.records.trading.trade_tape import MassResponse
 from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.exchange.streams.local.storage.log_reader import open_log
 from ordinal.gateway.messages.execution_report import render
+from ordinal.gateway.sessions.delivery.dispatcher import ControlReport, recipients
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
-from ordinal.gateway.sessions.delivery.recipients import ControlReport, recipients
 from tests.kit.members import HEADER, ReportBody
 
 MASS_SUMMARIES = "mass answers"

@@ -24,7 +24,6 @@ def decoder_files() -> list[Path]:
         "ordinal.exchange.matching",
         "ordinal.exchange.partitioners",
         "ordinal.exchange.reference.drop_copy_scope",
-        "ordinal.exchange.reference.phase_schedule",
         "ordinal.exchange.reference.session_directory",
         "ordinal.exchange.reference.trading_calendar",
         "ordinal.exchange.hosting.clock_pair",

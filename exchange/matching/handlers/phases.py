@@ -13,7 +13,7 @@ from ordinal.exchange.matching.volatility import SECOND
 from ordinal.exchange.records.trading.operator_commands import PhaseSet
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.reference.phase_schedule import find_period
+from ordinal.exchange.reference.trading_calendar import find_period
 
 _SUSPENDED = (TradingPhase.HALTED, TradingPhase.DELISTED)
 

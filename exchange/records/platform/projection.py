@@ -1,10 +1,30 @@
-"""Records of a projection stream: a filtered, densely numbered subset of one partition."""
+"""The definition of a projection, and the records of its stream: a filtered, densely numbered subset of a partition."""
+
+from typing import NamedTuple
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
 
 STREAMS = "projection/"
 """The name prefix of projection streams. No decoder reads them."""
+
+
+class ProjectionEntry(NamedTuple):
+    """A `[projection.NAME]` config table: the input partition, the output partition and the filter.
+
+    `key` is `instrument`, `fills_of` (a participant), `account` or `records` (a kind name such as `trade`), and `value`
+    is the value to match.
+    """
+
+    partition: str
+    into: str
+    key: str
+    value: str
+
+
+def kind_of_projection(name: str) -> str:
+    """Return a projection's decoder kind. Each has its own, because each computes a different function."""
+    return f"projection.{name}"
 
 
 class Projected(Payload, frozen=True, tag=Kind.PROJECTED.value):

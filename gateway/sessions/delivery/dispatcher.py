@@ -13,12 +13,25 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
+import msgspec
+
 from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.trade_tape import (
+    CancelReason,
+    CancelRejected,
     ConnectionStateReported,
+    MassCanceled,
+    MassStatusReported,
     OrderAccepted,
+    OrderCanceled,
     OrderRejected,
+    OrderReplaced,
     OrderReport,
+    OrderStatus,
+    ReplaceRejected,
+    Report,
+    Response,
+    StatusUnknown,
 )
 from ordinal.exchange.records.trading.user_feed import (
     ALL_PARTICIPANTS,
@@ -38,8 +51,8 @@ from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.recipients import ControlReport, RejectReport, ReportBatch, recipients
 from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
+from ordinal.gateway.sessions.order_latency import MessageKey
 
 Records = Sequence[UserFeedPayload]
 
@@ -47,6 +60,17 @@ _FLUSH_RECORDS = 1_000
 """Flush before a run that would exceed this many unflushed records: one read may exceed `unsettled_seq_nums`."""
 _BULK_RECORDS = 100
 """This many reports with one cause, as from a mass cancel, are sent as backlog so that they delay no other member."""
+ControlReport = MassCanceled | MassStatusReported | ConnectionStateReported
+"""The records that the gateway consumes instead of rendering.
+
+They contribute to a mass request's response (ordinal.gateway.sessions.delivery.mass_requests) or update the
+connection state (ordinal.gateway.order_entry.connection_state).
+"""
+
+RejectReport = OrderRejected | CancelRejected | ReplaceRejected | StatusUnknown
+"""The records that reject a request about a single order."""
+
+_MASS_CANCEL = CancelReason.MASS_CANCEL
 
 
 @dataclass(slots=True, eq=False)
@@ -69,6 +93,16 @@ class Feed:
     def __post_init__(self) -> None:
         self.symbol_partition_name, _, participant = self.name.partition("/")
         self.is_heartbeat_stream = participant == ALL_PARTICIPANTS
+
+
+class ReportBatch(msgspec.Struct, frozen=True, gc=False):
+    """Reports of one user stream to one session, with the stream position and the cause of each."""
+
+    positions: list[int]
+    messages: list[Message]
+    causes: list[int]
+    new_orders: list[MessageKey] = []
+    """The orders that these reports accept or reject."""
 
 
 class Recipient(Protocol):
@@ -300,6 +334,26 @@ def _forward_connection_states(feed: Feed, payloads: Sequence[bytes]) -> None:
     for record in map(decode_user_feed, payloads):
         if type(record) is ConnectionStateReported and record.session in feed.watched:
             feed.watched[record.session](symbol_partition, record)
+
+
+def recipients(record: UserFeedPayload) -> tuple[tuple[str, int | None], ...]:
+    """Return (session, sequence index of the request answered, or None) for each recipient of a record.
+
+    Reports go to the session that entered the order, and responses to the requester. Only a Report has recipients. A
+    request has exactly one response record in each symbol partition that received it.
+    """
+    if type(record) is Fill:
+        return ((record.session, None),)
+    if type(record) is OrderAccepted or type(record) is OrderStatus:
+        return ((record.session, record.sequence_index),)
+    if (type(record) is OrderCanceled or type(record) is OrderReplaced) and record.requester is not None:
+        # The response to a mass cancel is a separate record, after those of its orders.
+        is_mass_cancel = type(record) is OrderCanceled and record.reason is _MASS_CANCEL
+        requester = (record.requester.session, None if is_mass_cancel else record.requester.sequence_index)
+        return (requester,) if record.requester.session == record.session else (requester, (record.session, None))
+    if isinstance(record, Response):
+        return ((record.session, record.sequence_index),)
+    return ((record.session, None),) if isinstance(record, Report) else ()
 
 
 def render_reports(

@@ -1,20 +1,55 @@
-"""Reads past records of user streams for one session's resends and backlog. It sends nothing."""
+"""Reads past records of user streams for a session's resends and backlog, up to the session's commit level."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
-from ordinal.exchange.records.positions import StreamPosition
+from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.trade_tape import Report
 from ordinal.exchange.records.trading.user_feed import cause_of, decode_user_feed
-from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.exchange.streams.api import HistoryRemovedError, ReadRun, StreamClient
 from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportDispatcher
-from ordinal.gateway.sessions.delivery.levels import Levels
 from ordinal.gateway.sessions.journal_reader import find_first_retained
 
 _NO_LIMIT = 2**63
 _LEVEL_POLL_S = 0.02
 """The interval at which commit levels are polled."""
+
+
+class PartitionLevel:
+    """Tracks one level of one partition without reading its records. `end` is 0 until it is known."""
+
+    def __init__(self, partition: str, level: int, client: StreamClient) -> None:
+        self.end = 0
+        client.subscribe(partition, self, level, None, streams=())
+
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Do nothing: a level never moves backwards."""
+
+    def on_truncated(self, cut: Position) -> None:
+        """Restart at the live edge. No records were read, so none are lost."""
+
+    def on_records(self, run: ReadRun) -> None:
+        """Ignore the records, which are only stream bindings."""
+
+    def on_level(self, end: End) -> None:
+        """Record that `level` committers hold the partition up to `end`."""
+        self.end = max(self.end, end)
+
+
+class CommitLevels:
+    """The partition levels that this gateway's sessions wait for."""
+
+    def __init__(self, clients: Mapping[str, StreamClient]) -> None:
+        self._clients = clients
+        self._followed: dict[tuple[str, int], PartitionLevel] = {}
+
+    def end(self, partition: str, level: int) -> int:
+        """Return the end held by `level` committers. The first call subscribes, so the result is initially 0."""
+        followed = self._followed.get((partition, level))
+        if followed is None:
+            followed = self._followed[partition, level] = PartitionLevel(partition, level, self._clients[partition])
+        return followed.end
 
 
 class FeedReader:
@@ -28,7 +63,7 @@ class FeedReader:
         home: ReportDispatcher,
         dispatcher_of: Callable[[str], ReportDispatcher | None],
         level: int | None,
-        levels: Levels,
+        levels: CommitLevels,
     ) -> None:
         self.dispatcher_of = dispatcher_of
         self.level = level

@@ -23,9 +23,8 @@ from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
 from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.messages.news import LostRange, never_sent_news
 from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportDispatcher
+from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportBatch, ReportDispatcher
 from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
-from ordinal.gateway.sessions.delivery.recipients import ReportBatch
 from ordinal.gateway.sessions.owned_session import OwnedSession
 
 log = logger()

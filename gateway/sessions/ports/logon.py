@@ -2,11 +2,12 @@
 
 from contextlib import suppress
 
+from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.exchange.streams.api import ClaimRejectedError
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import escape_value
-from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING, Tag
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason
 from ordinal.gateway.fix.session.events import LogonReceived
@@ -15,9 +16,8 @@ from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.credentials import Authenticator, NotCheckedError, is_address_allowed
-from ordinal.gateway.sessions.passwords import Passwords
-from ordinal.gateway.sessions.ports.allowed_versions import validate_version
+from ordinal.gateway.sessions.credentials import Authenticator, NotCheckedError, Passwords, is_address_allowed
+from ordinal.gateway.sessions.journal import JournalState
 from ordinal.gateway.sessions.ports.registry import SessionRegistry
 from ordinal.gateway.transport.acceptor import RejectedLogons
 from ordinal.gateway.transport.allowance import BULK_COST
@@ -185,7 +185,7 @@ class LogonHandler:
             self._reject_duplicate(session)
             return
         owned.watch_ownership(self._on_ownership_lost)
-        reason = validate_version(session.entry.options, owned.journal.state, logon)
+        reason = _validate_version(session.entry.options, owned.journal.state, logon)
         reason = reason or owned.fix.validate_logon(logon, instant())
         if not reason:  # a rejected Logon must have no effects, such as cancel on disconnect
             await self._change_password(session, logon)
@@ -253,3 +253,17 @@ class LogonHandler:
                         await owned.reject_logon(reason, reason.code in LOGOUT_REQUIRED)
                     finally:
                         self._registry.release(session)
+
+
+def _validate_version(options: SessionOptions, state: JournalState, logon: LogonReceived) -> Reason | None:
+    """Return the reject reason if the Logon's FIX version is not allowed.
+
+    Messages can be resent only in their original version, so a change of version needs a sequence reset.
+    """
+    version = BY_BEGIN_STRING[logon.begin_string.decode()]
+    if options.versions and version not in options.versions:
+        return GatewayRejectReason.VERSION_NOT_ALLOWED.format(version)
+    current = state.wire_format.begin_string
+    if current != version.begin_string and not (logon.reset_seq_num or state.is_fresh):
+        return GatewayRejectReason.VERSION_CHANGED.format(BY_BEGIN_STRING[current])
+    return None

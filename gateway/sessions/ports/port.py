@@ -6,9 +6,8 @@ from contextlib import suppress
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.message_log.writer import MessageLog
 from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.sessions.credentials import Authenticator
+from ordinal.gateway.sessions.credentials import Authenticator, Passwords
 from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.gateway.sessions.passwords import Passwords
 from ordinal.gateway.sessions.ports.logon import LogonHandler
 from ordinal.gateway.sessions.ports.registry import SessionRegistry
 from ordinal.gateway.transport.acceptor import Acceptor, RejectedLogons

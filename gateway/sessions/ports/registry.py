@@ -1,27 +1,43 @@
-"""The sessions of one port, and their life cycle: acquisition, release, sequence resets and removal."""
+"""The application behind one port, and the life cycle of its sessions: acquisition, release, resets and removal."""
 
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from functools import partial
+from typing import Protocol
 
 from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.messages.news import data_lost_news, reset_news
 from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.sessions.acquirer import SessionAcquirer
+from ordinal.gateway.sessions.acquirer import SessionAcquirer, SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.handler import ConnectionEnd
+from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.journal import LOSS_NOTICE, Resets
 from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.gateway.sessions.ports.application import Application
 from ordinal.gateway.transport.allowance import Allowance
 from ordinal.gateway.transport.fix_connection import FixConnection
 
 log = logger()
+
+
+class Application(Protocol):
+    """The service on one port. The port provides logon, heartbeats, the journal, resends, resets and failover."""
+
+    def profile(self, session: SessionContext) -> SessionProfile:
+        """Return the message types and session rules that apply to a session."""
+
+    def validate_logon(self, session: SessionContext, now: Instant) -> Reason | None:
+        """Return the reason to reject an authenticated Logon, or None."""
+
+    async def open_session(self, session: SessionContext, owned: OwnedSession) -> SessionHandler:
+        """Recover the application's state for a session that is being acquired, and return its handler.
+
+        The client is not logged on yet and may have failed authentication, so nothing may be sent.
+        """
 
 
 class SessionRegistry:

@@ -6,7 +6,7 @@ import pytest
 
 from ordinal.exchange.decoding.spec import ReadLevel
 from ordinal.exchange.hosting.decoders import DECODERS, decoder_specs
-from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
+from ordinal.exchange.records.platform.projection import ProjectionEntry
 from tests.golden import recordings
 from tests.kit.decoders import rederive
 from tests.laws.programs import CASES, Case

@@ -6,10 +6,9 @@ import pytest
 from msgspec.structs import asdict
 
 from ordinal.exchange.partitioners.projection import Projection
-from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.platform.projection import Projected
+from ordinal.exchange.records.platform.projection import Projected, ProjectionEntry
 from ordinal.exchange.records.positions import Nanoseconds, Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.order_entry import CancelOrder, PossDupRequest

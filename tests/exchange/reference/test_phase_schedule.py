@@ -6,7 +6,7 @@ import pytest
 from msgspec import structs
 
 from ordinal.exchange.records.trading.phases import Schedule, ZoneOffsets
-from ordinal.exchange.reference.phase_schedule import find_period
+from ordinal.exchange.reference.trading_calendar import find_period
 
 HOUR = 3600
 

@@ -27,8 +27,8 @@ from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.rejects import GatewayRejectReason
+from ordinal.gateway.sessions.delivery.dispatcher import ControlReport, recipients
 from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES
-from ordinal.gateway.sessions.delivery.recipients import ControlReport, recipients
 from tests.gateway.drop_copy.feeds import ACCOUNT, COPIED, NOT_COPIED, SESSION_2, STREAM, WHOLE, always, copy_at
 from tests.kit.dictionaries import ExtendedDictionaries, validate_extended, validate_stock
 from tests.kit.records import amend

@@ -16,7 +16,7 @@ from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.news import RunningTotals
-from ordinal.gateway.sessions.delivery.recipients import RejectReport, ReportBatch
+from ordinal.gateway.sessions.delivery.dispatcher import RejectReport, ReportBatch
 from tests.kit.records import amend
 from tests.laws.programs import user_program
 

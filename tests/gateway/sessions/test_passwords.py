@@ -6,8 +6,7 @@ import pytest
 
 from ordinal.exchange.records.platform.passwords import decode_password
 from ordinal.exchange.records.trading.reference_data import SessionOptions
-from ordinal.gateway.sessions.credentials import FailedLogons, hashed_password
-from ordinal.gateway.sessions.passwords import Passwords
+from ordinal.gateway.sessions.credentials import FailedLogons, Passwords, hashed_password
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import Venue, on_uvloop, venue
 

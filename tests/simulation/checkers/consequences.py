@@ -25,7 +25,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
 )
 from ordinal.exchange.records.trading.user_feed import Fill
-from ordinal.gateway.sessions.delivery.recipients import recipients
+from ordinal.gateway.sessions.delivery.dispatcher import recipients
 from tests.simulation.checkers.evidence import Evidence
 
 

@@ -14,7 +14,7 @@ from ordinal.exchange.records.trading.reference_data import DropCopyScopeSet, de
 from ordinal.exchange.records.trading.trade_tape import MassCanceled
 from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.sessions.delivery.recipients import ControlReport, recipients
+from ordinal.gateway.sessions.delivery.dispatcher import ControlReport, recipients
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.drop_copy_clients import is_mass_cancel_report
 from tests.simulation.fix_client import ReportBody, body_of

@@ -17,7 +17,7 @@ from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_u
 from ordinal.exchange.streams.local.storage.log_reader import LogReader
 from ordinal.exchange.streams.local.storage.segment import read_blocks
 from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.sessions.delivery.recipients import ControlReport, recipients
+from ordinal.gateway.sessions.delivery.dispatcher import ControlReport, recipients
 from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import ReportBody, body_of
 from tests.simulation.ledger_clients import LedgerUser

@@ -5,10 +5,9 @@ from pathlib import Path
 from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.partitioners.projection import Projection
-from ordinal.exchange.partitioners.projection_entry import ProjectionEntry
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.decoder_commands import PositionQuarantined
-from ordinal.exchange.records.platform.projection import NotProjected
+from ordinal.exchange.records.platform.projection import NotProjected, ProjectionEntry
 from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
 from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from ordinal.history.audit.replay import published_input_end
