@@ -141,12 +141,31 @@ def split_amendment(amended: TradeAmended) -> tuple[FillAmended, FillAmended]:
 
     def build(half: TradeHalf, offset: int, liquidity: Liquidity, ord_status: OrdStatus) -> FillAmended:
         return FillAmended(
-            amended.cause, amended.ordinal + offset, amended.transact_time, half.participant, half.session, half.route,
-            half.order_position, half.cl_ord_id, half.attributes, amended.units, half.cum_qty, half.leaves_qty,
-            half.notional, amended.trade_cause, amended.trade_number, amended.trade_time, amended.ref_cause,
-            amended.ref_ordinal + offset, amended.old_price, amended.old_quantity, amended.price, amended.quantity,
-            _AUCTION if amended.is_auction else liquidity, ord_status,
-        )  # fmt: skip
+            cause=amended.cause,
+            ordinal=amended.ordinal + offset,
+            transact_time=amended.transact_time,
+            participant=half.participant,
+            session=half.session,
+            route=half.route,
+            order_position=half.order_position,
+            cl_ord_id=half.cl_ord_id,
+            attributes=half.attributes,
+            units=amended.units,
+            cum_qty=half.cum_qty,
+            leaves_qty=half.leaves_qty,
+            notional=half.notional,
+            trade_cause=amended.trade_cause,
+            trade_number=amended.trade_number,
+            trade_time=amended.trade_time,
+            ref_cause=amended.ref_cause,
+            ref_ordinal=amended.ref_ordinal + offset,
+            old_price=amended.old_price,
+            old_quantity=amended.old_quantity,
+            price=amended.price,
+            quantity=amended.quantity,
+            liquidity=_AUCTION if amended.is_auction else liquidity,
+            ord_status=ord_status,
+        )
 
     return (
         build(amended.maker, 0, _ADDED, amended.maker_status),

@@ -240,10 +240,19 @@ def _identify(record: _Request | _Response) -> tuple[int, int, str]:
 
 def _request_of(response: _Response) -> _Request:
     """Reconstruct a request from a response. A request that the gateway rejected has only one target."""
-    is_written = len(response.targets) == 1
-    reject_reason, detail = (response.reject_reason, response.detail) if is_written else (None, "")
+    has_one_target = len(response.targets) == 1
+    reject_reason, detail = (response.reject_reason, response.detail) if has_one_target else (None, "")
     schema: type[_Request] = MassCancel if isinstance(response, MassCanceled) else MassStatusRequest
     return schema(
-        response.sequence_index, response.msg_seq_num, response.route, response.request_id, response.scope,
-        response.symbol, response.side, response.whole_participant, response.targets, reject_reason, detail,
-    )  # fmt: skip
+        sequence_index=response.sequence_index,
+        msg_seq_num=response.msg_seq_num,
+        route=response.route,
+        request_id=response.request_id,
+        scope=response.scope,
+        symbol=response.symbol,
+        side=response.side,
+        whole_participant=response.whole_participant,
+        targets=response.targets,
+        reject_reason=reject_reason,
+        detail=detail,
+    )
