@@ -26,7 +26,8 @@ class SessionContext:
     `owned`: None unless this gateway owns the session.
     `releasing`: the task that releases it. `fencing_token` and `last_numbers`, which is (next_in, next_out), are from
     the last time this gateway owned it.
-    `in_flight`: published requests whose responses have not been read. Neither a new logon nor a reset clears it.
+    `in_flight`: published requests whose responses have not been read. Neither a new logon nor a reset clears it,
+    but missing history does.
     `rejections`: matcher rejects by code. The FIX session counts its own rejects.
     `next_order_list_at`: the earliest time for the next Logon's list of open orders, in monotonic nanoseconds.
     `announced_reset`: the last reset announced to the client in advance, in seconds UTC.

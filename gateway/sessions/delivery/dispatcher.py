@@ -186,7 +186,7 @@ class ReportDispatcher:
         return cut
 
     def on_records(self, run: ReadRun) -> None:
-        """Deliver records of one participant's stream to its live sessions."""
+        """Deliver records of one participant's stream to its live sessions. Raises ReadGapError after a gap."""
         feed = self._feeds.get(run.stream)
         if feed is None:
             feed = self._add_feed(run.stream, 0)

@@ -148,6 +148,25 @@ async def test_removed_reports_are_replaced_by_a_news() -> None:
 
 
 @on_uvloop
+async def test_requests_whose_responses_were_removed_do_not_block_later_orders() -> None:
+    limits = {"segment_bytes": 1_000, "block_bytes": 1_000, "record_bytes": 1_000, "recent_bytes": 1}
+    async with venue(in_flight_orders=100, **limits) as running:
+        client, other = await running.logged_on(), await running.logged_on("ACME-2")
+        await running.stop_client("partitioner")
+        await client.send(b"".join(client.order_frame(f"EARLY{n}", "buy 10 ALFA 9.90") for n in range(100)))
+        await until(lambda: running.session("ACME-1").in_flight == 100)
+        connection = running.connection("ACME-1")
+        connection.pause_writing()  # as the transport does while the client does not read
+        running.start_partitioner()
+        await reports_in_closed_segments(running, other)
+        remove(report_only_segments(running))
+        connection.resume_writing()
+        await client.until("|148=HISTORY_REMOVED|")
+        await client.order("next", "buy 10 ALFA 9.90")
+        assert values((await client.until("|11=next|"))[-1:], 150) == ["0"]
+
+
+@on_uvloop
 async def test_corrupt_reports_end_the_session_with_a_reason() -> None:
     async with venue(segment_bytes=1_000, block_bytes=1_000, record_bytes=1_000, recent_bytes=1) as running:
         client = await running.logged_on()
