@@ -5,17 +5,17 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-import simplefix as fix
 from rich.table import Table
 from rich.text import Text
 
 from ordinal.exchange.record_text import printable
-from ordinal.gateway.fix.codec.fields import Fields, timestamp_text
+from ordinal.gateway.fix.codec.fields import Fields, encode_fields, timestamp_text
 from ordinal.gateway.fix.dictionary.tags import (
     NEW_ORDER_SINGLE,
     ORDER_CANCEL_REPLACE_REQUEST,
     ORDER_CANCEL_REQUEST,
     ORDER_STATUS_REQUEST,
+    Tag,
 )
 
 TIMES_IN_FORCE: Final = {"day": "0", "gtc": "1", "open": "2", "ioc": "3", "fok": "4", "gtd": "6", "close": "7"}
@@ -72,7 +72,7 @@ _STATES = {
 """Display names by OrdStatus(39)."""
 _LIVE = ("0", "1")
 _NO_ID = "NONE"
-_TAG_ORDSTATUSREQID = b"790"  # simplefix has no constant for it
+
 
 Command = tuple[bytes, bytes]
 """(MsgType, body) to send."""
@@ -228,13 +228,13 @@ class Terminal:
         order.order_type, order.options = order_type, format_options(options)
         self._pending[order.cl_ord_id] = order
         return encode_body(
-            (fix.TAG_CLORDID, order.cl_ord_id),
-            (fix.TAG_SYMBOL, order.symbol),
-            (fix.TAG_SIDE, order.side),
-            (fix.TAG_TRANSACTTIME, _time(wall)),
-            (fix.TAG_ORDERQTY, order.quantity),
-            (fix.TAG_ORDTYPE, order_type),
-            (fix.TAG_PRICE, order.price),
+            (Tag.CL_ORD_ID, order.cl_ord_id),
+            (Tag.SYMBOL, order.symbol),
+            (Tag.SIDE, order.side),
+            (Tag.TRANSACT_TIME, _time(wall)),
+            (Tag.ORDER_QTY, order.quantity),
+            (Tag.ORD_TYPE, order_type),
+            (Tag.PRICE, order.price),
             *options.items(),
         )
 
@@ -247,35 +247,35 @@ class Terminal:
         if not (quantity and (price or order.order_type in _UNPRICED_TYPES)):
             raise InvalidCommandError(f"#{order.number} has no known quantity or price; run: status {order.number}")
         return encode_body(
-            (fix.TAG_ORIGCLORDID, order.cl_ord_id),
-            (fix.TAG_ORDERID, order.order_id),
-            (fix.TAG_CLORDID, self._add_request(order)),
-            (fix.TAG_SYMBOL, order.symbol),
-            (fix.TAG_SIDE, order.side),
-            (fix.TAG_TRANSACTTIME, _time(wall)),
-            (fix.TAG_ORDERQTY, quantity),
-            (fix.TAG_ORDTYPE, order.order_type),
-            (fix.TAG_PRICE, price),
+            (Tag.ORIG_CL_ORD_ID, order.cl_ord_id),
+            (Tag.ORDER_ID, order.order_id),
+            (Tag.CL_ORD_ID, self._add_request(order)),
+            (Tag.SYMBOL, order.symbol),
+            (Tag.SIDE, order.side),
+            (Tag.TRANSACT_TIME, _time(wall)),
+            (Tag.ORDER_QTY, quantity),
+            (Tag.ORD_TYPE, order.order_type),
+            (Tag.PRICE, price),
             *options.items(),
         )
 
     def _cancel(self, order: TerminalOrder, wall: int) -> bytes:
         return encode_body(
-            (fix.TAG_ORIGCLORDID, order.cl_ord_id),
-            (fix.TAG_ORDERID, order.order_id),
-            (fix.TAG_CLORDID, self._add_request(order)),
-            (fix.TAG_SYMBOL, order.symbol),
-            (fix.TAG_SIDE, order.side),
-            (fix.TAG_TRANSACTTIME, _time(wall)),
+            (Tag.ORIG_CL_ORD_ID, order.cl_ord_id),
+            (Tag.ORDER_ID, order.order_id),
+            (Tag.CL_ORD_ID, self._add_request(order)),
+            (Tag.SYMBOL, order.symbol),
+            (Tag.SIDE, order.side),
+            (Tag.TRANSACT_TIME, _time(wall)),
         )
 
     def _status_request(self, order: TerminalOrder) -> bytes:
         return encode_body(
-            (_TAG_ORDSTATUSREQID, self._add_request(order)),
-            (fix.TAG_ORDERID, order.order_id),
-            (fix.TAG_CLORDID, order.cl_ord_id),
-            (fix.TAG_SYMBOL, order.symbol),
-            (fix.TAG_SIDE, order.side),
+            (Tag.ORD_STATUS_REQ_ID, self._add_request(order)),
+            (Tag.ORDER_ID, order.order_id),
+            (Tag.CL_ORD_ID, order.cl_ord_id),
+            (Tag.SYMBOL, order.symbol),
+            (Tag.SIDE, order.side),
         )
 
     def _add_request(self, order: TerminalOrder) -> str:
@@ -343,10 +343,7 @@ def describe_reject(fields: Fields) -> Text:
 
 def encode_body(*fields: tuple[bytes, str]) -> bytes:
     """Encode the fields, omitting empty ones. The session adds the header and the trailer."""
-    message = fix.FixMessage()
-    for tag, value in fields:
-        message.append_pair(tag, value.encode("latin-1", "replace") or None)
-    return bytes(message.encode(raw=True))
+    return encode_fields(*((tag, value.encode("latin-1", "replace")) for tag, value in fields))
 
 
 def _time(wall: int) -> str:

@@ -154,7 +154,7 @@ def _resolve_placeholder(text: str, name: str, shift: int, placeholders: Placeho
 def _frame(fields: list[str]) -> bytes:
     """Encode the fields, adding BodyLength and CheckSum if they are missing.
 
-    Transcripts send malformed messages on purpose, which simplefix would correct or refuse to encode.
+    Transcripts send malformed messages on purpose, which an encoder would correct or refuse to encode.
     """
     raw = [field.encode("latin-1", "replace") for field in fields]
     begin, body = raw[:1], raw[1:]
