@@ -181,7 +181,15 @@ def reconcile(
         raise UsageError(f"--covers: {period} is not a period; give the earlier time first")
     with _open(file, db) as (config, database), progress_bars() as progress:
         result = reconcile(
-            database, config, csv, hole or (), by, time.time_ns(), partial(progress, "reconciling"), dry_run, period
+            database,
+            config,
+            csv,
+            hole_ids=hole or (),
+            who=by,
+            now=time.time_ns(),
+            progress=partial(progress, "reconciling"),
+            dry_run=dry_run,
+            covers=period,
         )
     summary = (
         f"{result.booked} {'to book' if dry_run else 'booked'}, {result.matched} matched,"

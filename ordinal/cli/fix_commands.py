@@ -116,7 +116,16 @@ def certify(
     if listen and tls is not None:
         raise UsageError(f"--tls {tls}: cannot be used with --listen")
     names = {"SENDER": session, "TARGET": target, "PASSWORD": password, "VERSION": version, "SYMBOL": symbol}
-    certification = Certification(host, port, names, listen, any_text, wait, parse_tls(tls, certificate), check_orders)
+    certification = Certification(
+        host,
+        port,
+        names,
+        listen=listen,
+        any_text=any_text,
+        wait_s=wait,
+        tls=parse_tls(tls, certificate),
+        check_orders=check_orders,
+    )
     started = time.time_ns()
     outcomes = uvloop.run(_print_outcomes(certification, script))
     if record is not None:

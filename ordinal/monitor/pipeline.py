@@ -198,7 +198,17 @@ class PipelineObserver:
         processes, events = list(self._events.processes.values()), list(self._events.events)
         indexer, nodes = select_indexer(config, polled), list_nodes(config, polled)
         leaders = {} if indexer is None else {name: row.leader for name, row in indexer.replication.items()}
-        return Pipeline(config.venue, now, health.status, problems, stages, processes, events, nodes, leaders)
+        return Pipeline(
+            venue=config.venue,
+            time=now,
+            health=health.status,
+            problems=problems,
+            stages=stages,
+            processes=processes,
+            events=events,
+            nodes=nodes,
+            leaders=leaders,
+        )
 
 
 class _StageBuilder:

@@ -213,14 +213,14 @@ def _combine(
         clocks=[ClockRow(role.tag, role.partition, role.position) for role in roles if role.kind == "clock"],
         sessions=[
             SessionRow(
-                row.gateway,
-                row.name,
-                row.participant,
-                row.connected,
-                row.next_in,
-                row.next_out,
-                row.in_flight,
-                row.disabled,
+                gateway=row.gateway,
+                name=row.name,
+                participant=row.participant,
+                connected=row.connected,
+                next_in=row.next_in,
+                next_out=row.next_out,
+                in_flight=row.in_flight,
+                disabled=row.disabled,
             )
             for gateway in gateways
             for row in gateway.sessions

@@ -46,7 +46,7 @@ class Fields(dict[str, str]):
             self.update((tag, "\x01".join(each)) for tag, each in by_tag.items() if len(each) > 1)
 
     def read_group(self, first_tag: str, *other_tags: str) -> list[dict[str, str]]:
-        """Return the given tags of each entry of a repeating group."""
+        """Return the given tags of each entry of a repeating group. Raise BookingError if one is misplaced."""
         entries: list[dict[str, str]] = []
         for tag, value in zip(self.all_tags, self.all_values, strict=True):
             if tag == first_tag:

@@ -34,8 +34,8 @@ from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.booking.settings import CONFIG_CHANGED, BookingSettings
 from ordinal.dropcopy.config import DAY, SECOND, DropCopyConfig
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
-from ordinal.dropcopy.database.log import read_log, read_open_holes, resolve_hole
-from ordinal.dropcopy.database.schema import clearing_records, consumer_watermarks, fill_journal, holes, net_positions
+from ordinal.dropcopy.database.log import read_log, read_open_holes, read_watermark, resolve_hole
+from ordinal.dropcopy.database.schema import clearing_records, fill_journal, holes, net_positions
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
 
@@ -111,9 +111,8 @@ class Coverage:
             if self._rules.identify(record) not in recorded
             and period.start - TOLERANCE <= record.transact_time <= period.end + TOLERANCE
         }
-        if all(it.last_seq_num for it in self._holes) and len(lost_times) >= sum(
-            it.last_seq_num - it.first_seq_num + 1 for it in self._holes
-        ):
+        has_known_size = all(it.last_seq_num for it in self._holes)
+        if has_known_size and len(lost_times) >= sum(it.last_seq_num - it.first_seq_num + 1 for it in self._holes):
             return None  # the file has an execution for every missing MsgSeqNum
         for fill in later:
             if fill.transact_time <= period.end and self._rules.identify(fill) not in self._listed:
@@ -138,7 +137,7 @@ class Coverage:
 
     def _read_unbooked(self, hole: Row[Any]) -> tuple[set[Identity], list[Entry]]:
         """Return the reports around a hole that the consumer has not reached, and the new fills after it that stand."""
-        watermark = self._connection.scalar(select(consumer_watermarks.c.watermark).filter_by(name="trades")) or 0
+        watermark = read_watermark(self._connection, "trades")
         recorded, later, amended = set(), [], set()
         first = max(watermark + 1, hole.position - _SEARCHED_ROWS)
         for position in range(first, hole.position + _SEARCHED_ROWS, _PAGE_ROWS):
@@ -268,7 +267,7 @@ def _check_settings(connection: Connection, settings: BookingSettings) -> None:
 
 
 def _keep_records(connection: Connection, records: list[_Columns], now: int) -> None:
-    watermark = connection.scalar(select(consumer_watermarks.c.watermark).filter_by(name="trades")) or 0
+    watermark = read_watermark(connection, "trades")
     last_id = connection.scalar(select(func.max(clearing_records.c.id))) or 0
     rows = [(number, watermark, now, json.dumps(record)) for number, record in enumerate(records, last_id + 1)]
     insert_rows(connection, clearing_records, rows)

@@ -16,11 +16,10 @@ from ordinal.dropcopy.booking.entry import EXACT, ZERO, BookingError, Entry, enc
 from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.config import DropCopyConfig, Instrument
-from ordinal.dropcopy.database.log import read_log
+from ordinal.dropcopy.database.log import read_log, read_watermark
 from ordinal.dropcopy.database.schema import (
     booking_settings,
     clearing_records,
-    consumer_watermarks,
     dropcopy_log,
     fill_journal,
     format_amount,
@@ -130,7 +129,7 @@ class BookingSettings:
             if before != after or key == "profile.symbol_tag":
                 return True
         readers = [(MessageReader(config), config) for config in (old, new)]
-        watermark = connection.scalar(select(consumer_watermarks.c.watermark).filter_by(name="trades")) or 0
+        watermark = read_watermark(connection, "trades")
         progress_key = key, repr(old_value)
         for first in range(self._reread_to.get(progress_key, 0) + 1, watermark + 1, _PAGE_ROWS):
             last = min(first + _PAGE_ROWS - 1, watermark)

@@ -18,8 +18,8 @@ from ordinal.dropcopy.booking.fields import split_message
 from ordinal.dropcopy.booking.messages import unwrap_report
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.loop import ConsumerStopError
-from ordinal.dropcopy.database.log import LogRow, read_log
-from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log
+from ordinal.dropcopy.database.log import LogRow, read_log, read_watermark
+from ordinal.dropcopy.database.schema import dropcopy_log
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
 
@@ -55,7 +55,7 @@ class ReportingConsumer:
         """Return None: no setting changes the files."""
 
     def process(self, connection: Connection, rows: Sequence[LogRow], now: int) -> None:
-        """Sync the rows to their files, before the loop commits the watermark."""
+        """Sync the rows to their files, before the loop commits the watermark. Raises ConsumerStopError."""
         import pyarrow
 
         for start, group in groupby(rows, lambda row: find_file_start(row.position)):
@@ -80,10 +80,9 @@ def rebuild_reporting(database: Database, config: DropCopyConfig, progress: Call
     An existing file is kept if the log no longer has all its rows. `progress` receives the files done and their total.
     """
     directory = _require_directory(config)
-    watermark = select(consumer_watermarks.c.watermark).filter_by(name="reporting")
     with database.read() as connection:
         oldest = connection.scalar(select(func.min(dropcopy_log.c.position))) or 1
-        starts = range(find_file_start(oldest), (connection.scalar(watermark) or 0) + 1, FILE_ROWS)
+        starts = range(find_file_start(oldest), read_watermark(connection, "reporting") + 1, FILE_ROWS)
     written = 0
     for done, start in enumerate(starts, 1):
         # Only the newest file is shared with the consumer. On SQLite, excluding it also blocks the recorder.

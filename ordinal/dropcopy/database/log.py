@@ -6,7 +6,7 @@ from typing import Any, Literal, NamedTuple
 
 from sqlalchemy import Connection, Row, insert, select
 
-from ordinal.dropcopy.database.schema import dropcopy_log, holes, resolutions
+from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, holes, resolutions
 from ordinal.gateway.fix.codec.fields import parse_timestamp
 
 ResolutionKind = Literal["proved_empty", "recovered", "reconciled", "accepted"]
@@ -35,6 +35,11 @@ def read_log(connection: Connection, first: int, last: int) -> list[LogRow]:
     query = select(dropcopy_log).where(position.between(first, last)).order_by(position)
     with connection.execute(query) as result:  # the driver's tuples need no conversion, and are faster than Rows
         return list(map(LogRow._make, result.cursor.fetchall()))
+
+
+def read_watermark(connection: Connection, consumer: str) -> int:
+    """Return the last log position that a consumer has processed, or 0 if it has never run."""
+    return connection.scalar(select(consumer_watermarks.c.watermark).filter_by(name=consumer)) or 0
 
 
 def read_open_holes(

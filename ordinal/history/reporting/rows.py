@@ -125,11 +125,30 @@ def build_trade_row(event: TapeEvent, trade: Trade | TradeAmended) -> TradeRow:
     aggressor = None if taker.liquidity is Liquidity.AUCTION else "BUY" if is_buy else "SELL"
     buy, sell = (taker, maker) if is_buy else (maker, taker)
     return TradeRow(
-        event.sequencing_time, partition, event.position, trade.transact_time, _format_trade_id(partition, buy),
-        trade.symbol, _format_price(trade.price, trade.units), _format_quantity(buy.last_qty, trade.units),
-        aggressor, *_describe_side(partition, buy), *_describe_side(partition, sell),
-        sell.attributes.side.name, _name_amendment(buy) if isinstance(buy, FillAmended) else "TRADE",
-    )  # fmt: skip
+        sequencing_time=event.sequencing_time,
+        partition=partition,
+        position=event.position,
+        transact_time=trade.transact_time,
+        trade_id=_format_trade_id(partition, buy),
+        symbol=trade.symbol,
+        price=_format_price(trade.price, trade.units),
+        quantity=_format_quantity(buy.last_qty, trade.units),
+        aggressor=aggressor,
+        buy_participant=buy.participant,
+        buy_session=buy.session,
+        buy_account=buy.attributes.account,
+        buy_order_id=format_order_id(partition, buy.order_position),
+        buy_exec_id=_format_exec_id(partition, buy),
+        buy_cl_ord_id=buy.cl_ord_id,
+        sell_participant=sell.participant,
+        sell_session=sell.session,
+        sell_account=sell.attributes.account,
+        sell_order_id=format_order_id(partition, sell.order_position),
+        sell_exec_id=_format_exec_id(partition, sell),
+        sell_cl_ord_id=sell.cl_ord_id,
+        sell_side=sell.attributes.side.name,
+        event=_name_amendment(buy) if isinstance(buy, FillAmended) else "TRADE",
+    )
 
 
 def build_order_rows(event: TapeEvent) -> Iterator[OrderRow]:
@@ -214,11 +233,6 @@ def _set_attributes(row: OrderRow, order: OrderAttributes, units: Units) -> None
     row.quantity = _format_quantity(order.quantity, units)
     if order.options is not None and order.options.min_qty:
         row.min_quantity = _format_quantity(order.options.min_qty, units)
-
-
-def _describe_side(partition: str, fill: Fill | FillAmended) -> tuple[str, str, str | None, str, str, str]:
-    order_id, exec_id = format_order_id(partition, fill.order_position), _format_exec_id(partition, fill)
-    return fill.participant, fill.session, fill.attributes.account, order_id, exec_id, fill.cl_ord_id
 
 
 def _format_exec_id(partition: str, report: Report) -> str:
