@@ -9,9 +9,9 @@ from statistics import median
 import msgspec
 from sqlalchemy import Connection, insert, text, update
 
-from ordinal.dropcopy.booking.entry import Entry
+from ordinal.dropcopy.booking.entry import JournalEntry
 from ordinal.dropcopy.booking.journal import Journal
-from ordinal.dropcopy.booking.orders import Order, Orders
+from ordinal.dropcopy.booking.orders import Orders, OrderTotals
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.loop import PAGE_ROWS
@@ -21,7 +21,7 @@ from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.health import read_facts
 
 LONE_HALVES = 10
-_TOTALS = msgspec.msgpack.encode(Order("O", "S", "buy", booked=Decimal(1)))
+_TOTALS = msgspec.msgpack.encode(OrderTotals("O", "S", "buy", booked=Decimal(1)))
 _BATCH_ROWS = 250_000
 _NUMBERS = "WITH RECURSIVE s(n) AS (SELECT CAST(:first AS BIGINT) UNION ALL SELECT n + 1 FROM s WHERE n < :last)"
 _GROW_LOG = text(
@@ -66,12 +66,12 @@ def measure_queries(config: DropCopyConfig, raw: bytes, sizes: tuple[int, ...]) 
     return {f"{name}, {size:,} rows": milliseconds for name, size, milliseconds in sorted(results)}
 
 
-def _find_orders(connection: Connection, config: DropCopyConfig, count: int) -> list[Order]:
+def _find_orders(connection: Connection, config: DropCopyConfig, count: int) -> list[OrderTotals]:
     """Load orders that are spread evenly over the history, and return those that it has."""
     profile = config.profile.model_copy(update={"exec_ids": "unique"})
     orders = Orders(connection, BookingRules(config.model_copy(update={"profile": profile})))
     numbers = range(1, count + 1, count // PAGE_ROWS)
-    reports = [Entry("fill", "E", "buy", "", "A", "S", order_id=f"O{100_000_000 + n}") for n in numbers]
+    reports = [JournalEntry("fill", "E", "buy", "", "A", "S", order_id=f"O{100_000_000 + n}") for n in numbers]
     orders.load(reports)
     return [order for report in reports if (order := orders.find(report, report.order_id)) and order.booked]
 

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from ordinal.dropcopy.config import DropCopyConfig
     from ordinal.dropcopy.database.store import Database
-    from ordinal.dropcopy.health import Health
+    from ordinal.dropcopy.health import IngestionHealth
 
 _MAX_ID = 2**63 - 1
 _FILL_COLUMNS = ("time", "exec_id", "account", "symbol", "side", "quantity", "price", "fee")
@@ -172,11 +172,11 @@ def reconcile(
 
     Example: ordinal dropcopy reconcile config/dropcopy.toml clearing.csv --hole 1 --by ann
     """
-    from ordinal.dropcopy.booking.reconcile import Period, reconcile
+    from ordinal.dropcopy.booking.reconcile import TimeSpan, reconcile
 
     if hole and not by.strip():
         raise UsageError("--by: missing; name the person who confirms that the file covers the hole")
-    period = Period(*map(_parse_covered_time, covers)) if covers else None
+    period = TimeSpan(*map(_parse_covered_time, covers)) if covers else None
     if period and period.start > period.end:
         raise UsageError(f"--covers: {period} is not a period; give the earlier time first")
     with _open(file, db) as (config, database), progress_bars() as progress:
@@ -415,7 +415,7 @@ def _serve(config: "DropCopyConfig", roles: Sequence[str], http: bool) -> None:
         uvloop.run(run_until_signal(config, {name: create_role(name, config) for name in roles}, http))
 
 
-def _read_health(connection: "Connection", config: "DropCopyConfig") -> "Health":
+def _read_health(connection: "Connection", config: "DropCopyConfig") -> "IngestionHealth":
     from ordinal.dropcopy.health import assess_health, read_facts
 
     return assess_health(read_facts(connection), config, time.time_ns())

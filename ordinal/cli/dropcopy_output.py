@@ -13,7 +13,7 @@ from ordinal.exchange.record_text import printable
 
 if TYPE_CHECKING:
     from ordinal.dropcopy.consumers.rebuild import Rebuild
-    from ordinal.dropcopy.health import Health
+    from ordinal.dropcopy.health import IngestionHealth
     from ordinal.dropcopy.log_check import LogCheck
 
 _NUMBERS = {"quantity", "price", "average_price", "realized_pnl", "fee", "fees", "age_s", "watermark", "lag"}
@@ -42,7 +42,7 @@ def print_table(columns: Sequence[str], rows: Iterable[Mapping[str, object]]) ->
     Console(width=1000, markup=False, emoji=False).print(table)
 
 
-def print_health(health: "Health") -> None:
+def print_health(health: "IngestionHealth") -> None:
     """Print the output of `status`."""
     end, window = health.last_position or 0, health.resend_window
     print(f"health: {health.status}; the order gate is {'open' if health.is_ready else 'closed'}")

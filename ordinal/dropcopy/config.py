@@ -122,13 +122,13 @@ def encode_values(fields: Mapping[int, str]) -> dict[bytes, bytes]:
     return {b"%d" % tag: value.encode() for tag, value in fields.items()}
 
 
-class Table(BaseModel):
+class StrictTable(BaseModel):
     """A TOML table. Unknown keys are rejected, because a misspelled key would leave the default in force."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
 
-class Tls(Table):
+class Tls(StrictTable):
     """`[source.tls]`. An empty table verifies the venue against the system's certificate authorities."""
 
     authorities: File | None = None
@@ -148,7 +148,7 @@ class Tls(Table):
         return context
 
 
-class Source(Table):
+class SourceTable(StrictTable):
     """`[source]`: the FIX session. The CompIDs are those of the recorder's outbound messages."""
 
     connect: HostPort
@@ -189,7 +189,7 @@ class Source(Table):
         return os.environ[name] if name else ""
 
 
-class Probe(Table):
+class Probe(StrictTable):
     """`[profile.probe]`: a request that changes nothing at the venue, and whose answer proves a quiet feed current."""
 
     msg_type: Literal["H", "AF", "AD"]
@@ -202,7 +202,7 @@ class Probe(Table):
         return self.id_tag or _REQUEST_ID_TAGS[self.msg_type]
 
 
-class VenueProfile(Table):
+class VenueProfile(StrictTable):
     """`[profile]`: how a venue identifies, pairs and recovers fills. `name` selects the defaults in `profiles/`."""
 
     name: str
@@ -316,7 +316,7 @@ def to_nanoseconds(moment: datetime) -> int:
     return (moment - _UNIX_EPOCH) // timedelta(microseconds=1) * 1000
 
 
-class Instrument(Table):
+class InstrumentTerms(StrictTable):
     """`[[instrument]]`: the terms of a symbol from the time `effective` until its next entry."""
 
     symbol: str
@@ -334,7 +334,7 @@ class Instrument(Table):
         return to_nanoseconds(self.effective)
 
 
-class Booking(Table):
+class Booking(StrictTable):
     """`[booking]`: the accounts and fees of fills."""
 
     default_account: Name
@@ -346,28 +346,28 @@ class Booking(Table):
     """Whether a fee that the venue reports takes precedence over the instrument's `fee_rate`."""
 
 
-class Reporting(Table):
+class Reporting(StrictTable):
     """`[reporting]`: enables the Parquet copy."""
 
     directory: File
 
 
-class Monitoring(Table):
+class Monitoring(StrictTable):
     """`[monitoring]`: the health endpoints, and the age at which the books are stale."""
 
     http: HostPort = Address("127.0.0.1", 9180)
     staleness_limit_s: Seconds = 30
 
 
-class DropCopyConfig(Table):
+class DropCopyConfig(StrictTable):
     """A whole config file."""
 
     database: str = Field(repr=False)
     """`sqlite:///PATH` or `postgresql://USER@HOST/NAME`."""
-    source: Source
+    source: SourceTable
     profile: VenueProfile
     booking: Booking
-    instrument: tuple[Instrument, ...] = ()
+    instrument: tuple[InstrumentTerms, ...] = ()
     reporting: Reporting | None = None
     monitoring: Monitoring = Monitoring()
 

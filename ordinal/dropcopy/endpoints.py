@@ -15,7 +15,7 @@ from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, gen
 from ordinal.dropcopy.config import Address, DropCopyConfig
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError
-from ordinal.dropcopy.health import Facts, Health, assess_health, read_facts, report_outage
+from ordinal.dropcopy.health import Facts, IngestionHealth, assess_health, read_facts, report_outage
 
 READ_TIMEOUT_S = 2
 
@@ -27,7 +27,7 @@ class HealthProbe:
         self._database, self._config = database, config
         self._query: asyncio.Future[Facts | str] | None = None
 
-    async def read_health(self) -> Health:
+    async def read_health(self) -> IngestionHealth:
         """Return the health within READ_TIMEOUT_S."""
         if self._query is None or self._query.done():
             self._query = asyncio.get_running_loop().run_in_executor(None, self._read_facts)
@@ -88,7 +88,7 @@ def _respond(document: object, healthy: bool) -> web.Response:
     return web.json_response(document, status=200 if healthy else 503, headers={"Cache-Control": "no-store"})
 
 
-def render_metrics(health: Health) -> bytes:
+def render_metrics(health: IngestionHealth) -> bytes:
     """Return the Prometheus text format. A series whose value is unknown is left out."""
     registry = CollectorRegistry()
 

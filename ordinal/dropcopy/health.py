@@ -96,7 +96,7 @@ def _convert(record: type[_Record], row: Any) -> _Record:
 
 
 @dataclass(frozen=True)
-class Check:
+class ComponentCheck:
     """The health of one component. `code` and `reason` describe its most serious problem, if any."""
 
     name: str
@@ -117,11 +117,11 @@ class ResendWindow:
 
 
 @dataclass(frozen=True)
-class Health:
+class IngestionHealth:
     """The document of `/health/ready` and `status --json`."""
 
     status: Literal["ok", "degraded", "failed"]
-    checks: tuple[Check, ...]
+    checks: tuple[ComponentCheck, ...]
     last_position: int | None = None
     consumers: tuple[ConsumerFacts, ...] = ()
     holes: tuple[OpenHole, ...] = ()
@@ -139,7 +139,7 @@ class Health:
         return [f"{check.name}: {check.code}: {check.reason}" for check in self.checks if check.code]
 
 
-def assess_health(facts: Facts, config: DropCopyConfig, now: int) -> Health:
+def assess_health(facts: Facts, config: DropCopyConfig, now: int) -> IngestionHealth:
     """Check the source and every enabled consumer. `now` is in nanoseconds since 1970 UTC."""
     consumers = {consumer.name: consumer for consumer in facts.consumers}
     checks = (
@@ -147,7 +147,7 @@ def assess_health(facts: Facts, config: DropCopyConfig, now: int) -> Health:
         *(_check_consumer(consumers.get(name, ConsumerFacts(name)), facts, config, now) for name in config.consumers),
     )
     failing = {check.name for check in checks if check.code}
-    return Health(
+    return IngestionHealth(
         "failed" if failing - {"reporting"} else "degraded" if failing else "ok",
         checks,
         facts.source.last_position,
@@ -158,12 +158,14 @@ def assess_health(facts: Facts, config: DropCopyConfig, now: int) -> Health:
     )
 
 
-def report_outage(reason: str) -> Health:
+def report_outage(reason: str) -> IngestionHealth:
     """Return the health of a pipeline whose database cannot be read."""
-    return Health("failed", (Check("database", False, False, False, None, "DATABASE_UNAVAILABLE", reason),))
+    return IngestionHealth(
+        "failed", (ComponentCheck("database", False, False, False, None, "DATABASE_UNAVAILABLE", reason),)
+    )
 
 
-def _check_source(facts: Facts, config: DropCopyConfig, now: int) -> Check:
+def _check_source(facts: Facts, config: DropCopyConfig, now: int) -> ComponentCheck:
     limit_s = config.monitoring.staleness_limit_s
     source = facts.source
     running = _is_recent(source.updated_at, PROCESS_TIMEOUT_S, now)
@@ -183,10 +185,10 @@ def _check_source(facts: Facts, config: DropCopyConfig, now: int) -> Check:
         code, reason = "RECOVERING", source.reason or "a resend or replay is in progress"
     elif not current:
         code, reason = "STALE", _describe_stale_source(facts, config, now)
-    return Check("source", connected, caught_up, current, _age_s(source.current_at, now), code, reason)
+    return ComponentCheck("source", connected, caught_up, current, _age_s(source.current_at, now), code, reason)
 
 
-def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfig, now: int) -> Check:
+def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfig, now: int) -> ComponentCheck:
     limit_s = config.monitoring.staleness_limit_s
     running = _is_recent(consumer.updated_at, PROCESS_TIMEOUT_S, now)
     lag, position = facts.source.last_position - consumer.watermark, consumer.watermark + 1
@@ -209,7 +211,7 @@ def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfi
         code, reason = "LAGGING", f"at log position {consumer.watermark} of {facts.source.last_position}"
     elif not current:
         code, reason = "STALE", _describe_staleness(consumer.current_at, limit_s, now)
-    return Check(consumer.name, running, caught_up, current, _age_s(consumer.current_at, now), code, reason)
+    return ComponentCheck(consumer.name, running, caught_up, current, _age_s(consumer.current_at, now), code, reason)
 
 
 def _find_resend_window(profile: VenueProfile, in_sync_at: int, now: int) -> ResendWindow | None:

@@ -110,7 +110,7 @@ class StopGroup:
 
 
 @dataclass
-class Gap:
+class SeqNumGap:
     """MsgSeqNums that the file has nowhere, first noticed at `line`."""
 
     line: int
@@ -129,7 +129,7 @@ class LogCheck:
     stopped_messages: int = 0
     stops: list[StopGroup] = field(default_factory=list)
     """The first MAX_GROUPS causes."""
-    gaps: list[Gap] = field(default_factory=list)
+    gaps: list[SeqNumGap] = field(default_factory=list)
     """The first MAX_GAPS gaps."""
     gate_reasons: list[str] = field(default_factory=list)
     """What would keep the order gate closed after the last message, besides the stops and gaps."""
@@ -265,10 +265,10 @@ class _Trial:
         """Note that the MsgSeqNums from `first` to `last` are not missing."""
         gaps = self.result.gaps
         if first > expected:
-            gaps.append(Gap(line, expected, first - 1))
+            gaps.append(SeqNumGap(line, expected, first - 1))
         elif first < expected:
             gaps[self._epoch_start :] = [
-                Gap(gap.line, low, high)
+                SeqNumGap(gap.line, low, high)
                 for gap in gaps[self._epoch_start :]
                 for low, high in (
                     (gap.first_seq_num, min(gap.last_seq_num, first - 1)),

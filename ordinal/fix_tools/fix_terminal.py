@@ -16,7 +16,7 @@ from ordinal.exchange.record_text import printable
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.fix_tools.session import ClientSession, LogonSettings
 from ordinal.fix_tools.terminal_language import InvalidCommandError, Terminal, describe_reject
-from ordinal.fix_tools.terminal_market import GROUPS, BookRequest, BookUnavailableError, MarketView, fetch_book
+from ordinal.fix_tools.terminal_market import GROUPS, BookCommand, BookUnavailableError, MarketView, fetch_book
 from ordinal.gateway.fix.codec.fields import Fields
 
 _HEART_BT_INT_S = 30
@@ -162,7 +162,7 @@ class _Connection:
             self._display(self._terminal.report(fields))
         self._update_answered()
 
-    async def _fall_back(self, request: BookRequest) -> RenderableType:
+    async def _fall_back(self, request: BookCommand) -> RenderableType:
         """Answer a request on a session without market data: a book comes from the REST API."""
         if request.is_watch:
             return Text(_WATCH_HELP, "red")

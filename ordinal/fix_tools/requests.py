@@ -18,7 +18,7 @@ TERMINAL_STATUSES = (b"2", b"4", b"8", b"C")
 """The values of OrdStatus(39) for a filled, canceled, rejected and expired order."""
 
 
-class Side(Enum):
+class FixSide(Enum):
     """The values of Side(54)."""
 
     BUY = "1"
@@ -27,15 +27,15 @@ class Side(Enum):
     @property
     def sign(self) -> int:
         """The effect of a fill on a net position: 1 or -1."""
-        return 1 if self is Side.BUY else -1
+        return 1 if self is FixSide.BUY else -1
 
     @property
-    def opposite(self) -> "Side":
+    def opposite(self) -> "FixSide":
         """The side that this one trades with."""
-        return Side.SELL if self is Side.BUY else Side.BUY
+        return FixSide.SELL if self is FixSide.BUY else FixSide.BUY
 
 
-class TimeInForce(Enum):
+class FixTimeInForce(Enum):
     """The values of TimeInForce(59)."""
 
     DAY = "0"
@@ -44,15 +44,15 @@ class TimeInForce(Enum):
     FOK = "4"
 
 
-class NewOrder(Struct, frozen=True):
+class NewOrderSingle(Struct, frozen=True):
     """A NewOrderSingle(D). Without a price, it is a market order."""
 
     cl_ord_id: str
     symbol: str
-    side: Side
+    side: FixSide
     quantity: str
     price: str
-    time_in_force: TimeInForce = TimeInForce.DAY
+    time_in_force: FixTimeInForce = FixTimeInForce.DAY
 
 
 class Replace(Struct, frozen=True):
@@ -61,7 +61,7 @@ class Replace(Struct, frozen=True):
     cl_ord_id: str
     orig_cl_ord_id: str
     symbol: str
-    side: Side
+    side: FixSide
     quantity: str
     price: str
 
@@ -72,16 +72,16 @@ class Cancel(Struct, frozen=True):
     cl_ord_id: str
     orig_cl_ord_id: str
     symbol: str
-    side: Side
+    side: FixSide
 
 
-class StatusRequest(Struct, frozen=True):
+class OrderStatusRequest(Struct, frozen=True):
     """An OrderStatusRequest(H) for the order `orig_cl_ord_id`. `cl_ord_id` is sent as OrdStatusReqID(790)."""
 
     cl_ord_id: str
     orig_cl_ord_id: str
     symbol: str
-    side: Side
+    side: FixSide
 
 
 class CancelAll(Struct, frozen=True):
@@ -90,7 +90,7 @@ class CancelAll(Struct, frozen=True):
     cl_ord_id: str
 
 
-Request = NewOrder | Replace | Cancel | StatusRequest | CancelAll
+Request = NewOrderSingle | Replace | Cancel | OrderStatusRequest | CancelAll
 
 
 def encode_request(request: Request, wall: int) -> Message:
@@ -99,7 +99,7 @@ def encode_request(request: Request, wall: int) -> Message:
     if not isinstance(request, CancelAll):
         fields |= {55: request.symbol, 54: request.side.value}
     match request:
-        case NewOrder():
+        case NewOrderSingle():
             msg_type, ord_type = NEW_ORDER_SINGLE, "2" if request.price else "1"
             fields |= {38: request.quantity, 40: ord_type, 44: request.price, 59: request.time_in_force.value}
         case Replace():
@@ -107,7 +107,7 @@ def encode_request(request: Request, wall: int) -> Message:
             fields |= {41: request.orig_cl_ord_id, 38: request.quantity, 40: "2", 44: request.price}
         case Cancel():
             msg_type, fields[41] = ORDER_CANCEL_REQUEST, request.orig_cl_ord_id
-        case StatusRequest():
+        case OrderStatusRequest():
             msg_type = ORDER_STATUS_REQUEST
             fields |= {790: request.cl_ord_id, 11: request.orig_cl_ord_id, 60: ""}
         case _:

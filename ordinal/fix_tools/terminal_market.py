@@ -44,7 +44,7 @@ _HTTP_TIMEOUT_S = 10
 
 
 @dataclass(slots=True)
-class BookRequest:
+class BookCommand:
     """A `book` or `watch` command, and the levels received for it by MDEntryType(269) and price."""
 
     symbol: str
@@ -74,7 +74,7 @@ class MarketView:
         """`send` takes the type and body of the SecurityStatusRequests that accompany an accepted watch."""
         self._send = send
         self._count = 0
-        self._requests: dict[str, BookRequest] = {}
+        self._requests: dict[str, BookCommand] = {}
         """The watches and unanswered `book` commands, by MDReqID, oldest first."""
 
     @property
@@ -98,7 +98,7 @@ class MarketView:
         if verb == "watch" and watch_id is not None:
             raise InvalidCommandError(f"already watching {symbol}")
         is_watch = verb == "watch"
-        request = BookRequest(symbol, 1 if is_watch else int(match["depth"] or _DEFAULT_DEPTH), is_watch)
+        request = BookCommand(symbol, 1 if is_watch else int(match["depth"] or _DEFAULT_DEPTH), is_watch)
         self._count += 1
         self._requests[str(self._count)] = request
         entry_types = (_BID, _OFFER, _TRADE) if is_watch else (_BID, _OFFER)
@@ -113,7 +113,7 @@ class MarketView:
             (b"55", symbol),
         )
 
-    def reject_oldest(self) -> BookRequest | None:
+    def reject_oldest(self) -> BookCommand | None:
         """Remove and return the oldest unanswered request, after a reject that carries no MDReqID."""
         key = next((key for key, request in self._requests.items() if not request.is_answered), None)
         return None if key is None else self._requests.pop(key)
@@ -197,7 +197,7 @@ class _RestError(msgspec.Struct):
     message: str
 
 
-def fetch_book(api_url: str, tls: ssl.SSLContext | None, request: BookRequest) -> Table:
+def fetch_book(api_url: str, tls: ssl.SSLContext | None, request: BookCommand) -> Table:
     """Request a book from the REST API, and return it as a table. Blocks. Raises BookUnavailableError."""
     url = f"{api_url}/api/v1/book?{urlencode({'symbol': request.symbol, 'depth': request.depth})}"
     opener = build_opener(ProxyHandler({}), HTTPSHandler(context=tls))  # connect directly, as the FIX session does

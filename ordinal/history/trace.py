@@ -89,7 +89,7 @@ _PRICES = ("price", "old_price", "last_px", "stop_price")
 _CLOCK_MARGIN_NS = 60_000_000_000
 
 
-class Request(NamedTuple):
+class TracedRequest(NamedTuple):
     """The FIX message that a record comes from or answers."""
 
     session: str
@@ -113,7 +113,7 @@ class TraceEntry(NamedTuple):
     record: Record
     kind: str
     exec_id: str | None
-    request: Request | None
+    request: TracedRequest | None
     subject: Payload
     sent: tuple[SentReport, ...] = ()
     """The FIX messages that delivered a user stream's record, including drop copies."""
@@ -291,7 +291,7 @@ class _Search:
             self._add_needle(subject.cl_ord_id)
         request = None
         if isinstance(subject, SessionRecord):
-            request = Request(record.stream.rpartition("/")[2], subject.sequence_index, subject.msg_seq_num)
+            request = TracedRequest(record.stream.rpartition("/")[2], subject.sequence_index, subject.msg_seq_num)
         entry = TraceEntry(self._partition, record, payload.kind.name.lower(), None, request, subject)
         self._found[self._partition, record.position] = entry
 
@@ -315,10 +315,10 @@ class _Search:
             self._locations[record.stream, record.stream_position] = key
 
 
-def _originating_request(response: TapeRecord) -> Request | None:
+def _originating_request(response: TapeRecord) -> TracedRequest | None:
     """Return the request that a tape record responds to, if any."""
     source = trade_tape.find_request(response)
-    return None if source is None else Request(source.session, source.sequence_index, source.msg_seq_num)
+    return None if source is None else TracedRequest(source.session, source.sequence_index, source.msg_seq_num)
 
 
 def print_trace(traced: list[TraceEntry], units: Units | None, console: Console) -> None:

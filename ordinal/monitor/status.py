@@ -86,7 +86,7 @@ class ClockRow(Struct):
     ticks: int
 
 
-class SessionRow(Struct):
+class SessionSummary(Struct):
     """The public fields of a SessionStatus."""
 
     gateway: str
@@ -142,7 +142,7 @@ class VenueStatus(Struct):
     decoders: list[DecoderRow]
     installed_versions: dict[str, str]
     clocks: list[ClockRow]
-    sessions: list[SessionRow]
+    sessions: list[SessionSummary]
     halted: list[HaltedInstrument]
     history: list[RetentionRow]
     rejected_logons: list[RejectedLogon]
@@ -212,7 +212,7 @@ def _combine(
         installed_versions={kind: venue.decoders[kind].factory(name).version for kind, name in venue.decoder_pairs},
         clocks=[ClockRow(role.tag, role.partition, role.position) for role in roles if role.kind == "clock"],
         sessions=[
-            SessionRow(
+            SessionSummary(
                 gateway=row.gateway,
                 name=row.name,
                 participant=row.participant,

@@ -19,7 +19,7 @@ from ordinal.config.ports import PURPOSES
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.hosting.termination import SUPERVISOR_PID
 from ordinal.exchange.operating_system import USES_LINUX_CALLS
-from ordinal.fix_tools.requests import NewOrder, Side, TimeInForce, read_text
+from ordinal.fix_tools.requests import FixSide, FixTimeInForce, NewOrderSingle, read_text
 from ordinal.fix_tools.session import ClientSession, LogonSettings
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.supervisor.child_process import command_line
@@ -160,7 +160,7 @@ class TemporaryVenue:
     def _call(self, coroutine: Coroutine[Any, Any, _Result]) -> _Result:
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result(_DEADLINE_S)
 
-    async def _send_orders(self, orders: Sequence[NewOrder]) -> dict[str, str]:
+    async def _send_orders(self, orders: Sequence[NewOrderSingle]) -> dict[str, str]:
         """Return the text of each order's reject by ClOrdID, or an empty string if it was accepted."""
         replies: dict[str, str] = {}
         cl_ord_ids = {order.cl_ord_id for order in orders}
@@ -180,10 +180,10 @@ class TemporaryVenue:
         return replies
 
 
-def _parse_order(cl_ord_id: str, text: str) -> NewOrder:
+def _parse_order(cl_ord_id: str, text: str) -> NewOrderSingle:
     match text.split():
         case ["buy" | "sell" as side, quantity, symbol, price]:
-            return NewOrder(cl_ord_id, symbol, Side[side.upper()], quantity, price, TimeInForce.GTC)
+            return NewOrderSingle(cl_ord_id, symbol, FixSide[side.upper()], quantity, price, FixTimeInForce.GTC)
     raise ValueError(f"{text!r} is not an order; allowed: buy|sell QUANTITY SYMBOL PRICE")
 
 

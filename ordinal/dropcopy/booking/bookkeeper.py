@@ -11,14 +11,14 @@ from ordinal.dropcopy.booking.entry import (
     EXACT,
     ZERO,
     BookingError,
-    Entry,
+    JournalEntry,
     build_sort_key,
     infer_resolution,
     is_same_time,
     list_differences,
 )
 from ordinal.dropcopy.booking.journal import Journal
-from ordinal.dropcopy.booking.orders import Order
+from ordinal.dropcopy.booking.orders import OrderTotals
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.config import SECOND
 from ordinal.dropcopy.database.schema import Fees
@@ -33,7 +33,7 @@ class Bookkeeper:
     def __init__(self, journal: Journal, rules: BookingRules) -> None:
         self._journal, self._rules, self._orders = journal, rules, journal.orders
 
-    def book(self, report: Entry, received_at: int) -> bool:
+    def book(self, report: JournalEntry, received_at: int) -> bool:
         """Book a report, and return False if it is a duplicate. Raise BookingError if it contradicts the journal."""
         with localcontext(EXACT):
             if (report.action == "status" or report.may_repeat_fill) and not self._is_new_fill(report):
@@ -47,7 +47,7 @@ class Bookkeeper:
             self._add(report, received_at)
             return True
 
-    def _add(self, report: Entry, received_at: int) -> None:
+    def _add(self, report: JournalEntry, received_at: int) -> None:
         amendments = self._journal.by_ref_exec_id.get(report.exec_id, [])
         for amendment in amendments:
             if amendment.status != "pending" and self._rules.may_amend(amendment, report):
@@ -73,12 +73,12 @@ class Bookkeeper:
         if report.account == self._rules.booking.placeholder_account:
             raise BookingError(f"account {report.account} is reserved; change booking.placeholder_account")
 
-    def _find_account(self, fill: Entry) -> str:
+    def _find_account(self, fill: JournalEntry) -> str:
         """Return the account of a fill that reports none: that of its order's earlier reports, or the default."""
         order = self._orders.find(fill, fill.order_id)
         return order.account if order and order.account else self._rules.booking.default_account
 
-    def _is_new_fill(self, report: Entry) -> bool:
+    def _is_new_fill(self, report: JournalEntry) -> bool:
         """Return whether a status report's LastQty must be booked. Raise BookingError if the profile forbids it."""
         if not report.may_repeat_fill or self._rules.identify(report) in self._journal.by_identity:
             return False
@@ -99,7 +99,7 @@ class Bookkeeper:
             )
         return False
 
-    def match_clearing_records(self, order: Order) -> None:
+    def match_clearing_records(self, order: OrderTotals) -> None:
         """Assign to an order that lacks fills the clearing records that fit it and name no order."""
         with localcontext(EXACT):
             if order.first_time is None or (shortfall := order.find_shortfall()) <= 0:
@@ -113,10 +113,10 @@ class Bookkeeper:
                 if (self._find_quantity(fill) or fill.quantity) <= order.find_shortfall():
                     order = self._assign_order(fill, order.order_id) or order
 
-    def book_placeholder(self, fill: Entry) -> None:
+    def book_placeholder(self, fill: JournalEntry) -> None:
         """Book the opposite of a lone half to the placeholder account."""
         side, account = "sell" if fill.side == "buy" else "buy", self._rules.booking.placeholder_account
-        placeholder = Entry(
+        placeholder = JournalEntry(
             "placeholder", fill.exec_id, side, "", account, fill.symbol, transact_time=fill.transact_time
         )
         placeholder.generation, placeholder.fill_id = fill.generation, fill.id
@@ -126,7 +126,7 @@ class Bookkeeper:
         fill.pairing, fill.waiting_since = "placeholder", None
         self._derive_state(fill)
 
-    def _merge_duplicate(self, known: Entry, report: Entry, received_at: int) -> None:
+    def _merge_duplicate(self, known: JournalEntry, report: JournalEntry, received_at: int) -> None:
         """Keep the details that only the duplicate has, as if it had arrived first."""
         if differences := list_differences(known, report):
             raise BookingError(
@@ -152,14 +152,16 @@ class Bookkeeper:
             if known.status not in ("pending", "discarded"):
                 self._derive_state(self._journal.load_fill(known))
 
-    def _count_duplicate(self, known: Entry, report: Entry) -> None:
+    def _count_duplicate(self, known: JournalEntry, report: JournalEntry) -> None:
         """Let the order learn from a duplicate. The report of a reconciled fill is the first to give its CumQty."""
         if known.action == "fill" and report.order_id and report.order_id != known.order_id:
             self._assign_order(known, report.order_id, report)
         elif report.cum_qty != known.cum_qty and known.action == "fill":
             self._orders.add_status(report)
 
-    def _assign_order(self, fill: Entry, order_id: str, report: Entry | None = None) -> Order | None:
+    def _assign_order(
+        self, fill: JournalEntry, order_id: str, report: JournalEntry | None = None
+    ) -> OrderTotals | None:
         """Move a fill to the order that a later report names, or whose CumQty it explains. Return that order."""
         quantity = self._find_quantity(fill)
         self._orders.add_trade(replace(fill, cum_qty=None), fill.order_id, -quantity, is_exact=False)
@@ -170,12 +172,12 @@ class Bookkeeper:
         fill.order_id = order_id
         return order
 
-    def _find_quantity(self, fill: Entry) -> Decimal:
+    def _find_quantity(self, fill: JournalEntry) -> Decimal:
         """Return a fill's quantity after its amendments."""
         entries = [fill, *self._journal.load_dependents(fill)]
         return next((entry.quantity for entry in entries if entry.is_in_force), ZERO)
 
-    def _pair(self, fill: Entry, received_at: int) -> None:
+    def _pair(self, fill: JournalEntry, received_at: int) -> None:
         profile, find_generation = self._rules.profile, self._rules.find_generation
         if profile.pairing == "exec_id":
             candidates = self._journal.by_exec_id[fill.exec_id]
@@ -201,7 +203,7 @@ class Bookkeeper:
         if profile.both_halves and not fill.pairing:
             fill.pairing, fill.waiting_since = "waiting", received_at
 
-    def _attach(self, amendments: list[Entry]) -> None:
+    def _attach(self, amendments: list[JournalEntry]) -> None:
         """Apply the pending amendments whose fill is known, and then those that waited for them."""
         remaining = list(amendments)
         while remaining:
@@ -219,7 +221,7 @@ class Bookkeeper:
                 self._count_amendment(amendment, fill, self._find_quantity(fill) - before, is_next_version)
                 remaining += self._journal.by_ref_exec_id.get(amendment.exec_id, ())
 
-    def _count_amendment(self, amendment: Entry, fill: Entry, change: Decimal, is_exact: bool) -> None:
+    def _count_amendment(self, amendment: JournalEntry, fill: JournalEntry, change: Decimal, is_exact: bool) -> None:
         # After a replace, the fill's CumQty may continue under another OrderID. A clearing file has its own OrderIDs.
         order_id = amendment.order_id if amendment.log_position else None
         report = replace(amendment, may_inherit_cum_qty=order_id not in (None, fill.order_id))
@@ -227,7 +229,7 @@ class Bookkeeper:
             report.is_time_estimated = True
         self._orders.add_trade(report, order_id or fill.order_id, change, is_exact)
 
-    def _find_target(self, amendment: Entry) -> Entry | None:
+    def _find_target(self, amendment: JournalEntry) -> JournalEntry | None:
         candidates = self._journal.by_exec_id[amendment.ref_exec_id or ""]
         targets = [entry for entry in candidates if entry is not amendment and self._rules.may_amend(amendment, entry)]
         if not targets:
@@ -244,7 +246,7 @@ class Bookkeeper:
             detail += f"; to discard the {amendment.action}, run `accept-loss --amendment {amendment.id}`"
         raise BookingError(detail, CONFLICTING_AMENDMENT)
 
-    def _derive_state(self, fill: Entry) -> None:
+    def _derive_state(self, fill: JournalEntry) -> None:
         """Derive the status, place and value of a fill and its dependents from their reports."""
         entries = [fill, *self._journal.load_dependents(fill)]
         versions = {entry.exec_id: entry for entry in entries if entry.action in ("fill", "correction")}
@@ -275,7 +277,7 @@ class Bookkeeper:
             latest.fee = _compute_fee(latest, None, self._rules.find_terms(fill)[1])
 
 
-def _find_latest(versions: list[Entry]) -> Entry:
+def _find_latest(versions: list[JournalEntry]) -> JournalEntry:
     """Return the version of a fill that applies. Raise BookingError if neither references nor times decide."""
     corrected = {entry.ref_exec_id for entry in versions}
     *others, latest = sorted([it for it in versions if it.exec_id not in corrected] or versions, key=build_sort_key)
@@ -290,13 +292,13 @@ def _is_later(time: int, other: int) -> bool:
     return time > other and not is_same_time(time, other)
 
 
-def _rank_time(report: Entry) -> tuple[bool, int]:
+def _rank_time(report: JournalEntry) -> tuple[bool, int]:
     """Rank the most precise TransactTime first, and then the earliest SendingTime."""
     time = report.transact_time
     return report.is_time_estimated, time if report.is_time_estimated else infer_resolution(time)
 
 
-def _compute_fee(entry: Entry, reported: Fees | None, rate: Decimal) -> Fees:
+def _compute_fee(entry: JournalEntry, reported: Fees | None, rate: Decimal) -> Fees:
     if reported is not None or not rate:
         return reported or ()
     multiply = EXACT.multiply

@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from ordinal.dropcopy.booking.entry import Action, BookingError, Entry, sum_fees
+from ordinal.dropcopy.booking.entry import Action, BookingError, JournalEntry, sum_fees
 from ordinal.dropcopy.booking.fields import (
     SIDES,
     parse_amount,
@@ -30,7 +30,7 @@ _LIQUIDITY = {"": "", "add": "add", "remove": "remove", "1": "add", "2": "remove
 _ISO_TIME = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d)(\.\d+)?(Z|[+-][\d:]+)")
 
 
-def read_clearing_records(path: Path, config: DropCopyConfig) -> Iterator[tuple[int, Entry, dict[str, str]]]:
+def read_clearing_records(path: Path, config: DropCopyConfig) -> Iterator[tuple[int, JournalEntry, dict[str, str]]]:
     """Yield each record with its line number and columns. Raise InvalidInputError at the first invalid line."""
     line = 1
     try:
@@ -56,10 +56,10 @@ def read_clearing_records(path: Path, config: DropCopyConfig) -> Iterator[tuple[
         raise InvalidInputError(f"{path}: {reason_of(error)}; expected a regular CSV file") from error
 
 
-def parse_record(record: dict[str, str], config: DropCopyConfig) -> Entry:
+def parse_record(record: dict[str, str], config: DropCopyConfig) -> JournalEntry:
     """Convert the columns of one line to a report. Raise BookingError for an invalid value."""
     action = parse_choice("action", record.get("action", "").lower(), _ACTIONS)
-    entry = Entry(
+    entry = JournalEntry(
         action,
         parse_text("exec_id", record["exec_id"]),
         parse_choice("side", record["side"].lower(), _SIDES),

@@ -40,7 +40,7 @@ class BookingError(IngestionError):
         self.code = code
 
 
-class Entry(Struct, eq=False, gc=False):
+class JournalEntry(Struct, eq=False, gc=False):
     """A row of `fill_journal`, in column order up to `waiting_since`. The bookkeeper sets the fields from `id` on.
 
     A report is an entry that was read from a message or a clearing record, and is not yet in the journal.
@@ -131,7 +131,7 @@ def decode_time(sort_key: bytes) -> int:
     return int.from_bytes(sort_key[:8])
 
 
-def build_sort_key(entry: Entry) -> bytes:
+def build_sort_key(entry: JournalEntry) -> bytes:
     """Order by TransactTime, then by ExecID with runs of digits compared as numbers, then buys first."""
     parts = _NUMBER.split(entry.exec_id.encode())
     for index in range(1, len(parts), 2):  # a longer number is a greater one
@@ -149,7 +149,7 @@ def is_same_time(first: int, second: int) -> bool:
     return first == second or abs(first - second) < max(infer_resolution(first), infer_resolution(second))
 
 
-def list_differences(known: Entry, report: Entry) -> list[str]:
+def list_differences(known: JournalEntry, report: JournalEntry) -> list[str]:
     """Describe how a report contradicts the entry with the same identity. An absent value contradicts nothing."""
     differences = [
         f"{name} is {reported}, but the journal has {stored}"

@@ -8,7 +8,7 @@ from operator import attrgetter
 import msgspec
 from sqlalchemy import ColumnElement, Connection, TextClause, bindparam, delete, func, select, text, update
 
-from ordinal.dropcopy.booking.entry import CONFLICTING_CONTRACT, BookingError, Entry, Identity
+from ordinal.dropcopy.booking.entry import CONFLICTING_CONTRACT, BookingError, Identity, JournalEntry
 from ordinal.dropcopy.booking.orders import Orders
 from ordinal.dropcopy.booking.positions import update_positions
 from ordinal.dropcopy.booking.rules import BookingRules
@@ -43,7 +43,7 @@ class Contracts:
         for symbol, fields in self._connection.execute(query):
             self._known.setdefault(symbol, msgspec.json.decode(fields))
 
-    def add(self, report: Entry, compared_tags: Collection[str]) -> None:
+    def add(self, report: JournalEntry, compared_tags: Collection[str]) -> None:
         """Remember what a report says about its contract. Raise BookingError if earlier fills said otherwise."""
         reported, known = report.contract, self._known.get(report.symbol)
         if reported is None or reported == known:
@@ -85,17 +85,17 @@ class Journal:
     def __init__(self, connection: Connection, rules: BookingRules) -> None:
         self._connection, self._rules = connection, rules
         self._last_stored_id: int = connection.scalar(select(func.max(_COLUMNS.id))) or 0
-        self._added: list[Entry] = []
-        self._before_edit: dict[int, Entry] = {}
-        self._by_id: dict[int, Entry] = {}
-        self._dependents: dict[int, list[Entry]] = {}
-        self.by_identity: dict[Identity, Entry] = {}
-        self.by_exec_id: defaultdict[str, list[Entry]] = defaultdict(list)
-        self.by_trade_id: defaultdict[str, list[Entry]] = defaultdict(list)
-        self.by_ref_exec_id: defaultdict[str, list[Entry]] = defaultdict(list)
+        self._added: list[JournalEntry] = []
+        self._before_edit: dict[int, JournalEntry] = {}
+        self._by_id: dict[int, JournalEntry] = {}
+        self._dependents: dict[int, list[JournalEntry]] = {}
+        self.by_identity: dict[Identity, JournalEntry] = {}
+        self.by_exec_id: defaultdict[str, list[JournalEntry]] = defaultdict(list)
+        self.by_trade_id: defaultdict[str, list[JournalEntry]] = defaultdict(list)
+        self.by_ref_exec_id: defaultdict[str, list[JournalEntry]] = defaultdict(list)
         self.orders, self.contracts = Orders(connection, rules), Contracts(connection)
 
-    def load_related(self, reports: Sequence[Entry]) -> None:
+    def load_related(self, reports: Sequence[JournalEntry]) -> None:
         """Load every entry that the reports may duplicate, amend, pair with or be amended by, and their orders."""
         if with_exec_id := [report for report in reports if report.exec_id]:
             self._load_entries(with_exec_id)
@@ -105,7 +105,7 @@ class Journal:
             if not (known := self.by_identity.get(self._rules.identify(report))) or known.cum_qty != report.cum_qty
         )
 
-    def _load_entries(self, reports: Sequence[Entry]) -> None:
+    def _load_entries(self, reports: Sequence[JournalEntry]) -> None:
         self.contracts.load({report.symbol for report in reports})
         oldest = self._rules.find_generation(min(report.transact_time for report in reports))
         stored = self._load_among(_COLUMNS.exec_id, {report.exec_id for report in reports}, oldest)
@@ -126,24 +126,26 @@ class Journal:
             searched |= exec_ids
             exec_ids = {entry.exec_id for entry in self._load_among(_COLUMNS.ref_exec_id, exec_ids, oldest)} - searched
 
-    def load_lone_halves(self, until: int, limit: int) -> list[Entry]:
+    def load_lone_halves(self, until: int, limit: int) -> list[JournalEntry]:
         """Return fills that have waited for their counterpart since the time `until` or longer."""
         return self._load(_COLUMNS.waiting_since <= until, limit=limit)
 
-    def load_fills_without_order(self, symbol: str, side: str, since: int, until: int, limit: int) -> list[Entry]:
+    def load_fills_without_order(
+        self, symbol: str, side: str, since: int, until: int, limit: int
+    ) -> list[JournalEntry]:
         """Return the clearing records of fills that name no order, between two times and in time order."""
         lacks_order = text("order_id IS NULL AND log_position IS NULL")  # as in the partial index
         conditions = _COLUMNS.symbol == symbol, _COLUMNS.side == side, _COLUMNS.action == "fill"
         entries = self._load(lacks_order, *conditions, _COLUMNS.transact_time.between(since, until), limit=limit)
         return sorted((entry for entry in entries if entry.order_id is None), key=attrgetter("sort_key"))
 
-    def load_fill(self, entry: Entry) -> Entry:
+    def load_fill(self, entry: JournalEntry) -> JournalEntry:
         """Return the fill on which an entry depends, or the entry itself if there is none."""
         if entry.fill_id is None:
             return entry
         return self._by_id.get(entry.fill_id) or self._load(_COLUMNS.id == entry.fill_id)[0]
 
-    def load_dependents(self, fill: Entry) -> list[Entry]:
+    def load_dependents(self, fill: JournalEntry) -> list[JournalEntry]:
         """Return a fill's amendments and placeholder. A caller that adds one appends it to this list."""
         if fill.id not in self._dependents:
             stored = self._before_edit.get(fill.id, fill)
@@ -151,13 +153,13 @@ class Journal:
             self._dependents[fill.id] = self._load(_COLUMNS.fill_id == fill.id) if has_any else []
         return self._dependents[fill.id]
 
-    def add(self, entry: Entry) -> None:
+    def add(self, entry: JournalEntry) -> None:
         """Assign an `id` to a new entry and index it."""
         self._added.append(entry)
         entry.id = self._last_stored_id + len(self._added)
         self._index(entry)
 
-    def edit(self, entry: Entry) -> None:
+    def edit(self, entry: JournalEntry) -> None:
         """Declare that an entry may change."""
         if entry.id <= self._last_stored_id and entry.id not in self._before_edit:
             self._before_edit[entry.id] = copy(entry)
@@ -183,7 +185,7 @@ class Journal:
         self.orders.flush()
         self.contracts.flush()
 
-    def _release_keys(self, stored: list[Entry], reports: Sequence[Entry]) -> None:
+    def _release_keys(self, stored: list[JournalEntry], reports: Sequence[JournalEntry]) -> None:
         """Update stored generations that a change of the calendar has outdated, where a report needs their key."""
         find_generation = self._rules.find_generation
         if outdated := [entry for entry in stored if entry.generation != find_generation(entry.transact_time)]:
@@ -193,7 +195,7 @@ class Journal:
                     self.edit(entry)
                     entry.generation = find_generation(entry.transact_time)
 
-    def _load_among(self, column: ColumnElement[str], values: set[str], oldest_generation: int) -> list[Entry]:
+    def _load_among(self, column: ColumnElement[str], values: set[str], oldest_generation: int) -> list[JournalEntry]:
         if not values:
             return []
         among = is_among(self._connection, column, values)
@@ -203,11 +205,11 @@ class Journal:
         recent = self._load(among, _COLUMNS.generation >= oldest_generation - _LONGEST_GENERATION)
         return recent + self._load(among, _COLUMNS.generation == 0)
 
-    def _load(self, *conditions: ColumnElement[bool] | TextClause, limit: int | None = None) -> list[Entry]:
+    def _load(self, *conditions: ColumnElement[bool] | TextClause, limit: int | None = None) -> list[JournalEntry]:
         rows = self._connection.execute(select(fill_journal).where(*conditions).limit(limit)).all()
-        return [self._by_id.get(entry.id) or self._index(entry) for entry in (Entry(*row) for row in rows)]
+        return [self._by_id.get(entry.id) or self._index(entry) for entry in (JournalEntry(*row) for row in rows)]
 
-    def _index(self, entry: Entry) -> Entry:
+    def _index(self, entry: JournalEntry) -> JournalEntry:
         self._by_id[entry.id] = entry
         if entry.action != "placeholder":
             self.by_identity[self._rules.identify(entry)] = entry

@@ -2,7 +2,7 @@
 
 from decimal import Decimal
 
-from ordinal.dropcopy.booking.entry import EXACT, ONE, ZERO, Action, BookingError, Entry, Multileg, sum_fees
+from ordinal.dropcopy.booking.entry import EXACT, ONE, ZERO, Action, BookingError, JournalEntry, Multileg, sum_fees
 from ordinal.dropcopy.booking.fields import (
     SIDES,
     Fields,
@@ -69,7 +69,7 @@ class MessageReader:
         self._contract_tags = frozenset(map(str, config.profile.contract_tags))
         self._trade_id_tag = str(config.profile.trade_id_tag) if config.profile.pairing == "trade_id" else None
 
-    def read(self, msg_type: str | None, raw: bytes) -> list[Entry]:
+    def read(self, msg_type: str | None, raw: bytes) -> list[JournalEntry]:
         """Return a message's reports. Raise BookingError if it may carry a trade but is not understood."""
         if msg_type in self._ignored:
             return []
@@ -90,7 +90,7 @@ class MessageReader:
             return self._read_trade_capture_report(fields, sides)
         raise build_error("MsgType(35)", msg_type, "ask the venue whether it can carry a trade")
 
-    def _read_execution_report(self, fields: Fields) -> list[Entry]:
+    def _read_execution_report(self, fields: Fields) -> list[JournalEntry]:
         exec_type, trans_type = fields.get("150"), fields.get("20")
         if exec_type == "I" or trans_type == "3":
             return self._read_status_report(fields)
@@ -101,7 +101,7 @@ class MessageReader:
             raise build_error("LastQty(32)", fields["32"], f"expected 0, because ExecType {exec_type} is not a trade")
         return [] if exec_type in _UNCONFIRMED_EXEC_TYPES else self._read_order_status(fields)
 
-    def _read_status_report(self, fields: Fields) -> list[Entry]:
+    def _read_status_report(self, fields: Fields) -> list[JournalEntry]:
         """Read a report whose LastQty may repeat the last fill, or be a new one. The bookkeeper decides which."""
         if "584" in fields or "790" in fields:  # it answers a status request
             return self._read_order_status(fields)
@@ -115,7 +115,7 @@ class MessageReader:
             return [entry]
         return self._read_order_status(fields, quantity)
 
-    def _read_order_status(self, fields: Fields, last_qty: Decimal = ZERO) -> list[Entry]:
+    def _read_order_status(self, fields: Fields, last_qty: Decimal = ZERO) -> list[JournalEntry]:
         """Return what a report without a new fill says about its order's CumQty, if anything."""
         is_identified = fields.get("37") and fields.get("54") in SIDES and fields.get(self._symbol_tag)
         # A venue may fill a spread only through its legs, whose quantities are not the spread's.
@@ -124,9 +124,11 @@ class MessageReader:
             return []
         return [self._build_status(fields, "", last_qty)]
 
-    def _build_status(self, fields: Fields, exec_id: str, last_qty: Decimal) -> Entry:
+    def _build_status(self, fields: Fields, exec_id: str, last_qty: Decimal) -> JournalEntry:
         side = parse_choice("Side(54)", fields.get("54"), _SPREAD_SIDES)
-        entry = Entry("status", exec_id, side, "", self._find_account(fields), self._read_symbol(fields), last_qty)
+        entry = JournalEntry(
+            "status", exec_id, side, "", self._find_account(fields), self._read_symbol(fields), last_qty
+        )
         if "60" in fields:
             entry.transact_time = parse_time("TransactTime(60)", fields["60"])
         # An acknowledgement shows only that the order began, and a venue may stamp it after the first fill.
@@ -136,7 +138,7 @@ class MessageReader:
         _read_order(entry, fields)
         return entry
 
-    def _read_trade_capture_report(self, fields: Fields, sides: list[Fields]) -> list[Entry]:
+    def _read_trade_capture_report(self, fields: Fields, sides: list[Fields]) -> list[JournalEntry]:
         actions = (
             parse_choice("TradeReportTransType(487)", fields.get("487"), _AMENDMENTS),
             parse_choice("TradeReportType(856)", fields.get("856"), _TRADE_REPORT_TYPES),
@@ -170,10 +172,10 @@ class MessageReader:
 
     def _build_entry(
         self, action: Action, exec_id: str | None, reference: str | None, fields: Fields, side: Fields
-    ) -> Entry:
+    ) -> JournalEntry:
         """Build one side's entry. `side` holds its fields, and is `fields` itself unless the message has several."""
         multileg = self._read_multileg(fields, side) if "442" in fields or "752" in side or "167" in fields else None
-        entry = Entry(
+        entry = JournalEntry(
             action,
             parse_text("ExecID(17)", exec_id),
             parse_choice("Side(54)", side.get("54"), _SPREAD_SIDES if multileg == "summary" else SIDES),
@@ -218,7 +220,7 @@ class MessageReader:
         suffixes = [_read_contract_field(tag, fields[tag]) for tag in self._symbol_suffix_tags if fields.get(tag)]
         return parse_text("the symbol from profile.symbol_tag", " ".join([symbol, *suffixes]))
 
-    def _read_time(self, entry: Entry, fields: Fields) -> None:
+    def _read_time(self, entry: JournalEntry, fields: Fields) -> None:
         if "60" in fields:
             entry.transact_time = parse_time("TransactTime(60)", fields["60"])
         elif self._profile.transact_time_optional:
@@ -229,7 +231,7 @@ class MessageReader:
             remedy = "to use SendingTime(52) instead, set profile.transact_time_optional = true"
             raise build_error("TransactTime(60)", None, remedy)
 
-    def _read_terms(self, entry: Entry, fields: Fields, side: Fields) -> None:
+    def _read_terms(self, entry: JournalEntry, fields: Fields, side: Fields) -> None:
         """Read the contract, quantity, price and fees of a fill or correction."""
         if entry.symbol == "[N/A]":
             raise build_error("Symbol(55)", entry.symbol, "set profile.symbol_tag to the tag that names the instrument")
@@ -264,7 +266,7 @@ class MessageReader:
                 raise build_error("Account(1)", None, remedy)
 
 
-def _read_order(entry: Entry, side: Fields) -> None:
+def _read_order(entry: JournalEntry, side: Fields) -> None:
     """Read the IDs of a report's order, and what shows where its CumQty may come from."""
     entry.order_id = parse_optional_text("OrderID(37)", side.get("37"))
     entry.order_lifetime = _LIFETIMES.get(side.get("59", ""), DAY)

@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 from sqlalchemy import ColumnElement, Connection, delete, select
 
-from ordinal.dropcopy.booking.entry import EXACT, ZERO, Entry, infer_resolution
+from ordinal.dropcopy.booking.entry import EXACT, ZERO, JournalEntry, infer_resolution
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import epochs, format_amount, orders
@@ -24,7 +24,7 @@ _MAX_LEGS = 100
 _NO_ORDER = (None, "NONE")
 
 
-class Order(msgspec.Struct, array_like=True, gc=False):
+class OrderTotals(msgspec.Struct, array_like=True, gc=False):
     """The totals of one order in one symbol and side. The methods need the decimal context EXACT."""
 
     order_id: str
@@ -167,7 +167,7 @@ class Order(msgspec.Struct, array_like=True, gc=False):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(Order).decode
+_decode = msgspec.msgpack.Decoder(OrderTotals).decode
 
 
 class Orders:
@@ -181,36 +181,36 @@ class Orders:
         self._log_start: int | None = connection.scalar(_LOG_START)
         self._stored: dict[str, bytes | None] = {}
         """The totals by key, with None for an order that is known to have no record."""
-        self._used: dict[str, Order] = {}
+        self._used: dict[str, OrderTotals] = {}
         """The orders that `flush` writes."""
         self._keys_by_cl_ord_id: dict[str, str] = {}
 
-    def load(self, reports: Iterable[Entry]) -> None:
+    def load(self, reports: Iterable[JournalEntry]) -> None:
         """Load the reports' orders in one query. Any other order is loaded when it is needed."""
         if self._is_checked:
             self._load_keys({self._build_key(report, report.order_id) for report in reports if report.order_id})
 
-    def read_mismatched(self, limit: int | None = None) -> dict[str, Order]:
+    def read_mismatched(self, limit: int | None = None) -> dict[str, OrderTotals]:
         """Return copies of the stored orders whose reports contradict the books, by key."""
         return {key: _decode(totals) for key, totals in self._load(orders.c.mismatch.is_not(None), limit).items()}
 
-    def read_accepted(self) -> dict[str, Order]:
+    def read_accepted(self) -> dict[str, OrderTotals]:
         """Return copies of the stored orders that an operator has accepted, by key. It scans the whole table."""
         return {key: _decode(totals) for key, totals in self._load(orders.c.is_accepted).items()}
 
-    def put(self, key: str, order: Order) -> None:
+    def put(self, key: str, order: OrderTotals) -> None:
         """Replace an order's record."""
         self._load_keys({key})
         self._used[key] = order
 
-    def find(self, report: Entry, order_id: str | None) -> Order | None:
+    def find(self, report: JournalEntry, order_id: str | None) -> OrderTotals | None:
         """Return the record of a report's order, which may be new; None if the order cannot be compared."""
         if order_id is None or order_id in _NO_ORDER or not self._is_checked:
             return None
         key = self._build_key(report, order_id)
         if (order := self._find_by_key(key)) is None:
             symbol, side = ("", "") if report.multileg == "leg" else (report.symbol, report.side)
-            order = self._used[key] = Order(order_id, symbol, side)
+            order = self._used[key] = OrderTotals(order_id, symbol, side)
             if report.orig_cl_ord_id and (report.cum_qty or ZERO) > report.quantity:
                 order.totals_key = self._find_replaced_key(report, report.orig_cl_ord_id)
         if order.totals_key:
@@ -222,13 +222,13 @@ class Orders:
                 self._keys_by_cl_ord_id[report.cl_ord_id] = key
         return order
 
-    def is_spread(self, record: Entry) -> bool:
+    def is_spread(self, record: JournalEntry) -> bool:
         """Return whether a clearing record's order has reported a spread or legs, so that the record is a leg."""
         if not record.order_id or not self._rules.profile.legs_reported:
             return False
         return self._find_by_key(self._build_key(replace(record, multileg="leg"), record.order_id)) is not None
 
-    def _find_by_key(self, key: str) -> Order | None:
+    def _find_by_key(self, key: str) -> OrderTotals | None:
         if key not in self._used:
             if key not in self._stored:
                 self._load_keys({key})
@@ -237,7 +237,7 @@ class Orders:
             self._used[key] = _decode(totals)
         return self._used[key]
 
-    def _find_replaced_key(self, report: Entry, cl_ord_id: str) -> str | None:
+    def _find_replaced_key(self, report: JournalEntry, cl_ord_id: str) -> str | None:
         """Return the key of the order whose CumQty a new OrderID continues, if that order is known."""
         if cl_ord_id in self._keys_by_cl_ord_id:
             keys = [self._keys_by_cl_ord_id[cl_ord_id]]
@@ -250,7 +250,7 @@ class Orders:
         ]
         return max(candidates)[1] if candidates else None
 
-    def add_status(self, report: Entry, last_qty: Decimal = ZERO) -> None:
+    def add_status(self, report: JournalEntry, last_qty: Decimal = ZERO) -> None:
         """Add a report that changes nothing in the books. `last_qty` is that of a fill that it repeats."""
         cum_qty, time = report.cum_qty, report.transact_time
         if cum_qty is None or report.multileg == "leg" or not (order := self.find(report, report.order_id)):
@@ -262,7 +262,7 @@ class Orders:
         if not report.is_time_estimated:
             order.add_last_qtys(time, (cum_qty, cum_qty))
 
-    def add_trade(self, report: Entry, order_id: str | None, change: Decimal, is_exact: bool = True) -> None:
+    def add_trade(self, report: JournalEntry, order_id: str | None, change: Decimal, is_exact: bool = True) -> None:
         """Add a fill, bust or correction that changed the booked quantity of an order by `change`.
 
         `is_exact` is false if the venue may have changed its CumQty by another amount with this report.
@@ -312,7 +312,7 @@ class Orders:
             ]
         insert_rows(connection, orders, rows)
 
-    def _note_origin(self, order: Order, report: Entry) -> None:
+    def _note_origin(self, order: OrderTotals, report: JournalEntry) -> None:
         if report.account and report.cum_qty is not None:
             order.account = report.account
         if not order.may_predate_log:
@@ -323,7 +323,7 @@ class Orders:
             else:
                 order.may_predate_log = report.transact_time - lifetime < (log_start or report.transact_time)
 
-    def _count_legs(self, fill: Entry, order_id: str | None) -> None:
+    def _count_legs(self, fill: JournalEntry, order_id: str | None) -> None:
         """Count a fill or bust in the record that the legs of a spread order share."""
         spread = self.find(replace(fill, multileg="leg"), order_id)
         if spread and spread.admit(fill.transact_time, None):
@@ -336,7 +336,7 @@ class Orders:
                 if (leg := f"{fill.side} {fill.symbol}") not in spread.legs and len(spread.legs) < _MAX_LEGS:
                     spread.legs.append(leg)
 
-    def _build_key(self, report: Entry, order_id: str) -> str:
+    def _build_key(self, report: JournalEntry, order_id: str) -> str:
         generation = self._rules.identify(report)[1]
         if report.multileg == "leg":
             return f"{order_id} {generation} legs"

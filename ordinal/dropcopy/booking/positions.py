@@ -15,7 +15,7 @@ from ordinal.dropcopy.booking.entry import (
     ONE,
     ZERO,
     BookingError,
-    Entry,
+    JournalEntry,
     decode_time,
     sum_fees,
 )
@@ -51,7 +51,7 @@ class NetPosition(Struct):
         with localcontext(EXACT):
             return (self.cost / (self.quantity * self.multiplier)).quantize(_QUANTUM) if self.quantity else ZERO
 
-    def apply(self, fill: Entry) -> None:
+    def apply(self, fill: JournalEntry) -> None:
         """Add the next fill in execution order. The decimal context must be EXACT."""
         traded = fill.quantity if fill.side == "buy" else -fill.quantity
         unit_value = fill.price * fill.multiplier
@@ -68,7 +68,7 @@ class NetPosition(Struct):
             self.fees = sum_fees(self.fees + fill.fee)
         self.fills += 1
 
-    def change_multiplier(self, fill: Entry, rules: BookingRules) -> None:
+    def change_multiplier(self, fill: JournalEntry, rules: BookingRules) -> None:
         """Carry an open position over to the multiplier of the next fill. The decimal context must be EXACT.
 
         Raises BookingError unless the config says how, because the wrong choice would show as realized PnL.
@@ -85,14 +85,14 @@ class NetPosition(Struct):
             )
 
 
-def update_positions(connection: Connection, changes: Iterable[Entry], rules: BookingRules) -> None:
+def update_positions(connection: Connection, changes: Iterable[JournalEntry], rules: BookingRules) -> None:
     """Update net positions after the journal was written.
 
     `changes` holds new entries, and both versions of changed ones, if their status is `booked`. If they all follow a
     position's last fill, they are added to it. Otherwise the position is recomputed from an earlier checkpoint.
     Raises BookingError as `change_multiplier` does.
     """
-    groups: defaultdict[tuple[str, str], list[Entry]] = defaultdict(list)
+    groups: defaultdict[tuple[str, str], list[JournalEntry]] = defaultdict(list)
     for entry in sorted(changes, key=attrgetter("sort_key")):
         groups[entry.account, entry.symbol].append(entry)
     if not groups:
@@ -106,7 +106,7 @@ def update_positions(connection: Connection, changes: Iterable[Entry], rules: Bo
     with localcontext(EXACT):
         for key, entries in groups.items():
             position = stored.get(key) or NetPosition(*key)
-            fills: Iterable[Entry] = entries
+            fills: Iterable[JournalEntry] = entries
             if entries[0].sort_key <= position.sort_key:
                 position = _rewind(connection, *key, entries[0].sort_key)
                 fills = read_booked(connection, *key, position.sort_key)
@@ -137,13 +137,13 @@ def _rewind(connection: Connection, account: str, symbol: str, sort_key: bytes) 
     return NetPosition(*row) if row else NetPosition(account, symbol)
 
 
-def read_booked(connection: Connection, account: str, symbol: str, after: bytes) -> Iterator[Entry]:
+def read_booked(connection: Connection, account: str, symbol: str, after: bytes) -> Iterator[JournalEntry]:
     """Yield the booked entries beyond the sort key `after` in execution order, in bounded memory."""
     sort_key = fill_journal.c.sort_key
     query = select(fill_journal).filter_by(account=account, symbol=symbol, status="booked").order_by(sort_key)
     while True:
         rows = connection.execute(query.where(sort_key > after).limit(_READ_ROWS)).all()
-        yield from (Entry(*row) for row in rows)
+        yield from (JournalEntry(*row) for row in rows)
         if len(rows) < _READ_ROWS:
             return
         after = rows[-1].sort_key

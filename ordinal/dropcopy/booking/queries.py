@@ -4,7 +4,7 @@ from typing import TypedDict
 
 from sqlalchemy import Connection, select, text
 
-from ordinal.dropcopy.booking.entry import Action, Entry
+from ordinal.dropcopy.booking.entry import Action, JournalEntry
 from ordinal.dropcopy.booking.positions import NetPosition
 from ordinal.dropcopy.config import SECOND, DropCopyConfig
 from ordinal.dropcopy.database.log import DATA_LOST, parse_losses
@@ -80,13 +80,13 @@ def read_fills(
     filters = {name: value for name, value in (("account", account), ("symbol", symbol)) if value is not None}
     positions = connection.execute(select(net_positions).filter_by(**filters)).all()
     # Execution order is indexed only within an account and symbol, so merge the latest entries of each.
-    entries: list[Entry] = []
+    entries: list[JournalEntry] = []
     for position in sorted(positions, key=lambda position: position.sort_key, reverse=True):
         if entries and len(entries) == limit and position.sort_key < entries[-1].sort_key:
             break
         query = select(fill_journal).filter_by(account=position.account, symbol=position.symbol, status="booked")
         rows = connection.execute(query.order_by(fill_journal.c.sort_key.desc()).limit(limit))
-        entries += (Entry(*row) for row in rows)
+        entries += (JournalEntry(*row) for row in rows)
         entries = sorted(entries, key=lambda entry: (entry.sort_key, entry.id), reverse=True)[:limit]
     return list(map(_format_entry, reversed(entries)))
 
@@ -102,11 +102,11 @@ def read_lost_fills(connection: Connection, hole_id: int) -> list[FillRow]:
     # A FIX 4.2 TransactTime may be truncated to seconds.
     since = min(loss.after for loss in losses) - SECOND
     query = select(fill_journal).filter_by(status="booked").where(fill_journal.c.transact_time >= since)
-    entries = (Entry(*row) for row in connection.execute(query.order_by(fill_journal.c.sort_key)))
+    entries = (JournalEntry(*row) for row in connection.execute(query.order_by(fill_journal.c.sort_key)))
     return [_format_entry(entry) for entry in entries if any(loss.includes(entry.exec_id) for loss in losses)]
 
 
-def _format_entry(entry: Entry) -> FillRow:
+def _format_entry(entry: JournalEntry) -> FillRow:
     return {
         "transact_time": entry.transact_time,
         "exec_id": entry.exec_id,

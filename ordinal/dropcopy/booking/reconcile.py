@@ -20,8 +20,8 @@ from ordinal.dropcopy.booking.bookkeeper import Bookkeeper
 from ordinal.dropcopy.booking.clearing import read_clearing_records
 from ordinal.dropcopy.booking.entry import (
     BookingError,
-    Entry,
     Identity,
+    JournalEntry,
     encode_time,
     infer_resolution,
     is_same_time,
@@ -58,7 +58,7 @@ _LAST_FILL_TIME = (
 )
 
 
-class Period(NamedTuple):
+class TimeSpan(NamedTuple):
     """Two times in nanoseconds since 1970 UTC. The text is rounded outward to seconds."""
 
     start: int
@@ -69,7 +69,7 @@ class Period(NamedTuple):
         return " to ".join(f"{datetime.fromtimestamp(second, UTC):%Y-%m-%dT%H:%M:%SZ}" for second in seconds)
 
 
-class Coverage:
+class HoleCoverage:
     """The evidence that a file and the log give about some holes."""
 
     def __init__(self, connection: Connection, config: DropCopyConfig, path: Path, holes: Sequence[Row[Any]]) -> None:
@@ -77,18 +77,18 @@ class Coverage:
         self._rules, self._reader = BookingRules(config), MessageReader(config)
         self._periods = [_find_period(connection, hole) for hole in holes]
         self._since = min(period.start for period in self._periods) - TOLERANCE
-        self._listed: dict[Identity, Entry] = {}
-        self._file: Period | None = None
+        self._listed: dict[Identity, JournalEntry] = {}
+        self._file: TimeSpan | None = None
         until = max(period.end for period in self._periods) + TOLERANCE
         for _, record, _ in read_clearing_records(path, config):
             time = record.transact_time
             self._file = (
-                Period(min(self._file.start, time), max(self._file.end, time)) if self._file else Period(time, time)
+                TimeSpan(min(self._file.start, time), max(self._file.end, time)) if self._file else TimeSpan(time, time)
             )
             if self._since <= time <= until:
                 self._listed[self._rules.identify(record)] = record
 
-    def check(self, stated: Period | None) -> None:
+    def check(self, stated: TimeSpan | None) -> None:
         """Raise IngestionError unless the records or the operator's statement show that every hole is covered."""
         for hole, period in zip(self._holes, self._periods, strict=True):
             remedy = "use a file that does"
@@ -101,7 +101,7 @@ class Coverage:
             if problem:
                 raise IngestionError(f"{self._path} does not cover hole {hole.id} ({period}): {problem}; {remedy}")
 
-    def _find_problem(self, hole: Row[Any], period: Period, file: Period, stated: Period | None) -> str | None:
+    def _find_problem(self, hole: Row[Any], period: TimeSpan, file: TimeSpan, stated: TimeSpan | None) -> str | None:
         if stated and not stated.start <= period.start <= period.end <= stated.end:
             return f"--covers gives only {stated}"
         recorded, later = self._read_unbooked(hole)
@@ -135,7 +135,7 @@ class Coverage:
             return None
         return "it may be cut off within the hole" if lost_times else "none of them is from the hole or later"
 
-    def _read_unbooked(self, hole: Row[Any]) -> tuple[set[Identity], list[Entry]]:
+    def _read_unbooked(self, hole: Row[Any]) -> tuple[set[Identity], list[JournalEntry]]:
         """Return the reports around a hole that the consumer has not reached, and the new fills after it that stand."""
         watermark = read_watermark(self._connection, "trades")
         recorded, later, amended = set(), [], set()
@@ -153,7 +153,7 @@ class Coverage:
         later = [fill for fill in later if fill.transact_time >= self._since and fill.exec_id not in amended]
         return recorded, list(self._drop_known(later, hole))
 
-    def _drop_known(self, reports: list[Entry], hole: Row[Any]) -> Iterator[Entry]:
+    def _drop_known(self, reports: list[JournalEntry], hole: Row[Any]) -> Iterator[JournalEntry]:
         """Yield the reports that the journal did not have when the hole was detected."""
         since_hole = select(clearing_records.c.record).where(clearing_records.c.booked_at >= hole.detected_at)
         reconciled = {json.loads(text)["exec_id"] for text in self._connection.scalars(since_hole)}
@@ -161,11 +161,11 @@ class Coverage:
         while page := list(islice(remaining, _PAGE_ROWS)):
             among = is_among(self._connection, fill_journal.c.exec_id, {report.exec_id for report in page} - reconciled)
             rows = self._connection.execute(select(fill_journal).where(among))
-            known = {self._rules.identify(Entry(*row)) for row in rows}
+            known = {self._rules.identify(JournalEntry(*row)) for row in rows}
             yield from (report for report in page if self._rules.identify(report) not in known)
 
 
-def _find_period(connection: Connection, hole: Row[Any]) -> Period:
+def _find_period(connection: Connection, hole: Row[Any]) -> TimeSpan:
     """Return the time from the last message that arrived in sequence before a hole until its detection."""
     start = hole.detected_at
     for last in range(hole.position - 1, max(0, hole.position - _SEARCHED_ROWS), -_PAGE_ROWS):
@@ -173,8 +173,8 @@ def _find_period(connection: Connection, hole: Row[Any]) -> Period:
             start = min(start, row.received_at)
             is_ahead = hole.first_seq_num and (row.epoch, row.msg_seq_num or 0) >= (hole.epoch, hole.first_seq_num)
             if not is_ahead and row.msg_type not in _RECONNECT_TYPES and b"\x0143=Y\x01" not in row.raw:
-                return Period(start, hole.detected_at)
-    return Period(start, hole.detected_at)
+                return TimeSpan(start, hole.detected_at)
+    return TimeSpan(start, hole.detected_at)
 
 
 @dataclass
@@ -206,7 +206,7 @@ def reconcile(
     now: int,
     progress: Callable[[int, int], object] = lambda done, total: None,
     dry_run: bool = False,
-    covers: Period | None = None,
+    covers: TimeSpan | None = None,
 ) -> Reconciliation:
     """Book the missing records of a CSV file, and resolve the given holes if no difference remains.
 
@@ -221,7 +221,7 @@ def reconcile(
             raise InvalidInputError(f"hole {min(unknown)} does not exist; `ordinal dropcopy status` lists open holes")
         last_fill_time = None
         if open_holes := [hole for hole in read_open_holes(connection) if hole.id in hole_ids]:
-            Coverage(connection, config, path, open_holes).check(covers)
+            HoleCoverage(connection, config, path, open_holes).check(covers)
             # The file must also overlap the books before the hole, unless its period is stated.
             last_fill_time = connection.scalar(_LAST_FILL_TIME)
     total, start, end = 0, last_fill_time or 2**63, last_fill_time or 0
@@ -287,7 +287,7 @@ class _Comparison:
         """The line of each new fill, by `_hash_values`."""
 
     def add_page(
-        self, journal: Journal, path: Path, page: list[tuple[int, Entry, _Columns]], now: int
+        self, journal: Journal, path: Path, page: list[tuple[int, JournalEntry, _Columns]], now: int
     ) -> list[_Columns]:
         """Compare records with the journal. Add those that it lacks, and return them."""
         journal.load_related([record for _, record, _ in page])
@@ -301,7 +301,7 @@ class _Comparison:
                 raise IngestionError(f"{path}:{line}: {reason_of(error)}") from None
         return new_records
 
-    def _add_record(self, journal: Journal, line: int, record: Entry, now: int) -> None:
+    def _add_record(self, journal: Journal, line: int, record: JournalEntry, now: int) -> None:
         known = journal.by_identity.get(self._rules.identify(record))
         if known is None:
             Bookkeeper(journal, self._rules).book(record, now)
@@ -360,15 +360,15 @@ class _Comparison:
             self._result.differences.append(difference)
 
 
-def _hash_values(fill: Entry) -> int:
+def _hash_values(fill: JournalEntry) -> int:
     return hash((fill.account, fill.symbol, fill.side, fill.quantity, fill.price, fill.transact_time // SECOND))
 
 
-def _with_booked_fee(entry: Entry) -> Entry:
+def _with_booked_fee(entry: JournalEntry) -> JournalEntry:
     return replace(entry, reported_fee=entry.fee) if entry.status == "booked" else entry
 
 
-def _is_final_version(record: Entry, fill: Entry, amendment: Entry) -> bool:
+def _is_final_version(record: JournalEntry, fill: JournalEntry, amendment: JournalEntry) -> bool:
     """Return whether a record is a fill with the values of its correction, and the time of either."""
     if record.action != "fill" or amendment.action != "correction":
         return False

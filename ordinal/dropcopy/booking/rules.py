@@ -2,8 +2,8 @@
 
 from decimal import Decimal
 
-from ordinal.dropcopy.booking.entry import ONE, ZERO, BookingError, Entry, Identity
-from ordinal.dropcopy.config import DropCopyConfig, Instrument, to_nanoseconds
+from ordinal.dropcopy.booking.entry import ONE, ZERO, BookingError, Identity, JournalEntry
+from ordinal.dropcopy.config import DropCopyConfig, InstrumentTerms, to_nanoseconds
 
 _FX_TYPES = ("FOR", "FXSPOT", "FXFWD", "FXNDF", "FXSWAP")  # SecurityType(167)
 _PER_UNIT, _PERCENT = "2", "1"  # PriceType(423)
@@ -18,7 +18,7 @@ class BookingRules:
         self._per_side, self._per_symbol = config.profile.exec_ids_per_side, config.profile.exec_ids_per_symbol
         self._generations: list[tuple[int, int]] = []
         self.contract_tags = [str(tag) for tag in config.profile.contract_tags]
-        self._terms: dict[str, list[tuple[int, Instrument]]] = {}
+        self._terms: dict[str, list[tuple[int, InstrumentTerms]]] = {}
         for terms in sorted(config.instrument, key=lambda terms: -terms.effective_at):
             self._terms.setdefault(terms.symbol, []).append((terms.effective_at, terms))
         self._patterns = sorted((name for name in self._terms if name.endswith("*")), key=len, reverse=True)
@@ -36,7 +36,7 @@ class BookingRules:
         self._generations = [(start, end), *self._generations[:31]]  # the calendar is slow
         return start
 
-    def identify(self, entry: Entry) -> Identity:
+    def identify(self, entry: JournalEntry) -> Identity:
         """Return the value that all reports of one execution share.
 
         It omits liquidity, which some sources lack. It derives the generation again instead of using the stored one,
@@ -47,7 +47,7 @@ class BookingRules:
             entry.identity = entry.exec_id, self.find_generation(entry.transact_time), side, symbol
         return entry.identity
 
-    def may_amend(self, amendment: Entry, target: Entry) -> bool:
+    def may_amend(self, amendment: JournalEntry, target: JournalEntry) -> bool:
         """Return whether an amendment may refer to `target`, whose ExecID equals its ExecRefID."""
         _, generation, *scope = self.identify(amendment)
         _, target_generation, *target_scope = self.identify(target)
@@ -62,7 +62,7 @@ class BookingRules:
         """Return whether any [[instrument]] applies to a symbol."""
         return bool(self._list_terms(symbol))
 
-    def find_terms(self, fill: Entry) -> tuple[Decimal, Decimal]:
+    def find_terms(self, fill: JournalEntry) -> tuple[Decimal, Decimal]:
         """Return the multiplier and fee rate at a fill's time. Raise BookingError if they are not known."""
         if fill.multileg == "summary":
             return ONE, ZERO
@@ -71,7 +71,7 @@ class BookingRules:
             _check_units(fill, fill.contract, terms)
         return (terms.multiplier, terms.fee_rate) if terms else (ONE, ZERO)
 
-    def _find_instrument(self, fill: Entry) -> Instrument:
+    def _find_instrument(self, fill: JournalEntry) -> InstrumentTerms:
         if not (history := self._list_terms(fill.symbol)):
             raise BookingError(f"ExecID {fill.exec_id} is in {fill.symbol}, which has no [[instrument]]; add one")
         for effective_at, terms in history:
@@ -86,14 +86,14 @@ class BookingRules:
                 return terms.open_positions
         return None
 
-    def _list_terms(self, symbol: str) -> list[tuple[int, Instrument]]:
+    def _list_terms(self, symbol: str) -> list[tuple[int, InstrumentTerms]]:
         """Return the entries that apply to a symbol, latest first."""
         if symbol in self._terms:
             return self._terms[symbol]
         return next((self._terms[name] for name in self._patterns if symbol.startswith(name[:-1])), [])
 
 
-def _check_units(fill: Entry, contract: dict[str, str], terms: Instrument | None) -> None:
+def _check_units(fill: JournalEntry, contract: dict[str, str], terms: InstrumentTerms | None) -> None:
     """Raise BookingError if a report shows that its value is not quantity times price times the default multiplier."""
     price_type, multiplier = contract.get("423", _PER_UNIT), contract.get("231", "1")
     if price_type not in (_PER_UNIT, _PERCENT):

@@ -12,10 +12,10 @@ from msgspec.structs import astuple
 from sqlalchemy import Connection, Row, func, insert, select, update
 
 from ordinal.dropcopy.booking.clearing import parse_record
-from ordinal.dropcopy.booking.entry import EXACT, ZERO, BookingError, Entry, encode_time
+from ordinal.dropcopy.booking.entry import EXACT, ZERO, BookingError, JournalEntry, encode_time
 from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.booking.rules import BookingRules
-from ordinal.dropcopy.config import DropCopyConfig, Instrument
+from ordinal.dropcopy.config import DropCopyConfig, InstrumentTerms
 from ordinal.dropcopy.database.log import read_log, read_watermark
 from ordinal.dropcopy.database.schema import (
     booking_settings,
@@ -102,7 +102,7 @@ class BookingSettings:
 
     def _compare(self, connection: Connection, old: dict[str, Any]) -> str | None:
         changed = self.list_changed_keys(connection)
-        instruments = tuple(map(Instrument.model_validate, old["instrument"]))
+        instruments = tuple(map(InstrumentTerms.model_validate, old["instrument"]))
         old_config = self._config.model_copy(update={"instrument": instruments})
         for key in changed:
             old_config = _replace_value(old_config, key, old.get(key))
@@ -153,11 +153,11 @@ def _replace_value(config: DropCopyConfig, key: str, value: object) -> DropCopyC
     return config.model_copy(update={table: getattr(config, table).model_copy(update={name: value})})
 
 
-def _read_record(text: str, config: DropCopyConfig) -> list[Entry]:
+def _read_record(text: str, config: DropCopyConfig) -> list[JournalEntry]:
     return [parse_record(json.loads(text), config)]
 
 
-def _describe(read: Callable[[], list[Entry]], config: DropCopyConfig) -> list[tuple[object, ...]] | None:
+def _describe(read: Callable[[], list[JournalEntry]], config: DropCopyConfig) -> list[tuple[object, ...]] | None:
     """Return the comparable values of the entries that `read` yields, or None if it fails."""
     try:
         entries = read()
@@ -193,7 +193,7 @@ def _find_changed_terms(connection: Connection, old: DropCopyConfig, new: DropCo
     return None
 
 
-def _sample_fills(connection: Connection, position: Row[Any], times: list[int]) -> Iterator[Entry]:
+def _sample_fills(connection: Connection, position: Row[Any], times: list[int]) -> Iterator[JournalEntry]:
     """Yield a net position's first and last fill between each two times. The terms change only at those times."""
     sort_key = fill_journal.c.sort_key
     fills = select(fill_journal).filter_by(account=position.account, symbol=position.symbol, status="booked").limit(1)
@@ -204,17 +204,17 @@ def _sample_fills(connection: Connection, position: Row[Any], times: list[int]) 
                 break
             if row.fill_id is not None:  # a correction has the terms of its fill
                 row = connection.execute(select(fill_journal).filter_by(id=row.fill_id)).one()
-            yield Entry(*row)
+            yield JournalEntry(*row)
 
 
-def _find_listed_terms(rules: BookingRules, fill: Entry) -> _Terms | None:
+def _find_listed_terms(rules: BookingRules, fill: JournalEntry) -> _Terms | None:
     try:
         return rules.find_terms(fill) if rules.is_listed(fill.symbol) else None
     except BookingError:
         return None
 
 
-def _infer_terms(fill: Entry) -> _Terms:
+def _infer_terms(fill: JournalEntry) -> _Terms:
     """Return the terms of a fill whose instrument was never listed, or has been removed since."""
     value = EXACT.multiply(EXACT.multiply(fill.quantity, fill.price.copy_abs()), fill.multiplier)
     has_rate = value and fill.fee and fill.reported_fee is None

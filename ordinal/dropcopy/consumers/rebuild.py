@@ -17,10 +17,10 @@ from sqlalchemy import ColumnElement, Connection, Row, delete, func, insert, sel
 
 from ordinal.dropcopy.booking.bookkeeper import Bookkeeper
 from ordinal.dropcopy.booking.clearing import parse_record, read_clearing_records
-from ordinal.dropcopy.booking.entry import BookingError, Entry
+from ordinal.dropcopy.booking.entry import BookingError, JournalEntry
 from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.messages import MessageReader
-from ordinal.dropcopy.booking.orders import Order, Orders
+from ordinal.dropcopy.booking.orders import Orders, OrderTotals
 from ordinal.dropcopy.booking.queries import PositionRow, read_positions
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.booking.settings import BookingSettings, is_log_pruned
@@ -52,7 +52,7 @@ _COMPARED = [index for index, column in enumerate(fill_journal.columns) if colum
 _TRADES = select(consumer_watermarks).filter_by(name="trades")
 
 
-class Replay:
+class ScratchBooks:
     """Follows the database that each `live` connection reads. `lock` holds the role `trades` of the scratch one."""
 
     def __init__(self, lock: RoleLock, config: DropCopyConfig, live: Connection, clearing: Path | None) -> None:
@@ -124,7 +124,7 @@ class Replay:
         insert_rows(scratch, epochs, list(map(tuple, live.execute(select(epochs).filter_by(epoch=1)))))
         orders = Orders(scratch, self._rules)
         for key, order in Orders(live, self._rules).read_accepted().items():
-            orders.put(key, Order(order.order_id, order.symbol, order.side, accepted=order.accepted))
+            orders.put(key, OrderTotals(order.order_id, order.symbol, order.side, accepted=order.accepted))
         orders.flush()
         # A discarded amendment is entered first, so that its message or record is a duplicate without effect.
         reader = MessageReader(self._config)
@@ -174,7 +174,7 @@ def sweep_all(consumer: TradeConsumer, connection: Connection, now: int) -> None
         logging.disable(logging.NOTSET)
 
 
-def describe_execution(entry: Entry | Row[Any]) -> tuple[object, ...]:
+def describe_execution(entry: JournalEntry | Row[Any]) -> tuple[object, ...]:
     """Return the values of an entry that no setting can change."""
     return entry.action, entry.side, entry.quantity, entry.price, entry.transact_time // SECOND
 
@@ -254,7 +254,7 @@ def rebuild(
                     "the log was pruned too far: it lacks messages of booked fills; restore its rows from a backup,"
                     " or keep the booked fills as they are with `accept-loss --config-change`"
                 )
-            decisions, replay = _read_last_decision_ids(live), Replay(lock, config, live, clearing)
+            decisions, replay = _read_last_decision_ids(live), ScratchBooks(lock, config, live, clearing)
         _catch_up(database, replay, progress, clock)
         with database.read() as live:
             replay.finish(live, clock())
@@ -292,7 +292,7 @@ def rebuild(
 
 
 def _catch_up(
-    database: Database, replay: Replay, progress: Callable[[int, int], object], clock: Callable[[], int]
+    database: Database, replay: ScratchBooks, progress: Callable[[int, int], object], clock: Callable[[], int]
 ) -> None:
     """Approach the end of the log in short transactions. A live feed may never let the replay reach it."""
     remaining = PAGE_ROWS + 1
@@ -335,7 +335,9 @@ def _check_progress(live: Connection, state: Row[Any], decisions: tuple[object, 
     return watermark
 
 
-def _check_records(live: Connection, new: Connection, replay: Replay, watermark: int, changed_keys: list[str]) -> None:
+def _check_records(
+    live: Connection, new: Connection, replay: ScratchBooks, watermark: int, changed_keys: list[str]
+) -> None:
     """Raise IngestionError if a reconciled fill may belong to another symbol now, or is also booked from the log."""
     restated = {json.loads(text)["exec_id"] for text in replay.restated.values()}
     is_fill = (_ENTRY.action == "fill") & (_ENTRY.status != "busted")

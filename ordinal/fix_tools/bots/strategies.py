@@ -6,7 +6,7 @@ from random import Random
 
 from ordinal.fix_tools.bots.market_model import MarketModel
 from ordinal.fix_tools.bots.trader import Trader
-from ordinal.fix_tools.requests import Side, TimeInForce
+from ordinal.fix_tools.requests import FixSide, FixTimeInForce
 
 Strategy = Callable[[Trader, MarketModel, Random, float], None]
 """Queues a bot's requests for one instrument. The last argument is the time since the previous call, in seconds."""
@@ -21,18 +21,18 @@ _TAKER_OPEN_ORDERS = 4
 def make_market(trader: Trader, market: MarketModel, random: Random, elapsed_s: float) -> None:
     """Keep a ladder of Day orders on both sides of the fair value."""
     # All cancels precede the new orders, so that a bid never meets the same maker's old offer.
-    for side in Side:
+    for side in FixSide:
         _cancel_quotes(trader, market, side, random, elapsed_s)
-    for side in Side:
+    for side in FixSide:
         _add_quotes(trader, market, side, random)
 
 
-def _best_price(market: MarketModel, side: Side) -> int:
+def _best_price(market: MarketModel, side: FixSide) -> int:
     """Return the most aggressive price at which a maker quotes."""
-    return math.floor(market.fair_value) + (side is Side.SELL)
+    return math.floor(market.fair_value) + (side is FixSide.SELL)
 
 
-def _cancel_quotes(trader: Trader, market: MarketModel, side: Side, random: Random, elapsed_s: float) -> None:
+def _cancel_quotes(trader: Trader, market: MarketModel, side: FixSide, random: Random, elapsed_s: float) -> None:
     best = _best_price(market, side)
     quotes = [order for order in trader.list_orders(market, side) if not order.is_canceling]
     quotes.sort(key=lambda order: -side.sign * order.price)
@@ -43,7 +43,7 @@ def _cancel_quotes(trader: Trader, market: MarketModel, side: Side, random: Rand
             trader.cancel(order)
 
 
-def _add_quotes(trader: Trader, market: MarketModel, side: Side, random: Random) -> None:
+def _add_quotes(trader: Trader, market: MarketModel, side: FixSide, random: Random) -> None:
     orders = trader.list_orders(market, side)
     if len(orders) > 2 * _QUOTES_PER_SIDE:
         return  # the venue is not answering
@@ -57,7 +57,7 @@ def _add_quotes(trader: Trader, market: MarketModel, side: Side, random: Random)
     skew = 1 - 0.8 * side.sign * trader.positions[instrument.symbol] / instrument.position_limit
     for distance in added:
         lots = _draw_size(random, instrument.size * skew * (1 + 2 * distance / market.depth), 0.5)
-        trader.enter(market, side, best - side.sign * distance, lots, TimeInForce.DAY)
+        trader.enter(market, side, best - side.sign * distance, lots, FixTimeInForce.DAY)
 
 
 def take_liquidity(trader: Trader, market: MarketModel, random: Random, elapsed_s: float) -> None:
@@ -67,10 +67,10 @@ def take_liquidity(trader: Trader, market: MarketModel, random: Random, elapsed_
     instrument = market.instrument
     # The bias closes a net position long before it reaches the limit.
     buy_probability = 0.5 - 5 * trader.positions[instrument.symbol] / instrument.position_limit
-    side = Side.BUY if random.random() < buy_probability else Side.SELL
+    side = FixSide.BUY if random.random() < buy_probability else FixSide.SELL
     if len(trader.list_orders(market, side)) < _TAKER_OPEN_ORDERS:
         price = _best_price(market, side.opposite) + side.sign * (market.depth // 3)
-        trader.enter(market, side, price, _draw_size(random, instrument.size / 3, 1.1), TimeInForce.IOC)
+        trader.enter(market, side, price, _draw_size(random, instrument.size / 3, 1.1), FixTimeInForce.IOC)
 
 
 def _draw_size(random: Random, median: float, sigma: float) -> int:

@@ -9,10 +9,10 @@ from ordinal.fix_tools.requests import (
     TERMINAL_STATUSES,
     Cancel,
     CancelAll,
-    NewOrder,
+    FixSide,
+    FixTimeInForce,
+    NewOrderSingle,
     Request,
-    Side,
-    TimeInForce,
     read_reject_code,
     read_text,
 )
@@ -25,12 +25,12 @@ _UNIT = re.compile(r"(tick|lot) size ([0-9]+)\.?([0-9]*)")
 
 
 @dataclass(slots=True)
-class Order:
+class BotOrder:
     """An order that has been sent and is not known to be terminal. `price` is in ticks and `leaves` in lots."""
 
     cl_ord_id: str
     market: MarketModel
-    side: Side
+    side: FixSide
     price: int
     leaves: int
     is_canceling: bool = False
@@ -46,15 +46,15 @@ class Trader:
         """By symbol: the instrument in whose units the orders and the net position are."""
         self._prefix = prefix
         self._last_id = 0
-        self._orders: dict[str, Order] = {}
+        self._orders: dict[str, BotOrder] = {}
         self._requests: list[Request] = []
 
-    def list_orders(self, market: MarketModel, side: Side) -> list[Order]:
+    def list_orders(self, market: MarketModel, side: FixSide) -> list[BotOrder]:
         """Return the orders on one side, including those with a pending cancel."""
         self._convert_orders(market)
         return [order for order in self._orders.values() if order.market is market and order.side is side]
 
-    def enter(self, market: MarketModel, side: Side, price: int, lots: int, time_in_force: TimeInForce) -> None:
+    def enter(self, market: MarketModel, side: FixSide, price: int, lots: int, time_in_force: FixTimeInForce) -> None:
         """Enter a limit order, raised to the minimum notional and reduced so that the position limit always holds."""
         if price < 1:
             return
@@ -66,11 +66,11 @@ class Trader:
         if lots < smallest:
             return
         cl_ord_id = self._next_id()
-        self._orders[cl_ord_id] = Order(cl_ord_id, market, side, price, lots)
+        self._orders[cl_ord_id] = BotOrder(cl_ord_id, market, side, price, lots)
         texts = instrument.format_quantity(lots), instrument.format_price(price)
-        self._requests.append(NewOrder(cl_ord_id, instrument.symbol, side, *texts, time_in_force))
+        self._requests.append(NewOrderSingle(cl_ord_id, instrument.symbol, side, *texts, time_in_force))
 
-    def cancel(self, order: Order) -> None:
+    def cancel(self, order: BotOrder) -> None:
         """Cancel an order."""
         order.is_canceling = True
         self._requests.append(Cancel(self._next_id(), order.cl_ord_id, order.market.instrument.symbol, order.side))

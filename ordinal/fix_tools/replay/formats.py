@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from ordinal.config.tables import format_value
 from ordinal.exchange.records.codec import decimal_text
-from ordinal.fix_tools.requests import Side, TimeInForce
+from ordinal.fix_tools.requests import FixSide, FixTimeInForce
 
 SYMBOL = re.compile(r"[!-~]{1,32}")
 SYMBOL_TEXT = "1 to 32 printable ASCII characters without spaces"
@@ -31,10 +31,10 @@ class NewEvent(Struct, frozen=True):
 
     order_id: str
     symbol: str
-    side: Side
+    side: FixSide
     quantity: str
     price: str
-    time_in_force: TimeInForce = TimeInForce.DAY
+    time_in_force: FixTimeInForce = FixTimeInForce.DAY
     completes: str = ""
 
 
@@ -93,7 +93,7 @@ _FILE_NAME = re.compile(r"([A-Za-z0-9.]{1,32})_[0-9]{4}-[0-9]{2}-[0-9]{2}_")
 _ORDER_ID = re.compile(r"[0-9]{1,20}")
 _POSITIVE = re.compile(r"[1-9][0-9]{0,17}")
 _PRICE_DECIMALS = 4
-_SIDES = {"1": Side.BUY, "-1": Side.SELL}
+_SIDES = {"1": FixSide.BUY, "-1": FixSide.SELL}
 _SUBMISSION, _PARTIAL_CANCEL, _DELETION, _EXECUTION = "1", "2", "3", "4"
 _SKIPPED_TYPES = {"5": Skip("hidden execution"), "6": Skip("cross trade"), "7": Skip("halt indicator")}
 _UNKNOWN_ORDER = Skip("order not submitted in the file")
@@ -109,7 +109,7 @@ def find_symbol(file_name: str) -> str | None:
 class _RecordedOrder:
     """An open order according to the file. `total` includes the executed shares, as OrderQty(38) does."""
 
-    side: Side
+    side: FixSide
     price: str
     total: int
     remaining: int
@@ -153,7 +153,9 @@ class LobsterFormat:
             del self._orders[order_id]
         if kind == _EXECUTION:
             completes = "" if order.remaining else order_id
-            return NewEvent("", self._symbol, order.side.opposite, str(size), order.price, TimeInForce.IOC, completes)
+            return NewEvent(
+                "", self._symbol, order.side.opposite, str(size), order.price, FixTimeInForce.IOC, completes
+            )
         order.total -= size
         return ReplaceEvent(order_id, str(order.total)) if order.remaining else CancelEvent(order_id)
 
@@ -187,10 +189,10 @@ class OrderCsvFormat:
 
     def _parse_new(self, row: dict[str, str]) -> NewEvent:
         symbol = self._symbol or check_field("symbol", row["symbol"], SYMBOL, f"{SYMBOL_TEXT}; or pass --symbol")
-        side = Side.__members__.get(row["side"].upper())
+        side = FixSide.__members__.get(row["side"].upper())
         if side is None:
             raise FieldError("side", row["side"], "buy or sell")
-        time_in_force = TimeInForce.__members__.get(row["time_in_force"].upper() or "DAY")
+        time_in_force = FixTimeInForce.__members__.get(row["time_in_force"].upper() or "DAY")
         if time_in_force is None:
             raise FieldError("time_in_force", row["time_in_force"], "day, gtc, ioc, fok or empty")
         if not row["quantity"]:

@@ -8,7 +8,7 @@ from functools import partial
 
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.fix_tools.replay.player import SESSION_REJECT, Player
-from ordinal.fix_tools.replay.recording import Recording
+from ordinal.fix_tools.replay.recording import RecordedFlow
 from ordinal.fix_tools.session import ClientSession, LogonSettings
 from ordinal.gateway.fix.codec.fields import Fields
 
@@ -19,7 +19,7 @@ _ROWS_PER_YIELD = 200
 class Playback:
     """One replay. `speed` is recorded seconds per second, and may be infinite."""
 
-    def __init__(self, recording: Recording, logon: LogonSettings, speed: float) -> None:
+    def __init__(self, recording: RecordedFlow, logon: LogonSettings, speed: float) -> None:
         self.player = Player(f"{logon.session}-{time.time_ns() // 1000:x}")
         self._recording = recording
         self._speed = speed

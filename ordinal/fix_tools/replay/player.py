@@ -9,11 +9,11 @@ from ordinal.fix_tools.requests import (
     TERMINAL_STATUSES,
     Cancel,
     CancelAll,
-    NewOrder,
+    FixSide,
+    NewOrderSingle,
+    OrderStatusRequest,
     Replace,
     Request,
-    Side,
-    StatusRequest,
     read_reject_code,
     read_text,
 )
@@ -54,7 +54,7 @@ class _OpenOrder:
     order_id: str
     cl_ord_id: str
     symbol: str
-    side: Side
+    side: FixSide
     is_replacing: bool = False
 
 
@@ -117,7 +117,7 @@ class Player:
     def request_statuses(self) -> None:
         """Queue a status request per symbol. Its response follows the fills of all earlier requests."""
         for order in self._last_orders.values():
-            self._queue(StatusRequest(self._next_id(), order.cl_ord_id, order.symbol, order.side))
+            self._queue(OrderStatusRequest(self._next_id(), order.cl_ord_id, order.symbol, order.side))
 
     def take_requests(self) -> list[Request]:
         """Return the queued requests, and empty the queue."""
@@ -154,7 +154,7 @@ class Player:
                 self.summary.skipped[_NOT_OPEN] += 1  # as if the order's last report had arrived before the row
             else:
                 self._count_reject(code, pending.line, fields)
-            if isinstance(request, NewOrder):
+            if isinstance(request, NewOrderSingle):
                 self._forget(order)
         elif isinstance(request, Replace):
             self.summary.replaces += 1
@@ -180,7 +180,9 @@ class Player:
         self._by_cl_ord_id[order.cl_ord_id] = order
         if event.order_id:
             self._by_order_id[event.order_id] = order
-        request = NewOrder(order.cl_ord_id, order.symbol, order.side, event.quantity, event.price, event.time_in_force)
+        request = NewOrderSingle(
+            order.cl_ord_id, order.symbol, order.side, event.quantity, event.price, event.time_in_force
+        )
         self._queue(request, order, event.completes)
 
     def _cancel(self, order: _OpenOrder) -> None:

@@ -18,7 +18,7 @@ _MAX_ERRORS = 10
 _PROGRESS_ROWS = 10_000
 
 
-class Recording:
+class RecordedFlow:
     """A seekable file. `symbol` is the symbol of all rows, or None if each row has its own."""
 
     def __init__(self, path: Path, file: BinaryIO, symbol: str | None) -> None:
@@ -91,7 +91,7 @@ class Recording:
 
 
 @contextmanager
-def open_recording(path: Path, symbol: str | None) -> Iterator[Recording]:
+def open_recording(path: Path, symbol: str | None) -> Iterator[RecordedFlow]:
     """Open a file, or stdin for `-`. Raise UsageError if it is unreadable.
 
     A pipe is copied to a temporary file, so that it too is validated before anything is sent.
@@ -104,4 +104,4 @@ def open_recording(path: Path, symbol: str | None) -> Iterator[Recording]:
                 shutil.copyfileobj(pipe, file)
         except OSError as error:
             raise UsageError(f"{path}: {system_reason_of(error).lower()}; allowed: a readable file") from error
-        yield Recording(path, file, symbol)
+        yield RecordedFlow(path, file, symbol)

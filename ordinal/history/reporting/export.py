@@ -22,7 +22,7 @@ from ordinal.history.reporting.merged_tape import TapeEvent
 from ordinal.history.reporting.rows import (
     DecimalText,
     MemberText,
-    OrderRow,
+    OrderEventRow,
     Time,
     TradeRow,
     build_order_rows,
@@ -32,7 +32,7 @@ from ordinal.history.reporting.rows import (
 BATCH_ROWS = 32_768
 """The rows of one file that are held in memory, and the size of a Parquet row group."""
 
-_Row = OrderRow | TradeRow
+_Row = OrderEventRow | TradeRow
 
 
 class FileFormat(StrEnum):
@@ -69,7 +69,7 @@ def export_events(
         directory.mkdir(parents=True, exist_ok=True)
         with _replace_files(paths) as (order_stream, trade_stream):
             with (
-                closing(_Table(order_stream, OrderRow, file_format)) as orders,
+                closing(_Table(order_stream, OrderEventRow, file_format)) as orders,
                 closing(_Table(trade_stream, TradeRow, file_format)) as trades,
             ):
                 for event in events:

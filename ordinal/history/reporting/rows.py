@@ -56,7 +56,7 @@ _ORDER_EVENTS: dict[type[Report], tuple[str, OrdStatus | None]] = {
 """The event name of each report that changes an order, and the resulting status unless the quantities determine it."""
 
 
-class OrderRow(msgspec.Struct, gc=False):
+class OrderEventRow(msgspec.Struct, gc=False):
     """One event of an order, with the order's state after it."""
 
     sequencing_time: Time
@@ -151,7 +151,7 @@ def build_trade_row(event: TapeEvent, trade: Trade | TradeAmended) -> TradeRow:
     )
 
 
-def build_order_rows(event: TapeEvent) -> Iterator[OrderRow]:
+def build_order_rows(event: TapeEvent) -> Iterator[OrderEventRow]:
     """Yield the order events of a tape record: two for a trade, maker first, and none for a status report."""
     record = event.record
     if isinstance(record, Trade | TradeAmended):
@@ -165,7 +165,7 @@ def build_order_rows(event: TapeEvent) -> Iterator[OrderRow]:
         yield _build_request_reject(event, record)
 
 
-def _build_order_event(event: TapeEvent, report: OrderReport) -> OrderRow:
+def _build_order_event(event: TapeEvent, report: OrderReport) -> OrderEventRow:
     name, status = (
         (_name_amendment(report), report.ord_status) if type(report) is FillAmended else _ORDER_EVENTS[type(report)]
     )
@@ -200,7 +200,7 @@ def _name_amendment(report: FillAmended) -> str:
     return "CORRECTION" if report.quantity else "BUST"
 
 
-def _build_order_reject(event: TapeEvent, reject: OrderRejected) -> OrderRow:
+def _build_order_reject(event: TapeEvent, reject: OrderRejected) -> OrderEventRow:
     row = _start_row(event, reject, "REJECTED")
     row.order_id, row.exec_id = format_order_id(event.partition, reject.cause), _format_exec_id(event.partition, reject)
     row.cl_ord_id, row.account, row.symbol = reject.cl_ord_id, reject.account, reject.symbol
@@ -211,7 +211,7 @@ def _build_order_reject(event: TapeEvent, reject: OrderRejected) -> OrderRow:
     return row
 
 
-def _build_request_reject(event: TapeEvent, reject: RequestRejected) -> OrderRow:
+def _build_request_reject(event: TapeEvent, reject: RequestRejected) -> OrderEventRow:
     row = _start_row(event, reject, "CANCEL_REJECTED" if isinstance(reject, CancelRejected) else "REPLACE_REJECTED")
     row.order_id = None if reject.order_position is None else format_order_id(event.partition, reject.order_position)
     row.cl_ord_id, row.orig_cl_ord_id, row.account = reject.cl_ord_id, reject.orig_cl_ord_id or None, reject.account
@@ -220,12 +220,12 @@ def _build_request_reject(event: TapeEvent, reject: RequestRejected) -> OrderRow
     return row
 
 
-def _start_row(event: TapeEvent, report: Report, name: str) -> OrderRow:
+def _start_row(event: TapeEvent, report: Report, name: str) -> OrderEventRow:
     time, partition, position, _ = event
-    return OrderRow(time, partition, position, report.transact_time, name, report.participant, report.session)
+    return OrderEventRow(time, partition, position, report.transact_time, name, report.participant, report.session)
 
 
-def _set_attributes(row: OrderRow, order: OrderAttributes, units: Units) -> None:
+def _set_attributes(row: OrderEventRow, order: OrderAttributes, units: Units) -> None:
     row.account, row.symbol, row.side = order.account, order.symbol, order.side.name
     row.order_type = _format_enum("order_type", order.order_type)
     row.time_in_force = _format_enum("time_in_force", order.time_in_force)

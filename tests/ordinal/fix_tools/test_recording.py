@@ -7,7 +7,7 @@ import pytest
 from ordinal.errors import UsageError
 from ordinal.fix_tools.replay.formats import CancelEvent, NewEvent, ReplaceEvent, Row
 from ordinal.fix_tools.replay.recording import open_recording
-from ordinal.fix_tools.requests import Side, TimeInForce
+from ordinal.fix_tools.requests import FixSide, FixTimeInForce
 
 LOBSTER_NAME = "BRK.B_2012-06-21_34200000_57600000_message_10.csv"
 HEADER = b"time,action,order_id,symbol,side,quantity,price,time_in_force\n"
@@ -32,8 +32,8 @@ def test_lobster_rows_give_totals_that_include_executed_shares(tmp_path: Path) -
         b"\xef\xbb\xbf1.5,1,7,100,105000,-1,null\r\n\r\n2,4,7,30,105000,-1\r\n3,2,7,20,105000,-1\r\n4,2,7,50,105000,-1"
     )
     assert read(tmp_path, data) == [
-        Row(1, 1.5, NewEvent("7", "BRK.B", Side.SELL, "100", "10.5000")),
-        Row(3, 2, NewEvent("", "BRK.B", Side.BUY, "30", "10.5000", TimeInForce.IOC)),
+        Row(1, 1.5, NewEvent("7", "BRK.B", FixSide.SELL, "100", "10.5000")),
+        Row(3, 2, NewEvent("", "BRK.B", FixSide.BUY, "30", "10.5000", FixTimeInForce.IOC)),
         Row(4, 3, ReplaceEvent("7", "80")),
         Row(5, 4, CancelEvent("7")),
     ]
@@ -41,7 +41,7 @@ def test_lobster_rows_give_totals_that_include_executed_shares(tmp_path: Path) -
 
 def test_csv_columns_may_be_quoted_and_in_any_order(tmp_path: Path) -> None:
     data = b'\xef\xbb\xbf"Price",side,quantity,order_id,action,time\r\n"1.5", BUY,0.25,"a,b",New,0\r\n'
-    assert read(tmp_path, data, symbol="X") == [Row(2, 0, NewEvent("a,b", "X", Side.BUY, "0.25", "1.5"))]
+    assert read(tmp_path, data, symbol="X") == [Row(2, 0, NewEvent("a,b", "X", FixSide.BUY, "0.25", "1.5"))]
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 from ordinal.fix_tools.bots.market_model import BotInstrument, MarketModel
 from ordinal.fix_tools.bots.strategies import Strategy, make_market, take_liquidity
 from ordinal.fix_tools.bots.trader import Trader
-from ordinal.fix_tools.requests import Cancel, NewOrder, Request, Side, TimeInForce
+from ordinal.fix_tools.requests import Cancel, FixSide, FixTimeInForce, NewOrderSingle, Request
 from ordinal.gateway.fix.codec.fields import Fields
 
 INSTRUMENT = BotInstrument("DLTA", (1, 2, 1, 0), 10**6, price=1000, volatility=1.0, size=10, base="DLTA", quote="USD")
@@ -27,17 +27,17 @@ class Bot:
         self._strategy(self.trader, self.market, self._random, elapsed_s)
         return self.trader.take_requests()
 
-    def fill(self, order: NewOrder, price: str = "") -> None:
+    def fill(self, order: NewOrderSingle, price: str = "") -> None:
         report = f"35=8|150=F|39=2|11={order.cl_ord_id}|32={order.quantity}|31={price or order.price}"
         self.trader.on_message(parse(report))
 
     def confirm(self, cancel: Cancel) -> None:
         self.trader.on_message(parse(f"35=8|150=4|39=4|11={cancel.cl_ord_id}|41={cancel.orig_cl_ord_id}"))
 
-    def enter(self, lots: int = 10) -> NewOrder:
-        self.trader.enter(self.market, Side.SELL, 1001, lots, TimeInForce.DAY)
+    def enter(self, lots: int = 10) -> NewOrderSingle:
+        self.trader.enter(self.market, FixSide.SELL, 1001, lots, FixTimeInForce.DAY)
         [order] = self.trader.take_requests()
-        assert isinstance(order, NewOrder)
+        assert isinstance(order, NewOrderSingle)
         return order
 
 
@@ -48,24 +48,24 @@ def test_the_seed_determines_the_requests(strategy: Strategy) -> None:
 
 
 def test_a_maker_keeps_a_ladder_that_never_crosses_itself() -> None:
-    bot, resting = Bot(), dict[str, NewOrder]()
+    bot, resting = Bot(), dict[str, NewOrderSingle]()
     for _ in range(4000):
         for request in bot.step():
             if isinstance(request, Cancel):
                 del resting[request.orig_cl_ord_id]
                 bot.confirm(request)
             else:
-                assert isinstance(request, NewOrder)
+                assert isinstance(request, NewOrderSingle)
                 resting[request.cl_ord_id] = request
-            bids, asks = ([float(it.price) for it in resting.values() if it.side is side] for side in Side)
+            bids, asks = ([float(it.price) for it in resting.values() if it.side is side] for side in FixSide)
             assert max(bids, default=0) < min(asks, default=99)
-        assert {sum(it.side is side for it in resting.values()) for side in Side} <= {9, 10, 11}
+        assert {sum(it.side is side for it in resting.values()) for side in FixSide} <= {9, 10, 11}
 
 
 @pytest.mark.parametrize("strategy", [make_market, take_liquidity])
 def test_a_silent_venue_gets_a_bounded_number_of_orders(strategy: Strategy) -> None:
     bot = Bot(strategy)
-    assert sum(isinstance(request, NewOrder) for _ in range(4000) for request in bot.step()) <= 54
+    assert sum(isinstance(request, NewOrderSingle) for _ in range(4000) for request in bot.step()) <= 54
 
 
 def test_a_maker_whose_offers_are_all_lifted_stops_at_the_position_limit() -> None:
@@ -74,7 +74,7 @@ def test_a_maker_whose_offers_are_all_lifted_stops_at_the_position_limit() -> No
         for request in bot.step():
             if isinstance(request, Cancel):
                 bot.confirm(request)
-            elif isinstance(request, NewOrder) and request.side is Side.SELL:
+            elif isinstance(request, NewOrderSingle) and request.side is FixSide.SELL:
                 bot.fill(request)
     assert bot.trader.positions == {"DLTA": -10_000}
 
@@ -82,7 +82,9 @@ def test_a_maker_whose_offers_are_all_lifted_stops_at_the_position_limit() -> No
 def test_a_long_taker_only_sells() -> None:
     bot = Bot(take_liquidity)
     bot.trader.positions["DLTA"] = 1000
-    assert {request.side for _ in range(100) for request in bot.step() if isinstance(request, NewOrder)} == {Side.SELL}
+    assert {request.side for _ in range(100) for request in bot.step() if isinstance(request, NewOrderSingle)} == {
+        FixSide.SELL
+    }
 
 
 @pytest.mark.parametrize(("lots", "fair_value"), [(1, 1001.4975), (100, 1100.25), (900, 1200)])
@@ -115,7 +117,11 @@ def test_a_reject_pauses_the_market_for_two_seconds(reject: str) -> None:
     for _ in range(2):
         bot.market.advance(1)
         paused.append(bot.market.is_paused)
-    assert (paused, bot.market.fair_value, bot.trader.list_orders(bot.market, Side.SELL)) == ([True, False], 1000.5, [])
+    assert (paused, bot.market.fair_value, bot.trader.list_orders(bot.market, FixSide.SELL)) == (
+        [True, False],
+        1000.5,
+        [],
+    )
 
 
 @pytest.mark.parametrize(
@@ -126,7 +132,7 @@ def test_an_order_is_forgotten_when_it_ends(report: str, remaining: int) -> None
     bot = Bot()
     bot.enter()
     assert bot.trader.on_message(parse(report)) == ""
-    assert len(bot.trader.list_orders(bot.market, Side.SELL)) == remaining
+    assert len(bot.trader.list_orders(bot.market, FixSide.SELL)) == remaining
 
 
 def test_bots_adopt_the_sizes_that_a_reject_names() -> None:
@@ -139,9 +145,9 @@ def test_bots_adopt_the_sizes_that_a_reject_names() -> None:
         "QUANTITY_TOO_LARGE: OrderQty(38) exceeds the maximum size (100; allowed: 10 to 50)",
     ):
         bot.trader.on_message(parse(f"35=8|150=8|39=8|11={bot.enter().cl_ord_id}|58={text}"))
-    assert [(order.price, order.leaves) for order in bot.trader.list_orders(bot.market, Side.SELL)] == [(200, 3)]
+    assert [(order.price, order.leaves) for order in bot.trader.list_orders(bot.market, FixSide.SELL)] == [(200, 3)]
     assert (bot.trader.positions["DLTA"], round(bot.market.fair_value)) == (-2, 200)
-    bot.trader.enter(bot.market, Side.BUY, 199, 7, TimeInForce.DAY)
+    bot.trader.enter(bot.market, FixSide.BUY, 199, 7, FixTimeInForce.DAY)
     assert [(order.quantity, order.price) for order in bot.trader.take_requests()] == [("50", "9.95")]
 
 
@@ -150,5 +156,5 @@ def test_bots_reach_the_minimum_notional_or_send_nothing(min_notional: str, quan
     bot = Bot()
     text = f"NOTIONAL_TOO_SMALL: the order's value is below the minimum (value 10.01 USD, limit {min_notional} USD)"
     bot.trader.on_message(parse(f"35=8|150=8|39=8|11={bot.enter(1).cl_ord_id}|58={text}"))
-    bot.trader.enter(bot.market, Side.BUY, 1000, 10, TimeInForce.DAY)
+    bot.trader.enter(bot.market, FixSide.BUY, 1000, 10, FixTimeInForce.DAY)
     assert [order.quantity for order in bot.trader.take_requests()] == quantities

@@ -3,7 +3,7 @@
 import pytest
 from sqlalchemy import insert, select
 
-from ordinal.dropcopy.booking.reconcile import Period, reconcile
+from ordinal.dropcopy.booking.reconcile import TimeSpan, reconcile
 from ordinal.dropcopy.database.schema import holes, resolutions
 from ordinal.dropcopy.errors import IngestionError
 from tests.ordinal.dropcopy.booking.books import Books, fill, frame
@@ -58,8 +58,8 @@ def test_yesterdays_file_is_refused_although_it_agrees_with_the_books(database, 
 def test_file_that_ends_within_the_hole_needs_a_statement(database, tmp_path):
     outage = Outage(database, tmp_path, "before")
     outage.refuse("before middle", "may be cut off")
-    outage.refuse("before middle", "--covers gives only", covers=Period(NOW, NOW + 59 * MINUTE))
-    assert outage.reconcile("before middle", covers=Period(NOW - MINUTE, NOW + 60 * MINUTE)).resolved_holes == [1]
+    outage.refuse("before middle", "--covers gives only", covers=TimeSpan(NOW, NOW + 59 * MINUTE))
+    assert outage.reconcile("before middle", covers=TimeSpan(NOW - MINUTE, NOW + 60 * MINUTE)).resolved_holes == [1]
     with database.read() as connection:
         assert connection.scalar(select(resolutions.c.why)).endswith("2026-01-05T11:59:00Z to 2026-01-05T13:00:00Z")
 

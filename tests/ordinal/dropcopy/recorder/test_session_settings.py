@@ -11,7 +11,7 @@ import pytest
 from ordinal.dropcopy.config import load_config
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError
-from ordinal.dropcopy.health import Check, assess_health, confirm_current, read_facts
+from ordinal.dropcopy.health import ComponentCheck, assess_health, confirm_current, read_facts
 from ordinal.dropcopy.service import create_role
 from tests.ordinal.dropcopy.recorder.running import query, read_fill_ids, read_holes, read_source, recording, until
 from tests.ordinal.dropcopy.rig import CONFIG, make_config
@@ -21,7 +21,7 @@ GENERIC = make_config(profile={"name": "generic"})
 on_sqlite = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
 
 
-def check_source(database: Database) -> Check:
+def check_source(database: Database) -> ComponentCheck:
     with database.read() as connection:
         return assess_health(read_facts(connection), GENERIC, time.time_ns()).checks[0]
 
