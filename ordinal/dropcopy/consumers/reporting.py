@@ -87,7 +87,7 @@ def rebuild_reporting(database: Database, config: DropCopyConfig, progress: Call
     for done, start in enumerate(starts, 1):
         # Only the newest file is shared with the consumer. On SQLite, excluding it also blocks the recorder.
         with database.write(exclude="reporting") if start == starts[-1] else database.read() as connection:
-            last = min(start + FILE_ROWS - 1, connection.execute(watermark).scalar_one())
+            last = min(start + FILE_ROWS - 1, read_watermark(connection, "reporting"))
             rows, file = read_log(connection, start, last), _name_file(directory, start)
             if len(rows) == last - start + 1 or not file.exists():
                 _replace_file(file, _build_table(rows))
