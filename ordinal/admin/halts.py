@@ -14,7 +14,7 @@ from ordinal.errors import UnreachableError
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.trading import operator_commands
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.history.book import replay_matcher
+from ordinal.history.audit.matcher_replay import replay_matcher
 from ordinal.history.venue_log import observer_config, read_log
 
 _POLL_S = 0.05

@@ -3,9 +3,7 @@
 A matcher replays the partition from the nearest checkpoint, as it does at start-up. Its output is discarded.
 """
 
-import gc
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
 from itertools import groupby, zip_longest
 
 from msgspec import Struct
@@ -13,22 +11,16 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.decoding.checkpoints.restore import restore_nearest
-from ordinal.exchange.decoding.decisions import logged_decisions
-from ordinal.exchange.decoding.runner import DecoderCrashedError, apply_run, under_quarantine
-from ordinal.exchange.matching.matcher import Matcher
+from ordinal.errors import UsageError
 from ordinal.exchange.matching.order_book import BookSide, Order
 from ordinal.exchange.record_text import price_text, printable, quantity_text
-from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import Units
 from ordinal.exchange.streams.api import History
+from ordinal.history.audit.matcher_replay import replay_matcher
 from ordinal.history.audit.workers import Progress
 from ordinal.history.venue_log import VenueLayout, find_partitions, read_listings
-
-_REPORT_EVERY = 4_096
-"""Blocks between progress updates."""
 
 
 class PriceLevel(Struct, frozen=True):
@@ -148,34 +140,3 @@ def build_book_table(title: str, bids: Iterable[PriceLevel], asks: Iterable[Pric
     for bid, ask in zip_longest(left, right, fillvalue=("", "", "")):
         table.add_row(*(Text(printable(cell)) for cell in bid + ask))
     return table
-
-
-def replay_matcher(log: History, partition: str, end: End, progress: Progress) -> Matcher:
-    """Return a matcher that has applied all records of the partition below `end`.
-
-    Raises CheckFailedError if a record crashes it.
-    """
-    matcher, cut = restore_nearest(log, lambda: Matcher(partition), partition, end)
-    decoder = under_quarantine(matcher, logged_decisions(log, matcher.kind, partition).quarantined)
-    runs = log.runs(partition, Position(cut.end), end, matcher.reads)
-    with _gc_disabled():
-        for count, run in enumerate(runs):
-            if count % _REPORT_EVERY == 0:
-                progress(partition, run.position, end)
-            try:
-                apply_run(decoder, run, [])
-            except DecoderCrashedError as crash:
-                reason = f"{partition} position {crash.position} of {crash.stream} crashes matchers ({crash})"
-                raise CheckFailedError(f"{reason}; --as-of {crash.position} shows the book before it") from crash
-    progress(partition, end, end)
-    return matcher
-
-
-@contextmanager
-def _gc_disabled() -> Iterator[None]:
-    """Disable the cycle collector: a book leaves no cyclic garbage, and collections slow down as it grows."""
-    gc.disable()
-    try:
-        yield
-    finally:
-        gc.enable()

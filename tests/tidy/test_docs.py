@@ -130,7 +130,7 @@ def test_the_number_of_config_keys_does_not_grow_unnoticed() -> None:
     """A new key needs an operator's reason (decision 117)."""
     assert len(DEFAULTS) <= 46
     assert count_keys(venue_tables, venue_tables.Table) <= 116
-    assert count_keys(drop_copy_tables, drop_copy_tables.Table) <= 65
+    assert count_keys(drop_copy_tables, drop_copy_tables.StrictTable) <= 65
 
 
 def test_every_key_of_the_config_is_documented() -> None:

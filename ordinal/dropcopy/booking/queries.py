@@ -29,7 +29,7 @@ class PositionRow(TypedDict):
 
 
 class FillRow(TypedDict):
-    """An element of `fills --json`. `Entry` describes the fields."""
+    """An element of `fills --json`. `JournalEntry` describes the fields."""
 
     transact_time: int
     exec_id: str

@@ -1,0 +1,48 @@
+"""Rebuilds a matcher's state from the nearest checkpoint, as a matcher does at start-up. Its output is discarded."""
+
+import gc
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from ordinal.errors import CheckFailedError
+from ordinal.exchange.decoding.checkpoints.restore import restore_nearest
+from ordinal.exchange.decoding.decisions import logged_decisions
+from ordinal.exchange.decoding.runner import DecoderCrashedError, apply_run, under_quarantine
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.streams.api import History
+from ordinal.history.audit.workers import Progress
+
+_REPORT_EVERY = 4_096
+"""Blocks between progress updates."""
+
+
+def replay_matcher(log: History, partition: str, end: End, progress: Progress) -> Matcher:
+    """Return a matcher that has applied all records of the partition below `end`.
+
+    Raises CheckFailedError if a record crashes it.
+    """
+    matcher, cut = restore_nearest(log, lambda: Matcher(partition), partition, end)
+    decoder = under_quarantine(matcher, logged_decisions(log, matcher.kind, partition).quarantined)
+    runs = log.runs(partition, Position(cut.end), end, matcher.reads)
+    with _gc_disabled():
+        for count, run in enumerate(runs):
+            if count % _REPORT_EVERY == 0:
+                progress(partition, run.position, end)
+            try:
+                apply_run(decoder, run, [])
+            except DecoderCrashedError as crash:
+                reason = f"{partition} position {crash.position} of {crash.stream} crashes matchers ({crash})"
+                raise CheckFailedError(f"{reason}; --as-of {crash.position} shows the book before it") from crash
+    progress(partition, end, end)
+    return matcher
+
+
+@contextmanager
+def _gc_disabled() -> Iterator[None]:
+    """Disable the cycle collector: a book leaves no cyclic garbage, and collections slow down as it grows."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.enable()
