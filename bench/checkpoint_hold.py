@@ -13,7 +13,7 @@ from multiprocessing import get_context
 
 import uvloop
 
-from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
+from ordinal.exchange.decoding.checkpoints.checkpointer import encode_in_child
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading import reference_data

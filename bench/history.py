@@ -12,7 +12,7 @@ from rich.table import Table
 
 from bench.recovery import kill_under_load, restart_seconds
 from bench.tables import table
-from ordinal.exchange.decoding.cut import CheckpointLimits
+from ordinal.exchange.decoding.runner import CheckpointLimits
 from tests.kit.load.client import LoadClient
 from tests.kit.load.config import COMP_IDS, WINDOW
 from tests.kit.load.order_program import seeded_program

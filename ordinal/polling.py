@@ -12,9 +12,8 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.engine import MessageTooLargeError, select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.relay import MessageTooLargeError
 from ordinal.exchange.hosting.status_client import TIMEOUT_S, NodeUnreachableError, StatusClient, name_supervisor
 from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.telemetry.reasons import reason_of

@@ -21,7 +21,7 @@ from bench.ledger.workload import ACCOUNTS, BATCH, Workload
 from bench.process_usage import resident_mib
 from bench.recovery import restart_seconds
 from bench.tables import table
-from ordinal.exchange.decoding.cut import CheckpointLimits
+from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.gateway.ledger_api.operations import OpenAccount
 from tests.kit.venue_process import VenueError
 

@@ -3,13 +3,17 @@
 import time
 from collections.abc import Callable, Mapping
 
-from ordinal.exchange.decoding.checkpoints.checkpointer import Checkpointer, Encode, ResumePoint
-from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
+from ordinal.exchange.decoding.checkpoints.checkpointer import Checkpointer, Encode, ResumePoint, encode_in_child
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress_parts
-from ordinal.exchange.decoding.cut import CheckpointLimits, CutSchedule
 from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions
 from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.decoding.runner import DecoderCrashedError, Runner, under_quarantine
+from ordinal.exchange.decoding.runner import (
+    CheckpointLimits,
+    CutSchedule,
+    DecoderCrashedError,
+    Runner,
+    under_quarantine,
+)
 from ordinal.exchange.records.platform.decoder_commands import Decision, PositionQuarantined
 from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import Publication, ReadRun, StreamClient

@@ -22,7 +22,7 @@ TradeKey = tuple[int, int]
 """A trade's cause and number. Keys ascend in the order of the trades."""
 
 
-class Page(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+class TradePage(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """Consecutive entries, oldest first, and the symbol of each."""
 
     symbols: list[str] = []
@@ -33,7 +33,7 @@ class Page(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
         return zip(reversed(self.symbols), reversed(self.entries), strict=True)
 
 
-_decode_page = msgspec.msgpack.Decoder(Page).decode
+_decode_page = msgspec.msgpack.Decoder(TradePage).decode
 
 
 class WindowSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -43,7 +43,7 @@ class WindowSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True
     floor: int
     first_page: int
     closed_pages: int
-    unpaged: Page
+    unpaged: TradePage
 
 
 class TradeWindow:
@@ -56,7 +56,7 @@ class TradeWindow:
     __slots__ = ("_first_page", "_floor", "_name", "_on_drop", "_pages", "_read_key", "_unpaged", "limit")
 
     def __init__(
-        self, name: str, read_key: Callable[[bytes], TradeKey], on_drop: Callable[[Page], None] | None = None
+        self, name: str, read_key: Callable[[bytes], TradeKey], on_drop: Callable[[TradePage], None] | None = None
     ) -> None:
         self._name = name
         self._read_key = read_key
@@ -66,7 +66,7 @@ class TradeWindow:
         """The index at which the window started when the limit last changed."""
         self._first_page = 0
         self._pages: list[bytes] = []
-        self._unpaged = Page()
+        self._unpaged = TradePage()
 
     def add(self, symbol: str, entry: bytes) -> None:
         """Append an entry whose key is the highest."""
@@ -76,7 +76,7 @@ class TradeWindow:
         if len(unpaged.entries) == PAGE:
             page = msgspec.msgpack.encode(unpaged)
             self._pages.append(bytes(memoryview(page)))  # the copy drops the encoder's spare capacity
-            self._unpaged = Page()
+            self._unpaged = TradePage()
             self._drop_pages()
 
     def set_limit(self, limit: int) -> None:

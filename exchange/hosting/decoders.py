@@ -5,8 +5,7 @@ Each factory imports its decoder, so that a process loads only the decoders that
 
 from collections.abc import Mapping
 
-from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.decoding.spec import DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
+from ordinal.exchange.decoding.decoder import Decoder, DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
 from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, trades_stream
 from ordinal.exchange.records.partitions import PartitionKind

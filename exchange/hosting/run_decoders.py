@@ -5,11 +5,11 @@ from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, TypeGuard, cast
 
-from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child, encode_in_process
-from ordinal.exchange.decoding.cut import CheckpointLimits
+from ordinal.exchange.decoding.checkpoints.checkpointer import encode_in_child, encode_in_process
 from ordinal.exchange.decoding.decisions import DecisionsReader, decisions_about
+from ordinal.exchange.decoding.decoder import ReadLevel, SnapshotMode
 from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.spec import ReadLevel, SnapshotMode
+from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.exchange.hosting.clock_driver import ClockDriver
 from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.hosting.engine import select_engine
@@ -188,18 +188,21 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
     if role.kind == CLOCK:
         return ClockDriver(partition, tag, clients[partition], config.limits.select(MatcherLimits).tick_interval_ms)
     spec = decoder_specs(config.projections)[role.kind]
-    level = SEQUENCED if spec.read_level is ReadLevel.SEQUENCED else config.settle_level
-    encode = encode_in_child if spec.snapshot_mode is SnapshotMode.FORKED else encode_in_process
-    limits = config.limits.select(CheckpointLimits)
     stream_limits = config.limits.select(StreamLimits)
-    interval_ms = stream_limits.delivery_interval_ms if spec.batched else 0
-    # A delivery of busts or function calls can take longer than hang_timeout_s.
-    on_progress = partial(mark_progress, config.status_path)
-    make_decoder = partial(spec.factory, partition)
     return DecoderDriver(
-        make_decoder, partition, tag, level, clients, limits, encode, interval_ms, on_progress,
-        has_ticks=_has_ticks, history_s=stream_limits.history_s,
-    )  # fmt: skip
+        partial(spec.factory, partition),
+        partition,
+        tag,
+        level=SEQUENCED if spec.read_level is ReadLevel.SEQUENCED else config.settle_level,
+        clients=clients,
+        limits=config.limits.select(CheckpointLimits),
+        encode=encode_in_child if spec.snapshot_mode is SnapshotMode.FORKED else encode_in_process,
+        interval_ms=stream_limits.delivery_interval_ms if spec.batched else 0,
+        # A delivery of busts or function calls can take longer than hang_timeout_s.
+        on_progress=partial(mark_progress, config.status_path),
+        has_ticks=_has_ticks,
+        history_s=stream_limits.history_s,
+    )
 
 
 def _has_ticks(stream: str) -> bool:

@@ -115,9 +115,17 @@ async def _start(
         raise LogError("; ".join(moved + dropped))
     partitions, secret = _local_partitions(config), config.sequencers[config.name].secret
     sequencer = Sequencer(
-        repaired, partitions, AccessTable(config.access), limits, secret, wall_clock, committers,
-        config.settle_level, loss, select_by_ticks(partitions, Ticks.CLOCK),
-    )  # fmt: skip
+        repaired,
+        partitions,
+        AccessTable(config.access),
+        limits,
+        secret,
+        wall_clock=wall_clock,
+        committers=committers,
+        settle_level=config.settle_level,
+        loss=loss,
+        ticking=select_by_ticks(partitions, Ticks.CLOCK),
+    )
     await asyncio.wait(
         (sequencer.begun, sequencer.stopped), timeout=limits.committer_wait_s, return_when=asyncio.FIRST_COMPLETED
     )

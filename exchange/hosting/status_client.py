@@ -7,9 +7,8 @@ from collections.abc import AsyncIterator, Container, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.engine import Relay, select_engine
 from ordinal.exchange.hosting.process_config import NodeEntry, ProcessConfig
-from ordinal.exchange.hosting.relay import Relay
 from ordinal.exchange.telemetry.status import StatusDocument
 from ordinal.exchange.telemetry.status_socket import decode_status, read_status
 

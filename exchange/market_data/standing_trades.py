@@ -9,7 +9,7 @@ from operator import attrgetter, itemgetter
 import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.decoding.trade_window import REMEMBERED_TRADES, Page, TradeKey, TradeWindow, WindowSnapshot
+from ordinal.exchange.decoding.trade_window import REMEMBERED_TRADES, TradeKey, TradePage, TradeWindow, WindowSnapshot
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, Candle, TradeSummary, find_period
 from ordinal.exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended, TimeSetBack
 from ordinal.exchange.records.trading.reference_data import Units
@@ -176,7 +176,7 @@ class StandingTrades:
         statistics = _extend(parts, trades[first_today:], final.summary)
         return statistics, trades[first_today - 1] if first_today else previous_close
 
-    def _on_drop(self, page: Page) -> None:
+    def _on_drop(self, page: TradePage) -> None:
         state = self._state
         for symbol, stored in zip(page.symbols, map(_decode_trade, page.entries), strict=True):
             trade = state.amended.pop(stored.key, stored)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.decoding.trade_window import Page, TradeKey, TradeWindow, WindowSnapshot
+from ordinal.exchange.decoding.trade_window import TradeKey, TradePage, TradeWindow, WindowSnapshot
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 
 _decode_trade = msgspec.msgpack.Decoder(Trade).decode
@@ -82,7 +82,7 @@ class TradeHistory:
         latest = self._amendments.get((trade.cause, trade.number), trade)
         return TradePrice(trade.cause, latest.price) if latest.quantity else None
 
-    def _on_drop(self, page: Page) -> None:
+    def _on_drop(self, page: TradePage) -> None:
         last_prices: dict[str, TradePrice] = {}
         for symbol, payload in page.newest_first():  # this is on the order path, so it decodes as little as it can
             if symbol not in last_prices and (price := self._read_price(payload)):

@@ -48,9 +48,6 @@ class Logger(Protocol):
     def bind(self, **values: object) -> "Logger":
         """Return a logger that adds `values` to every event."""
 
-    def debug(self, event: str, **values: object) -> object:
-        """Log a diagnostic event. Disabled by default."""
-
     def info(self, event: str, **values: object) -> object:
         """Log a normal lifecycle event."""
 
@@ -74,7 +71,7 @@ class _StderrLines:
             # A closed log pipe must not stop the exchange.
             return
 
-    debug = info = warning = error = critical = exception = fatal = failure = err = log = msg
+    info = warning = error = exception = msg
 
 
 _last_error = ""

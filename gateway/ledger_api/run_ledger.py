@@ -14,10 +14,9 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.engine import Relay, select_engine
 from ordinal.exchange.hosting.process import Stop, run_process, sequencer_status, serve
 from ordinal.exchange.hosting.process_config import ProcessConfig, SupervisionLimits, TokenEntry
-from ordinal.exchange.hosting.relay import Relay
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits, LedgerServiceLimits
 from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, STATE

@@ -8,9 +8,8 @@ from typing import TypeVar
 import msgspec
 
 from ordinal.client.ledger import LedgerClient, RetryingTransport, connect
-from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.engine import MessageTooLargeError, Relay, select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.relay import MessageTooLargeError, Relay
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedReply

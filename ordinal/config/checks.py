@@ -20,7 +20,7 @@ from ordinal.config.tables import (
 from ordinal.config.time_zones import resolve_offsets
 from ordinal.config.venue import AUDITOR, INDEXER, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from ordinal.errors import ConfigErrors
-from ordinal.exchange.decoding.spec import DecoderSpec
+from ordinal.exchange.decoding.decoder import DecoderSpec
 from ordinal.exchange.hosting.decoders import DECODERS
 from ordinal.exchange.hosting.process_config import CLOCK
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode

@@ -6,7 +6,7 @@ operator has a reason to change are keys (decision 117).
 
 from ordinal.config.tables import format_value
 from ordinal.errors import ConfigErrors
-from ordinal.exchange.decoding.cut import CheckpointLimits
+from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.exchange.hosting.process_config import LimitTable, SupervisionLimits
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits

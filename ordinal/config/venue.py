@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ordinal.exchange.decoding.spec import DecoderSpec
+from ordinal.exchange.decoding.decoder import DecoderSpec
 from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.hosting.process_config import LimitTable, Role, TokenEntry
 from ordinal.exchange.ledger.risk import RiskDecoder

@@ -9,7 +9,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from ordinal.config.venue import AUDITOR
-from ordinal.exchange.decoding.spec import DecoderSpec
+from ordinal.exchange.decoding.decoder import DecoderSpec
 from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig

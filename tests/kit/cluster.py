@@ -15,7 +15,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import peer_config
 from ordinal.config.venue import Venue
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.log_reader import LogReader
+from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.telemetry.status_socket import read_status
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.nats_server import find_server, write_server_config
@@ -129,7 +129,7 @@ class Cluster:
             async with asyncio.timeout(DEADLINE_S):
                 while True:
                     with suppress(ConnectionError):  # an election is in progress
-                        group = (await LogReader(connection, partition).fetch_info()).cluster
+                        group = (await NatsLogReader(connection, partition).fetch_info()).cluster
                         if all(follower.current for follower in group.followers):
                             return self.nodes[group.leader]
                     await asyncio.sleep(0.1)

@@ -23,8 +23,8 @@ import trustme
 import uvloop
 
 from ordinal.config.limits import DEFAULTS
-from ordinal.exchange.decoding.cut import CheckpointLimits
 from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.exchange.hosting.process_config import GatewayEntry, LimitTable, PartitionHome, ProcessConfig, SessionEntry
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.matching.matcher import Matcher

@@ -18,7 +18,7 @@ from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, mark
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.sequencer_peer import Peer
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log_reader import load_log, open_log
+from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
 from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
 
 ACCESS = (
@@ -200,3 +200,11 @@ async def publish(writer: StreamClient, *payloads: bytes) -> Publication:
 
 def tape_of(data_dir: Path) -> list[bytes]:
     return [record.payload for record in open_log(data_dir).records("sym-1") if record.stream == "tape"]
+
+
+def open_log(data_dir: Path) -> LogReader:
+    """Open a venue's log read-only. Raises FileNotFoundError if it is missing and LogError if it is unusable."""
+    directory = log_directory(data_dir)
+    if not directory.is_dir():
+        raise FileNotFoundError(f"{directory}: log directory not found")
+    return LogReader(load_log(directory))

@@ -16,9 +16,9 @@ from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.replication.repair import open_own_log
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.sequencer_peer import Peer
-from ordinal.exchange.streams.local.storage.log_reader import open_log
 from tests.kit.configs import demo_venue
 from tests.kit.decoders import rederive
+from tests.kit.local_streams import open_log
 
 Writes = Sequence[tuple[str, str, str | None, list[bytes]]]
 """(partition, stream, replica tag, payloads), in the order in which they are to be sequenced."""

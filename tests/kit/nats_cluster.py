@@ -12,7 +12,7 @@ from pathlib import Path
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.log_admin import build_log_config
-from ordinal.exchange.streams.jetstream.log_reader import LogReader
+from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.supervisor.nats_server import find_server
 
 PASSWORD = "secret"
@@ -117,7 +117,7 @@ class NatsCluster:
         """Create a partition's log if it does not exist, and wait until it has a leader."""
         async with self.connection(venue) as connection, asyncio.timeout(60):
             config = json.dumps(build_log_config(connection.address, partition)).encode()
-            log = LogReader(connection, partition)
+            log = NatsLogReader(connection, partition)
             while True:
                 with suppress(ConnectionError):
                     await connection.request(f"$JS.API.STREAM.CREATE.{log.name}", config, 0.5)
@@ -130,6 +130,6 @@ class NatsCluster:
         async with self.connection(venue) as connection, asyncio.timeout(60):
             while True:
                 with suppress(ConnectionError):
-                    cluster = (await LogReader(connection, partition).fetch_info()).cluster
+                    cluster = (await NatsLogReader(connection, partition).fetch_info()).cluster
                     return (cluster and cluster.leader) or self.names[0]
                 await asyncio.sleep(0.05)

@@ -7,10 +7,10 @@ from typing import NamedTuple
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading.trade_tape import MassResponse
 from ordinal.exchange.records.trading.user_feed import decode_user_feed
-from ordinal.exchange.streams.local.storage.log_reader import open_log
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.sessions.delivery.dispatcher import ControlReport, recipients
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
+from tests.kit.local_streams import open_log
 from tests.kit.members import HEADER, ReportBody
 
 MASS_SUMMARIES = "mass answers"

@@ -5,9 +5,9 @@ from collections import Counter
 from pathlib import Path
 
 from ordinal.exchange.records.trading.trade_tape import STREAM, OrderAccepted, decode_tape
-from ordinal.exchange.streams.local.storage.log_reader import open_log
 from tests.kit.load.client import LoadClient, LoadSession
 from tests.kit.load.order_program import OrderProgram
+from tests.kit.local_streams import open_log
 
 CL_ORD_ID = re.compile(r"(?:^|\x01)11=([^\x01]+)\x01")
 ANSWERED = re.compile(rb"\x0111=([^\x01]+)\x01")

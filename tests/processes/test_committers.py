@@ -11,12 +11,12 @@ import pytest
 
 from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.positions import Record
-from ordinal.exchange.streams.local.storage.log_reader import open_log
 from tests.kit.fix_client import FixClient, values
 from tests.kit.load.client import LoadClient
 from tests.kit.load.config import COMP_IDS, CONFIG
 from tests.kit.load.fix_text import PASSWORD
 from tests.kit.load.order_program import seeded_program
+from tests.kit.local_streams import open_log
 from tests.kit.venue_process import VenueError, VenueProcess, venue_on
 from tests.processes.audits import assert_audit_passes
 from tests.processes.kills import DEADLINE_S, RATE, load_with_kills

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from ordinal.exchange.streams.local.appender import Appender, Gap, Stream
+from ordinal.exchange.streams.local.appender import Appender, RejectedRun, Stream
 from ordinal.exchange.streams.local.protocol.block import Run
 from ordinal.exchange.telemetry.status import ReplicaDifference
 from tests.simulation.hosting import Replacement
@@ -27,12 +27,12 @@ class FlippedBits:
     def replacements(self) -> Iterator[Replacement]:
         """Yield the patches that intercept publishing."""
 
-        def publish(appender: Appender, stream: Stream, tag: str | None, run: Run) -> Gap | None:
+        def publish(appender: Appender, stream: Stream, tag: str | None, run: Run) -> RejectedRun | None:
             return self._on_publish(appender, stream, tag, run)
 
         yield Appender, "publish", publish
 
-    def _on_publish(self, appender: Appender, stream: Stream, tag: str | None, run: Run) -> Gap | None:
+    def _on_publish(self, appender: Appender, stream: Stream, tag: str | None, run: Run) -> RejectedRun | None:
         is_comparable = run.first in stream.checksums and run.end in stream.checksums and tag not in stream.unverified
         if self.due and tag is not None and is_comparable and stream.differing_at is None and run.payloads()[-1]:
             self.due = False

@@ -26,7 +26,7 @@ from ordinal.config.process_plan import OBSERVER, peer_config, plan_processes
 from ordinal.config.tables import AccountTable
 from ordinal.config.venue import Process, Venue
 from ordinal.exchange.decoding import driver
-from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
+from ordinal.exchange.decoding.checkpoints.checkpointer import ChildFailedError, encode_in_child
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.driver import DecoderDriver
@@ -186,9 +186,9 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
 
     class Driver(DecoderDriver):
         def __init__(self, *arguments: Any, **options: Any) -> None:
-            *others, given, interval_ms, _ = arguments
-            encoder = encode if given is encode_in_child else given
-            super().__init__(*others, encoder, interval_ms, lambda: None, **options)
+            if options["encode"] is encode_in_child:
+                options["encode"] = encode
+            super().__init__(*arguments, **options | {"on_progress": lambda: None})
             running().drivers.append(self)
 
     class SimulatedGateway(ordinal.gateway.run_gateway.Gateway):

@@ -26,7 +26,6 @@ def decoder_files() -> list[Path]:
         "ordinal.exchange.reference.drop_copy_scope",
         "ordinal.exchange.reference.session_directory",
         "ordinal.exchange.reference.trading_calendar",
-        "ordinal.exchange.hosting.clock_pair",
         "ordinal.exchange.records",
         "ordinal.exchange.ledger.transactor",
         "ordinal.exchange.ledger.state",

@@ -13,7 +13,6 @@ SANS_IO_MODULES = (
     "ordinal.exchange.matching",
     "ordinal.exchange.partitioners",
     "ordinal.exchange.reference",
-    "ordinal.exchange.hosting.clock_pair",
     "ordinal.exchange.decoding.decoder",
     "ordinal.exchange.decoding.runner",
     "ordinal.exchange.streams.positional_rule",

@@ -13,7 +13,7 @@ from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
     read_contents,
     read_part,
 )
-from ordinal.exchange.decoding.cut import Cut, cut_of
+from ordinal.exchange.decoding.runner import Cut, cut_of
 from ordinal.exchange.records.partitions import COMMAND, STATE
 from ordinal.exchange.records.platform.checkpoints import (
     CHECKPOINTS_KEPT,

@@ -12,7 +12,7 @@ import zstandard
 from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import ReadRun
-from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, LogEntry, Release, Share
+from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, NatsLogEntry, Release, Share
 from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 from ordinal.exchange.streams.positional_rule import absorbed_count
 from ordinal.exchange.streams.venue_time import VenueClock
@@ -85,7 +85,7 @@ class PartitionFold(msgspec.Struct, array_like=True):
     placements: list[Placement] = []
     first_fenced: dict[str, dict[int, int]] = {}
 
-    def apply(self, entry: LogEntry) -> Sequence[ReadRun]:
+    def apply(self, entry: NatsLogEntry) -> Sequence[ReadRun]:
         """Apply the next entry of the log, and return the records that it appends."""
         assert entry.sequence == self.sequence + 1, "the caller checks for missing messages"
         self.sequence = entry.sequence
@@ -110,7 +110,7 @@ class PartitionFold(msgspec.Struct, array_like=True):
             self.placements.append(Placement(entry.sequence, count, position, self.sequencing_time))
         return place_records(attempt, count, position, self.sequencing_time)
 
-    def is_fenced(self, entry: LogEntry) -> bool:
+    def is_fenced(self, entry: NatsLogEntry) -> bool:
         """Return whether an entry is known to be an append that came after its writer was fenced."""
         if not isinstance(attempt := entry.attempt, Append):
             return False

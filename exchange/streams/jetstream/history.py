@@ -21,8 +21,8 @@ from ordinal.exchange.streams.api import LogError, LogNotFoundError, ReadRun, St
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import EPOCH, PartitionFold
 from ordinal.exchange.streams.jetstream.log_admin import deleted_log_error, list_created_partitions
-from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogInfo, LogMissingError, LogReader
-from ordinal.exchange.streams.jetstream.messages import LogEntry
+from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, LogInfo, LogMissingError, NatsLogReader
+from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
 from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 from ordinal.exchange.telemetry.reasons import reason_of
 
@@ -49,7 +49,7 @@ class JetStreamHistory:
             raise
 
     def refresh(self) -> None:
-        """Extend the view to the current ends of the logs."""
+        """Extend the view to the current ends of the logs. Raises LogNotFoundError or another LogError."""
         calls = {name: self._thread.submit(name, partial(_capture, self._folds.get(name))) for name in self._cursors}
         try:
             found = {name: captured for name, call in calls.items() if (captured := call.result()) is not None}
@@ -102,10 +102,14 @@ class JetStreamHistory:
             return
         cursors = self._cursors[partition]
         fold = next((cursor for cursor in reversed(cursors) if 0 <= first - cursor.end <= _NEAR_RECORDS), None)
-        if fold is None or fold.sequence < self._thread.submit(partition, LogReader.fetch_floor).result().fold.sequence:
+        if (
+            fold is None
+            or fold.sequence < self._thread.submit(partition, NatsLogReader.fetch_floor).result().fold.sequence
+        ):
             fold = self._find_fold(partition, lambda fold: fold.end <= first)
         else:
-            del cursors[[cursor is fold for cursor in cursors].index(True)]  # `remove` might take an equal one
+            index = next(index for index, cursor in enumerate(cursors) if cursor is fold)
+            del cursors[index]  # `remove` might take an equal one
         for entries in self._read_batches(partition, fold.sequence):
             for entry in entries:
                 for run in fold.apply(entry):
@@ -119,7 +123,7 @@ class JetStreamHistory:
     def _read_permanent(self, partition: str, stream: str, first: int, end: int) -> Iterator[ReadRun]:
         placements, position = self._folds[partition].placements, Position(0)
         while first < end:
-            read = partial(LogReader.read_permanent, placements=placements, first=position)
+            read = partial(NatsLogReader.read_permanent, placements=placements, first=position)
             for run in self._thread.submit(partition, read).result():
                 position = Position(run.position + len(run.payloads))
                 if run.stream == stream:
@@ -143,12 +147,12 @@ class JetStreamHistory:
     def _find_fold(self, partition: str, accepts: Callable[[PartitionFold], bool]) -> PartitionFold:
         return self._thread.submit(partition, lambda log: log.find_fold(accepts)).result()
 
-    def _read_batches(self, partition: str, sequence: int) -> Iterator[list[LogEntry]]:
+    def _read_batches(self, partition: str, sequence: int) -> Iterator[list[NatsLogEntry]]:
         """Yield the entries after `sequence`, up to the end of the view. A long read fetches one batch ahead."""
         last = self._folds[partition].sequence
         assert sequence < last, "callers read only records that are in the view"
 
-        def submit(after: int) -> PendingRead[list[LogEntry]]:
+        def submit(after: int) -> PendingRead[list[NatsLogEntry]]:
             return self._thread.submit(partition, lambda log: log.fetch_next(after, last))
 
         entries = submit(sequence).result()
@@ -164,7 +168,7 @@ class JetStreamHistory:
                 ahead.cancel()
 
 
-async def _capture(fold: PartitionFold | None, log: LogReader) -> tuple[LogInfo, PartitionFold] | None:
+async def _capture(fold: PartitionFold | None, log: NatsLogReader) -> tuple[LogInfo, PartitionFold] | None:
     """Return a log's info and its current state, or None if it does not exist. May advance `fold` in place."""
     try:
         info = await log.fetch_info()
@@ -200,7 +204,7 @@ class _Worker:
     def __init__(self, address: JetStreamAddress, process: str) -> None:
         self.loop = asyncio.SelectorEventLoop()
         self._stopping = asyncio.Event()
-        self._logs: dict[str, LogReader] = {}
+        self._logs: dict[str, NatsLogReader] = {}
         started = threading.Event()
         self._thread = threading.Thread(target=self._run, args=(address, process, started), name="history", daemon=True)
         self._thread.start()
@@ -224,10 +228,10 @@ class _Worker:
         if threading.current_thread() is not self._thread:  # the garbage collector can run on any thread
             self._thread.join()
 
-    async def read(self, partition: str, read: Callable[[LogReader], Awaitable[_Result]]) -> _Result:
+    async def read(self, partition: str, read: Callable[[NatsLogReader], Awaitable[_Result]]) -> _Result:
         connection, deadline = self._connection, self.loop.time() + _UNAVAILABLE_S
         if partition not in self._logs:
-            self._logs[partition] = LogReader(connection, partition)
+            self._logs[partition] = NatsLogReader(connection, partition)
         while not connection.failed.done():
             try:
                 return await read(self._logs[partition])
@@ -270,7 +274,7 @@ class ReaderThread:
         weakref.finalize(self, _stop_workers, self._workers)
         _readers.add(self)
 
-    def submit(self, partition: str, read: Callable[[LogReader], Awaitable[_Result]]) -> PendingRead[_Result]:
+    def submit(self, partition: str, read: Callable[[NatsLogReader], Awaitable[_Result]]) -> PendingRead[_Result]:
         """Start a read of a partition's log. It is repeated after a ConnectionError, for a limited time."""
 
         def start() -> Future[_Result]:

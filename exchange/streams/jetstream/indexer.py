@@ -12,9 +12,9 @@ from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import EPOCH, encode_index_entry
 from ordinal.exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, SuspectedLogError, check_server, prepare_logs
 from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
-from ordinal.exchange.streams.jetstream.messages import Append, Difference, LogEntry
-from ordinal.exchange.streams.jetstream.retainer import Retainer
-from ordinal.exchange.streams.jetstream.store_checks import Scrubber, StoreWatcher
+from ordinal.exchange.streams.jetstream.messages import Append, Difference, NatsLogEntry
+from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
+from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber, StoreWatcher
 from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.retention import Retention
@@ -60,7 +60,7 @@ class _IndexedPartition:
         self._active_at = time.monotonic()
         self._clock_agreed = True
 
-    def on_entry(self, entry: LogEntry, runs: Sequence[ReadRun]) -> None:
+    def on_entry(self, entry: NatsLogEntry, runs: Sequence[ReadRun]) -> None:
         self._active_at = time.monotonic()
         if entry.is_index:
             self._messages, self._bytes, self._index_bytes = 0, 0, entry.size
@@ -147,8 +147,8 @@ class Indexer:
         self._connection = Connection(address, process)
         self._partitions: dict[str, _IndexedPartition] = {}
         self._tailers: dict[str, LogTailer] = {}
-        self._retainer = Retainer(self._connection, self._tailers, retention)
-        self._scrubber: Scrubber | None = None
+        self._retainer = NatsRetainer(self._connection, self._tailers, retention)
+        self._scrubber: NatsScrubber | None = None
         self._watcher: StoreWatcher | None = None
         self._reason = "the logs are not checked yet"
         self.failed = self._connection.failed
@@ -171,7 +171,7 @@ class Indexer:
         await self._open(partitions)
         self.is_ready = True
         log.info("logs ready", partitions=len(partitions))
-        self._scrubber = Scrubber(self._connection, self._tailers, self._limits.scrub_bytes_per_s)
+        self._scrubber = NatsScrubber(self._connection, self._tailers, self._limits.scrub_bytes_per_s)
         for work in (self._retainer.run(), self._scrubber.read_forever(), self._scrubber.review_forever()):
             self._connection.spawn(work)
         while True:

@@ -11,10 +11,10 @@ from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.jetstream.connection import Connection, NoRespondersError
 from ordinal.exchange.streams.jetstream.log_reader import (
-    ApiError,
     LogInfo,
     LogMissingError,
-    LogReader,
+    NatsApiError,
+    NatsLogReader,
     decode_api_error,
     log_metadata,
 )
@@ -98,7 +98,7 @@ class SuspectedLogError(LogError):
     """A failure that a starting cluster can also show for a moment. It is real if it persists."""
 
 
-async def call_api(connection: Connection, action: str, request: object, timeout_s: float) -> ApiError | None:
+async def call_api(connection: Connection, action: str, request: object, timeout_s: float) -> NatsApiError | None:
     """Send a request to the JetStream API, and return its error, if any. Raises ConnectionError."""
     payload = b"" if request is None else msgspec.json.encode(request)
     return decode_api_error(await connection.request(f"$JS.API.{action}", payload, timeout_s))
@@ -131,7 +131,7 @@ async def prepare_logs(connection: Connection, partitions: Collection[str]) -> N
     The command partition's log is created first, and lists the others once they exist. This tells a deleted log from
     that of a new partition.
     """
-    venue, logs = connection.address.venue, {name: LogReader(connection, name) for name in partitions}
+    venue, logs = connection.address.venue, {name: NatsLogReader(connection, name) for name in partitions}
     command = await _find_log(logs[COMMAND])
     others = [name for name in partitions if name != COMMAND]
     found = dict(zip(others, await asyncio.gather(*(_find_log(logs[name]) for name in others)), strict=True))
@@ -150,19 +150,19 @@ async def prepare_logs(connection: Connection, partitions: Collection[str]) -> N
         await _configure(connection, "UPDATE", logs[COMMAND], add_created_partitions(command, partitions))
 
 
-async def _find_log(log: LogReader) -> LogInfo | None:
+async def _find_log(log: NatsLogReader) -> LogInfo | None:
     try:
         return await log.fetch_info()
     except LogMissingError:
         return None
 
 
-async def _create_log(connection: Connection, log: LogReader) -> LogInfo:
+async def _create_log(connection: Connection, log: NatsLogReader) -> LogInfo:
     await _configure(connection, "CREATE", log, build_log_config(connection.address, log.partition))
     return await log.fetch_info()
 
 
-async def _configure(connection: Connection, action: str, log: LogReader, config: object) -> None:
+async def _configure(connection: Connection, action: str, log: NatsLogReader, config: object) -> None:
     failure = f"cannot {action.lower()} JetStream stream {log.name}"
     try:
         error = await call_api(connection, f"STREAM.{action}.{log.name}", config, _TIMEOUT_S)

@@ -26,7 +26,7 @@ from ordinal.exchange.streams.jetstream.fold import (
     decode_index_entry,
     place_records,
 )
-from ordinal.exchange.streams.jetstream.messages import FORMAT, Append, LogEntry, decode_attempt
+from ordinal.exchange.streams.jetstream.messages import FORMAT, Append, NatsLogEntry, decode_attempt
 from ordinal.exchange.streams.jetstream.nats_library import Msg
 from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 from ordinal.exchange.telemetry.log import logger
@@ -59,7 +59,7 @@ class NothingFoundError(ConnectionError):
     """The servers that answered have no message at or after a sequence number."""
 
 
-class ApiError(msgspec.Struct):
+class NatsApiError(msgspec.Struct):
     """The error in a response of the JetStream API. `code` is an HTTP status, and `err_code` identifies the error."""
 
     description: str = ""
@@ -68,10 +68,10 @@ class ApiError(msgspec.Struct):
 
 
 class _Response(msgspec.Struct):
-    error: ApiError | None = None
+    error: NatsApiError | None = None
 
 
-def decode_api_error(response: bytes) -> ApiError | None:
+def decode_api_error(response: bytes) -> NatsApiError | None:
     """Return the error in a response of the JetStream API or in a publish acknowledgement, if there is one."""
     return msgspec.json.decode(response, type=_Response).error
 
@@ -106,7 +106,7 @@ class LogInfo(msgspec.Struct):
     config: dict[str, Any] = {}
     state: _State = msgspec.field(default_factory=_State)
     cluster: _Cluster | None = None
-    error: ApiError | None = None
+    error: NatsApiError | None = None
 
     def is_leader_isolated(self, silence_s: float) -> bool:
         """Return whether the leader has heard from too few followers for a quorum in the last `silence_s`."""
@@ -161,7 +161,7 @@ def decode_floor(data: bytes) -> Floor | None:
         return None
 
 
-class LogReader:
+class NatsLogReader:
     """Reads the log of one partition. All methods raise ConnectionError if the cluster does not answer."""
 
     def __init__(self, connection: Connection, partition: str) -> None:
@@ -204,7 +204,7 @@ class LogReader:
         if info.is_leader_isolated(_LEASE_S):
             raise ConnectionError(f"{self.partition} has no reachable leader")
 
-    def parse(self, message: Msg) -> LogEntry:
+    def parse(self, message: Msg) -> NatsLogEntry:
         """Convert a republished message, or the reply to a direct get, to an entry."""
         headers = message.headers
         assert headers is not None
@@ -216,7 +216,7 @@ class LogReader:
             attempt = None
         is_malformed = attempt is None and not is_index and subject != self._floor_subject
         time = parse_time(headers["Nats-Time-Stamp"])
-        return LogEntry(int(headers["Nats-Sequence"]), time, len(message.data), attempt, is_index, is_malformed)
+        return NatsLogEntry(int(headers["Nats-Sequence"]), time, len(message.data), attempt, is_index, is_malformed)
 
     async def _get(self, **request: int | str) -> list[Msg]:
         """Return the messages that a direct get selects, without the status message that ends a batch."""
@@ -241,7 +241,7 @@ class LogReader:
 
     async def sample(
         self, first: int, subject: str | None, count: int, max_bytes: int = _BATCH_BYTES
-    ) -> tuple[str, list[LogEntry]]:
+    ) -> tuple[str, list[NatsLogEntry]]:
         """Ask a random server for a batch, as `fetch` does. Return its name and its entries, if it sent any.
 
         A server skips a damaged message, and does not reply at all if the file of the first one is unreadable.
@@ -255,14 +255,14 @@ class LogReader:
             self._check_batch(replies)
         return server, [self.parse(message) for message in replies[:-1]]
 
-    async def _sample_all(self, first: int, subject: str | None, count: int) -> dict[str, list[LogEntry]]:
+    async def _sample_all(self, first: int, subject: str | None, count: int) -> dict[str, list[NatsLogEntry]]:
         """Return the batch of each running server that answers, by server name.
 
         A server's checksum does not cover where the subject ends, so damage there makes a message look malformed. Such
         a message is left out unless another server agrees.
         """
         running = 1 + (await self.fetch_info()).count_active_followers(_LEASE_S)
-        batches: dict[str, list[LogEntry]] = {}
+        batches: dict[str, list[NatsLogEntry]] = {}
 
         async def add_sample() -> None:
             with suppress(ConnectionError):
@@ -280,14 +280,16 @@ class LogReader:
             for server, batch in batches.items()
         }
 
-    async def fetch_copies(self, sequence: int) -> dict[str, LogEntry | None]:
+    async def fetch_copies(self, sequence: int) -> dict[str, NatsLogEntry | None]:
         """Return one message as each server that answers has it, or None for a server that lacks it."""
         batches = await self._sample_all(sequence, None, 1)
         return {
             server: next((it for it in batch if it.sequence == sequence), None) for server, batch in batches.items()
         }
 
-    async def fetch_merged(self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES) -> list[LogEntry]:
+    async def fetch_merged(
+        self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES
+    ) -> list[NatsLogEntry]:
         """Return a batch as `fetch` does, but with every entry that any running server has."""
         batches = {server: batch for server, batch in (await self._sample_all(first, subject, count)).items() if batch}
         if not batches:
@@ -306,7 +308,7 @@ class LogReader:
             self._reported_servers.add(server)
             log.warning("server lacks a message", partition=self.partition, server=server, sequence=sequence)
 
-    async def fetch(self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES) -> list[LogEntry]:
+    async def fetch(self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES) -> list[NatsLogEntry]:
         """Return a batch of entries from sequence number `first`, optionally only those on `subject`.
 
         The caller must know that such an entry exists. Raises NothingFoundError if the servers lack it.
@@ -319,7 +321,7 @@ class LogReader:
         await self.check_complete(await self.fetch_info())
         raise NothingFoundError(f"{self.partition} cannot be read: the server lacks the messages from {first} on")
 
-    async def fetch_next(self, sequence: int, last: int) -> list[LogEntry]:
+    async def fetch_next(self, sequence: int, last: int) -> list[NatsLogEntry]:
         """Return a batch of the consecutive entries that follow `sequence`, up to `last`, which must exist.
 
         Raises HistoryRemovedError, or another LogError if no server has a message (architecture, rule 13).
@@ -330,7 +332,7 @@ class LogReader:
                 return entries[:index] or [await self._fetch_skipped(sequence + 1, max(sequence + 2, entry.sequence))]
         return entries
 
-    async def _fetch_skipped(self, first: int, end: int, *, is_permanent: bool = False) -> LogEntry:
+    async def _fetch_skipped(self, first: int, end: int, *, is_permanent: bool = False) -> NatsLogEntry:
         """Return the message `first` from an intact server, after one server has skipped from there to `end`."""
         copies = await self.fetch_copies(first)
         if intact := next((entry for entry in copies.values() if entry is not None), None):

@@ -74,7 +74,7 @@ def decode_attempt(data: bytes) -> Attempt | None:
     return attempt
 
 
-class LogEntry(msgspec.Struct, frozen=True, gc=False):
+class NatsLogEntry(msgspec.Struct, frozen=True, gc=False):
     """A stored message of `size` bytes, with the sequence number and the time that the leader assigned to it.
 
     `attempt` is None for an index entry or a floor, and if the message `is_malformed`, which includes a wrong subject.

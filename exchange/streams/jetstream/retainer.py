@@ -14,7 +14,13 @@ from ordinal.exchange.streams.api import HistoryRemovedError, LogError
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import PartitionFold
 from ordinal.exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, call_api
-from ordinal.exchange.streams.jetstream.log_reader import Floor, LogReader, StreamCursor, decode_api_error, encode_floor
+from ordinal.exchange.streams.jetstream.log_reader import (
+    Floor,
+    NatsLogReader,
+    StreamCursor,
+    decode_api_error,
+    encode_floor,
+)
 from ordinal.exchange.streams.jetstream.stream_reader import StreamReader
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.streams.retention import (
@@ -51,7 +57,7 @@ class _Needed:
         return all(fold.end_of(stream) <= first for stream, first in self.streams.items())
 
 
-class Retainer:
+class NatsRetainer:
     """The retention task of one indexer. Those of several indexers can run concurrently."""
 
     def __init__(self, connection: Connection, tailers: Mapping[str, LogTailer], retention: Retention) -> None:
@@ -135,8 +141,8 @@ class Retainer:
         if error is not None and error.err_code not in _WRONG_LAST_SEQUENCE:
             raise LogError(f"cannot store the floor of {reader.partition}: {error.description}")
 
-    async def _purge(self, reader: LogReader, floor: Floor) -> None:
-        """Remove the messages below a floor. The message at the floor stays, because `LogReader.verify` reads it."""
+    async def _purge(self, reader: NatsLogReader, floor: Floor) -> None:
+        """Remove the messages below a floor. The one at the floor stays, because `NatsLogReader.verify` reads it."""
         subjects, partition, base = self._connection.subjects, reader.partition, floor.fold.sequence
         ends = dict.fromkeys((subjects.index(partition), subjects.floor(partition)), base)
         if partition == SESSION:

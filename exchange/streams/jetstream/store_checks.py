@@ -131,7 +131,7 @@ class _ScrubbedLog:
                 del self._findings[server]
 
 
-class Scrubber:
+class NatsScrubber:
     """The scrubbing task of one indexer. It reads the logs in turn, at `bytes_per_s` on average."""
 
     def __init__(self, connection: Connection, tailers: Mapping[str, LogTailer], bytes_per_s: int) -> None:

@@ -10,12 +10,12 @@ from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
 from ordinal.exchange.streams.jetstream.log_reader import (
     BATCH_MESSAGES,
-    LogReader,
+    NatsLogReader,
     NothingFoundError,
     StreamCursor,
     cursor_in,
 )
-from ordinal.exchange.streams.jetstream.messages import Append, LogEntry
+from ordinal.exchange.streams.jetstream.messages import Append, NatsLogEntry
 
 _CACHED_STREAMS, _CURSORS_PER_STREAM = 1024, 8
 _NEAR_RECORDS = 2048
@@ -27,7 +27,7 @@ _MIN_MESSAGES = 32
 class StreamReader:
     """Reads the streams of one log. It remembers where recent reads ended, so that sequential reads need no search."""
 
-    def __init__(self, log: LogReader) -> None:
+    def __init__(self, log: NatsLogReader) -> None:
         self._log = log
         self._cursors: OrderedDict[str, deque[StreamCursor]] = OrderedDict()
 
@@ -66,7 +66,9 @@ class StreamReader:
         self._remember(stream, sequence, state)
         return payloads
 
-    async def _fetch_after(self, stream: str, sequence: int, count: int, *, is_merging: bool) -> list[LogEntry] | None:
+    async def _fetch_after(
+        self, stream: str, sequence: int, count: int, *, is_merging: bool
+    ) -> list[NatsLogEntry] | None:
         """Return a stream's next entries, or None if retention may have removed some of them.
 
         A filtered read cannot reveal missing messages, so the floor is checked after it. Finding no entry is an error
@@ -108,7 +110,7 @@ class StreamReader:
             self._cursors.popitem(last=False)
 
 
-def _has_gap(state: StreamFold, entries: list[LogEntry]) -> bool:
+def _has_gap(state: StreamFold, entries: list[NatsLogEntry]) -> bool:
     """Return whether any entry builds on records or on a claim that neither `state` nor the entries before it have."""
     state = copy.copy(state)
     for attempt in (entry.attempt for entry in entries if entry.attempt is not None):

@@ -14,8 +14,8 @@ from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import ReadRun, StreamClientError, SubscriptionHandler, retry_until_connected
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import PartitionFold
-from ordinal.exchange.streams.jetstream.log_reader import LogInfo, LogReader
-from ordinal.exchange.streams.jetstream.messages import LogEntry
+from ordinal.exchange.streams.jetstream.log_reader import LogInfo, NatsLogReader
+from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
 from ordinal.exchange.streams.jetstream.nats_library import Msg
 from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 from ordinal.exchange.telemetry.log import logger
@@ -37,7 +37,7 @@ log = logger()
 class FoldListener(Protocol):
     """Receives what a tailer applies. An exception fails the connection."""
 
-    def on_entry(self, entry: LogEntry, runs: Sequence[ReadRun]) -> None:
+    def on_entry(self, entry: NatsLogEntry, runs: Sequence[ReadRun]) -> None:
         """Handle an entry that the fold has just applied, and the records that it appended."""
 
     def on_batch_end(self) -> None:
@@ -51,7 +51,7 @@ class LogTailer:
     """
 
     def __init__(self, connection: Connection, partition: str, listener: FoldListener, poll_s: float = 0) -> None:
-        self.log = LogReader(connection, partition)
+        self.log = NatsLogReader(connection, partition)
         self.fold = PartitionFold(partition)
         self.is_open = False
         self.info: LogInfo | None = None
@@ -67,7 +67,7 @@ class LogTailer:
         self._verified_on = 0
         """The generation of the connection on which the fold was last verified against the log, or 0 if that is due."""
         self._is_behind = asyncio.Event()
-        self._early: deque[LogEntry] = deque()
+        self._early: deque[NatsLogEntry] = deque()
         self._early_bytes = 0
         self._is_batch_open = False
         self._waiters: set[asyncio.Future[None]] = set()
@@ -164,7 +164,7 @@ class LogTailer:
         except Exception as error:  # nats-py would only log it
             self._connection.fail(error)
 
-    def _keep_early(self, entry: LogEntry) -> None:
+    def _keep_early(self, entry: NatsLogEntry) -> None:
         self._early.append(entry)
         self._early_bytes += entry.size + _ENTRY_BYTES
         while self._early_bytes > _EARLY_BYTES:
@@ -202,7 +202,7 @@ class LogTailer:
         self.is_open = True
         self.wake_waiters()
 
-    def _apply(self, entry: LogEntry) -> None:
+    def _apply(self, entry: NatsLogEntry) -> None:
         if entry.sequence <= self.fold.sequence:
             return
         self._listener.on_entry(entry, self.fold.apply(entry))

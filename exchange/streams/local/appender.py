@@ -25,7 +25,7 @@ from ordinal.exchange.streams.local.protocol.block import (
     seal_block,
     tail_of_run,
 )
-from ordinal.exchange.streams.local.storage.log_table import PartitionTable
+from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
 from ordinal.exchange.streams.positional_rule import absorbed_count
 
 _CHECKSUMS_KEPT = 256
@@ -83,7 +83,7 @@ class Stream:
     differing_at: StreamPosition | None = None
 
 
-class Gap(NamedTuple):
+class RejectedRun(NamedTuple):
     """A run published beyond the end of its stream: rejected, nothing written."""
 
     stream: Stream
@@ -190,7 +190,7 @@ class RecentBlocks:
 class Appender:
     """Sequences one partition for one epoch."""
 
-    def __init__(self, table: PartitionTable, recent_bytes: int, streams_limit: int, committers: int = 1) -> None:
+    def __init__(self, table: LoggedPartition, recent_bytes: int, streams_limit: int, committers: int = 1) -> None:
         self.name = table.name
         self.number = table.number
         self.epoch: Epoch = table.epochs[-1][0]
@@ -247,11 +247,11 @@ class Appender:
         self._append(bindings, make_run(BINDING_NUMBER, StreamPosition(bindings.end), now, [payload]))
         stream.fencing_token, stream.owned_from = fencing_token, self.end
 
-    def publish(self, stream: Stream, tag: str | None, run: Run) -> Gap | None:
+    def publish(self, stream: Stream, tag: str | None, run: Run) -> RejectedRun | None:
         """Apply the positional rule to a run and append its new records."""
         absorbed = absorbed_count(stream.end, run.first, run.record_count)
         if absorbed is None:
-            return Gap(stream, run.first)
+            return RejectedRun(stream, run.first)
         appended = run.record_count - absorbed
         if appended:
             new = tail_of_run(run, absorbed) if absorbed else run

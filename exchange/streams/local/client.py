@@ -133,7 +133,7 @@ class LocalClient(asyncio.Protocol):
             FrameType.OPENED: partial(self._on_reply, replies.Opened),
             FrameType.SUBSCRIBED: partial(self._on_reply, replies.Subscribed),
             FrameType.TRUNCATED: partial(self._on_reply, replies.Truncated),
-            FrameType.STATE_REPLY: partial(self._on_reply, replies.State),
+            FrameType.STATE_REPLY: partial(self._on_reply, replies.StateReply),
             FrameType.FAILED: partial(self._on_reply, replies.Failed),
             FrameType.APPENDED: self._on_appended,
             FrameType.FENCED_OUT: self._on_fenced,
@@ -196,7 +196,7 @@ class LocalClient(asyncio.Protocol):
         acknowledged: bool = False,
         is_wanted: bool = False,
     ) -> OwnedWriter:
-        """Claim a stream and return a writer positioned at its end. Retries across sequencer restarts."""
+        """Claim a stream and return a writer positioned at its end, even across restarts. Raises ClaimRejectedError."""
         former = self._writers.get((partition, stream))
         if isinstance(former, OwnedWriter):
             await former.drain()  # only that writer can republish its records after a sequencer failure
@@ -265,7 +265,7 @@ class LocalClient(asyncio.Protocol):
 
     async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
         """Request the current ends of a partition and its streams."""
-        return _expect(await self._call(FrameType.STATE, partition, streams), replies.State).state
+        return _expect(await self._call(FrameType.STATE, partition, streams), replies.StateReply).state
 
     async def _call(self, kind: FrameType, *fields: object) -> replies.Reply:
         if self._transport is None or not self._partitions:
@@ -466,7 +466,7 @@ class LocalClient(asyncio.Protocol):
             self._send(control_frame(FrameType.IGNORE, number, ignored))
 
     def _on_levels(self, body: bytes) -> None:
-        for update in decode(body, type=replies.Levels).updates:
+        for update in decode(body, type=replies.LevelUpdates).updates:
             reader = self._readers[update.subscription]
             reader.block_reader.skip_range(update.skipped_from, update.skipped_to)
             reader.handler.on_level(update.end)
@@ -607,7 +607,7 @@ class LocalClient(asyncio.Protocol):
             waiter.set_result(None)
 
     def _on_gap(self, body: bytes) -> None:
-        gap = decode(body, type=replies.Gap)
+        gap = decode(body, type=replies.GapNotice)
         raise StreamClientError(
             f"published at {gap.first} beyond the end {gap.end} of stream {gap.stream} of partition {gap.partition}"
         )

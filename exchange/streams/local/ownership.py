@@ -50,7 +50,7 @@ def claim(
     return None
 
 
-class Claim(NamedTuple):
+class PendingClaim(NamedTuple):
     """A successful claim. `reply` must not be called before it is settled."""
 
     appender: Appender

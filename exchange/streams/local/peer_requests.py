@@ -1,7 +1,7 @@
 """What the sequencer does with the requests of one authenticated client. Sans-I/O.
 
 Each request method takes the body of a frame. It raises ProtocolError if the request is malformed, which disconnects
-the client, and RequestRejectedError if it is not allowed.
+the client, and RequestFailedError if it is not allowed.
 """
 
 from collections.abc import Container, Iterator
@@ -20,7 +20,7 @@ from ordinal.exchange.streams.api import (
     RecordsLostError,
 )
 from ordinal.exchange.streams.local.appender import Appender, Stream
-from ordinal.exchange.streams.local.ownership import Claim, claim
+from ordinal.exchange.streams.local.ownership import PendingClaim, claim
 from ordinal.exchange.streams.local.protocol import replies
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, filter_block, parse_runs
 from ordinal.exchange.streams.local.protocol.wire import (
@@ -35,7 +35,7 @@ from ordinal.exchange.streams.local.protocol.wire import (
     typed_fields,
 )
 from ordinal.exchange.streams.local.sequencer import ClientConnection, Sequencer
-from ordinal.exchange.streams.local.subscription import Subscription
+from ordinal.exchange.streams.local.subscription import ServedSubscription
 from ordinal.exchange.telemetry.log import logger
 
 _MAX_SUBSCRIPTION = 2**32 - 1
@@ -48,7 +48,7 @@ _READ_SCAN_BLOCKS = 100
 log = logger()
 
 
-class RequestRejectedError(Exception):
+class RequestFailedError(Exception):
     """A request is answered with FAILED and `code`."""
 
     def __init__(self, request: int, code: str, reason: str) -> None:
@@ -63,7 +63,7 @@ class ReplyConnection(ClientConnection, Protocol):
     def send(self, frame: bytes) -> None:
         """Send a frame now."""
 
-    def reject_request(self, error: RequestRejectedError) -> None:
+    def reject_request(self, error: RequestFailedError) -> None:
         """Reply with FAILED."""
 
 
@@ -100,14 +100,14 @@ class PeerWriter:
         appender = _find_appender(self._sequencer, name)
         stream = self._bind_for_writing(request, appender, stream_name)
         if stream.fencing_token:
-            raise RequestRejectedError(
+            raise RequestFailedError(
                 request, "owned", f"{appender.name} {stream_name} can be written only by its owner"
             )
         if stream.writers.get(tag, self) is not self and tag is None:
-            raise RequestRejectedError(request, "writer_alive", f"{appender.name} {stream_name} has a live writer")
+            raise RequestFailedError(request, "writer_alive", f"{appender.name} {stream_name} has a live writer")
         tags = {*stream.writers, tag}
         if None in tags and len(tags) > 1:
-            raise RequestRejectedError(
+            raise RequestFailedError(
                 request, "tagged", f"{appender.name} {stream_name} cannot have both tagged and untagged writers"
             )
         stream.writers[tag] = self
@@ -121,14 +121,14 @@ class PeerWriter:
         length, limit = len(stream_name.encode()), self._sequencer.limits.stream_name_bytes
         if length > limit:  # checked first, so that no reply or log line repeats the name
             reason = f"a stream name of {length} bytes exceeds stream_name_bytes {limit}"
-            raise RequestRejectedError(request, "stream_name_bytes", reason)
+            raise RequestFailedError(request, "stream_name_bytes", reason)
         if not self._sequencer.access.may_write(self._process, appender.name, stream_name):
-            raise RequestRejectedError(
+            raise RequestFailedError(
                 request, "no_access", f"{self._process} may not write {appender.name} {stream_name}"
             )
         stream = appender.bind(stream_name, self._sequencer.now())
         if stream is None:
-            raise RequestRejectedError(
+            raise RequestFailedError(
                 request, "streams_per_partition", f"{appender.name} has reached streams_per_partition"
             )
         self._sequencer.schedule_flush(appender)
@@ -158,20 +158,20 @@ class PeerWriter:
             if reject_reason == ClaimRejectReason.HELD and holder is not None and is_wanted:
                 holder.notify_wanted(appender, stream)
             reason = f"{appender.name} {stream_name} is owned with fencing token {stream.fencing_token}"
-            raise RequestRejectedError(request, reject_reason, reason)
+            raise RequestFailedError(request, reject_reason, reason)
         if holder is not None and holder is not self:
             holder.fence_out(appender, stream)
         self._register_writer(appender, stream, None)
         if acknowledged:
             self._acknowledged.add((appender.number, stream.number))
         reply = partial(self._reply_to_claim, request, appender, stream, stream.fencing_token)
-        self._sequencer.add_claim(Claim(appender, stream, reply))
+        self._sequencer.add_claim(PendingClaim(appender, stream, reply))
 
     def _reply_to_claim(self, request: int, appender: Appender, stream: Stream, fencing_token: int) -> None:
         """Reply to a settled claim. Only the current owner receives the stream's end."""
         if stream.fencing_token > fencing_token:
             reason = f"{appender.name} {stream.name} has been claimed by another owner"
-            self._connection.reject_request(RequestRejectedError(request, ClaimRejectReason.FENCED, reason))
+            self._connection.reject_request(RequestFailedError(request, ClaimRejectReason.FENCED, reason))
             return
         opened = replies.Opened(request, stream.number, stream.end, stream.settled, fencing_token)
         self._connection.send(reply_frame(FrameType.OPENED, opened))
@@ -269,7 +269,7 @@ class PeerWriter:
             "gap rejected", peer=self._process, partition=appender.name, stream=stream.name, first=first, end=stream.end
         )
         self._connection.send(
-            reply_frame(FrameType.GAP, replies.Gap(appender.number, stream.number, first, stream.end))
+            reply_frame(FrameType.GAP, replies.GapNotice(appender.number, stream.number, first, stream.end))
         )
 
 
@@ -281,7 +281,7 @@ class PeerReader:
         self._connection = connection
         self._process = process
 
-    def subscribe(self, body: bytes, numbers_in_use: Container[int]) -> Subscription | None:
+    def subscribe(self, body: bytes, numbers_in_use: Container[int]) -> ServedSubscription | None:
         """Confirm a subscription and return it, or tell the reader to rewind and return None."""
         absent = type(None)
         request, name, first, level, streams, epoch, interval_ms, replica_group = typed_fields(
@@ -299,7 +299,7 @@ class PeerReader:
         if level > len(appender.committed):
             raise ProtocolError(f"level {level} exceeds the number of committers")
         if not self._sequencer.access.may_read(self._process, appender.name, streams):
-            raise RequestRejectedError(
+            raise RequestFailedError(
                 request, "no_access", f"{self._process} may not read {streams or 'all'} of {appender.name}"
             )
         self._sequencer.flush()
@@ -311,7 +311,7 @@ class PeerReader:
             return None
         start = appender.sequenced if first is None else first
         if start > appender.sequenced:
-            raise RequestRejectedError(
+            raise RequestFailedError(
                 request, "beyond_end", f"{appender.name} ends at {appender.sequenced}, before {start}"
             )
         position = Position(start)
@@ -320,7 +320,7 @@ class PeerReader:
             reply_frame(FrameType.SUBSCRIBED, replies.Subscribed(request, appender.epoch, position, named))
         )
         wanted = None if streams is None else frozenset(streams)
-        return Subscription(
+        return ServedSubscription(
             subscriber=self._connection,
             number=request,
             appender=appender,
@@ -337,7 +337,7 @@ class PeerReader:
         request, name, stream_name, first, max_records = typed_fields(body, int, str, str, int, int)
         appender = _find_appender(self._sequencer, name)
         if not self._sequencer.access.may_read(self._process, appender.name, [stream_name]):
-            raise RequestRejectedError(
+            raise RequestFailedError(
                 request, "no_access", f"{self._process} may not read {stream_name} of {appender.name}"
             )
         self._sequencer.flush()
@@ -354,7 +354,7 @@ class PeerReader:
             return
         except LogError as error:
             code = HISTORY_REMOVED if isinstance(error, HistoryRemovedError) else HISTORY_DAMAGED
-            raise RequestRejectedError(request, code, str(error)) from error
+            raise RequestFailedError(request, code, str(error)) from error
         self._connection.send(records_frame(request, end >= stream.end, b"".join(blocks)))
 
     def _stream_blocks(
@@ -411,7 +411,7 @@ class PeerReader:
         appender = _find_appender(self._sequencer, name)
         access = self._sequencer.access
         if not access.may_see_ends(self._process, name, names or ()):
-            raise RequestRejectedError(
+            raise RequestFailedError(
                 request, "no_access", f"{self._process} may not read {names or 'the state'} of {name}"
             )
         self._sequencer.flush()
@@ -423,7 +423,7 @@ class PeerReader:
         ends = {stream.name: stream.end for stream in streams}
         settled_ends = {stream.name: stream.settled for stream in streams}
         state = PartitionState(appender.epoch, appender.sequenced, appender.settled, ends, settled_ends)
-        self._connection.send(reply_frame(FrameType.STATE_REPLY, replies.State(request, state)))
+        self._connection.send(reply_frame(FrameType.STATE_REPLY, replies.StateReply(request, state)))
 
 
 def _find_appender(sequencer: Sequencer, name: str) -> Appender:

@@ -21,7 +21,7 @@ from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.api import SEQUENCED, ClaimRejectReason, level_name
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.appender import Appender, SealedBlock, epoch_payloads
-from ordinal.exchange.streams.local.ownership import Claim, ReconnectTracker
+from ordinal.exchange.streams.local.ownership import PendingClaim, ReconnectTracker
 from ordinal.exchange.streams.local.protocol.block import make_run
 from ordinal.exchange.streams.local.protocol.wire import FrameType
 from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
@@ -119,19 +119,19 @@ class Sequencer:
         self.subscriptions = SubscriptionTable()
         self._progress_updates = 0
         for name in partitions:
-            self._add_appender(name)
+            appender = self._add_appender(name)
+            log.info("epoch started", partition=name, epoch=appender.epoch, position=appender.end)
         self._sealed: dict[Appender, None] = {}
         self._flush_due = False
         self._awaited = False
         self._progress_due = False
-        self._claims: list[Claim] = []
+        self._claims: list[PendingClaim] = []
         self._reconnects = ReconnectTracker(limits.owner_grace_ms / 1000)
         self._acknowledging: dict[ClientConnection, None] = {}
         """The peers whose appends must be acknowledged once this iteration's blocks are written."""
         self._full = False
         self._sync_ns: deque[int] = deque(maxlen=_SYNC_SAMPLES)
         self._sync_times = Histogram()
-        self._report_start()
         self._record_start(loss, ticking)
         self._start = self.log.end
         self._check_begun()
@@ -144,12 +144,6 @@ class Sequencer:
         self.appenders[name] = self.by_number[appender.number] = appender
         self._clocks[appender] = self._clock
         return appender
-
-    def _report_start(self) -> None:
-        if self.log.torn is not None:
-            log.warning("torn tail truncated", segment=str(self.log.torn.segment.path), log_offset=self.log.torn.offset)
-        for appender in self.appenders.values():
-            log.info("epoch started", partition=appender.name, epoch=appender.epoch, position=appender.end)
 
     def _record_start(self, loss: AcceptedLoss | None, ticking: Container[str]) -> None:
         """Record the new epochs first, so that no reader sees an epoch's records without its EpochBegan."""
@@ -338,7 +332,7 @@ class Sequencer:
         """Return whether the stream may be owned by another process that has not reconnected since the start."""
         return self._reconnects.is_waiting_for(self.access.writers(partition, stream) - {process}, self._loop.time())
 
-    def add_claim(self, claim: Claim) -> None:
+    def add_claim(self, claim: PendingClaim) -> None:
         """Queue a claim and reply once it is settled, which is immediately if it was already recorded."""
         self._claims.append(claim)
         self._awaited = True

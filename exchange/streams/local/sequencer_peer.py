@@ -16,7 +16,7 @@ from ordinal.exchange.operating_system import is_trusted_peer
 from ordinal.exchange.streams.api import (
     LogError,
 )
-from ordinal.exchange.streams.local.peer_requests import PeerReader, PeerWriter, RequestRejectedError
+from ordinal.exchange.streams.local.peer_requests import PeerReader, PeerWriter, RequestFailedError
 from ordinal.exchange.streams.local.protocol import replies
 from ordinal.exchange.streams.local.protocol.block import MalformedRunError
 from ordinal.exchange.streams.local.protocol.wire import (
@@ -29,7 +29,7 @@ from ordinal.exchange.streams.local.protocol.wire import (
     typed_fields,
 )
 from ordinal.exchange.streams.local.sequencer import Sequencer
-from ordinal.exchange.streams.local.subscription import Subscription, take_level_updates
+from ordinal.exchange.streams.local.subscription import ServedSubscription, take_level_updates
 from ordinal.exchange.telemetry.reasons import reason_of
 
 HELLO_S = 5.0
@@ -51,7 +51,7 @@ class Peer(asyncio.Protocol):
         self._queued: list[bytes] = []
         self._delivery_budget = min(_DELIVERY_BUDGET_BYTES, sequencer.limits.reader_buffer_bytes)
         self._paused = False
-        self._subscriptions: dict[int, Subscription] = {}
+        self._subscriptions: dict[int, ServedSubscription] = {}
         self._hello_timer: asyncio.TimerHandle | None = None
 
     @property
@@ -105,7 +105,7 @@ class Peer(asyncio.Protocol):
                     raise ProtocolError(f"frame type {kind} is not a request")
                 try:
                     handler(body)
-                except RequestRejectedError as error:
+                except RequestFailedError as error:
                     self.reject_request(error)
         except (ProtocolError, MalformedRunError, LogError, OSError, struct.error) as error:
             self._reject(reason_of(error))
@@ -175,7 +175,7 @@ class Peer(asyncio.Protocol):
             self._sequencer.subscriptions.add(subscription)
             self._deliver(subscription)
 
-    def _deliver_batch(self, subscription: Subscription) -> None:
+    def _deliver_batch(self, subscription: ServedSubscription) -> None:
         """Serve a subscription with a delivery interval. Only this timer does, so appends and commits never see it."""
         if self._subscriptions.get(subscription.number) is not subscription:
             return
@@ -199,7 +199,7 @@ class Peer(asyncio.Protocol):
             raise ProtocolError(f"cannot ignore an unknown stream of {subscription.appender.name}")
         subscription.ignore(frozenset(streams))
 
-    def reject_request(self, error: RequestRejectedError) -> None:
+    def reject_request(self, error: RequestFailedError) -> None:
         """Reply with FAILED. The connection stays open."""
         self._sequencer.request_rejected(error.code, str(error), self.process)
         self.send(reply_frame(FrameType.FAILED, replies.Failed(error.request, error.code, str(error))))
@@ -216,7 +216,7 @@ class Peer(asyncio.Protocol):
             if self._transport is not None:
                 self._transport.write(data)
 
-    def _deliver(self, subscription: Subscription) -> None:
+    def _deliver(self, subscription: ServedSubscription) -> None:
         self.queue_blocks(subscription)
         self.write_queued()
 
@@ -225,7 +225,7 @@ class Peer(asyncio.Protocol):
         if self._writer is not None:
             self._queued += self._writer.take_acknowledgements()
 
-    def queue_blocks(self, subscription: Subscription) -> bool:
+    def queue_blocks(self, subscription: ServedSubscription) -> bool:
         """Queue a subscription's next blocks, within the per-iteration budget, unless the socket is full.
 
         Returns whether frames now wait for `write_queued`.
@@ -244,7 +244,7 @@ class Peer(asyncio.Protocol):
             asyncio.get_running_loop().call_soon(self._resume_delivery, subscription)
         return bool(self._queued)
 
-    def _resume_delivery(self, subscription: Subscription) -> None:
+    def _resume_delivery(self, subscription: ServedSubscription) -> None:
         subscription.deferred = False
         if self._subscriptions.get(subscription.number) is subscription:
             self._deliver(subscription)

@@ -25,7 +25,7 @@ class SubscriberConnection(Protocol):
     def publish_count(self) -> int:
         """The number of PUBLISH frames received on the connection."""
 
-    def queue_blocks(self, subscription: Subscription) -> bool:
+    def queue_blocks(self, subscription: ServedSubscription) -> bool:
         """Queue the subscription's next blocks. Return whether frames now wait for `write_queued`."""
 
     def write_queued(self) -> None:
@@ -33,7 +33,7 @@ class SubscriberConnection(Protocol):
 
 
 @dataclass(slots=True, eq=False)
-class Subscription:
+class ServedSubscription:
     """Delivers each block once, when it reaches the reader's level: recent blocks from memory, others from the log.
 
     Blocks with no selected records are skipped, which the next BLOCK or LEVELS frame reports. `next` is the
@@ -149,7 +149,7 @@ class Subscription:
         return self._numbers
 
 
-def take_level_updates(subscriptions: Iterable[Subscription]) -> list[bytes]:
+def take_level_updates(subscriptions: Iterable[ServedSubscription]) -> list[bytes]:
     """Return a LEVELS frame for the readers that do not know their level or position yet, or no frame.
 
     Blocks normally imply both. A separate update is needed if the reader's socket was full or all blocks were skipped.
@@ -160,7 +160,7 @@ def take_level_updates(subscriptions: Iterable[Subscription]) -> list[bytes]:
         if level_end > max(each.next, each.sent_level_end) or each.next > each.sent_position:
             updates.append(replies.LevelUpdate(each.number, level_end, each.sent_position, each.next))
             each.sent_position, each.sent_level_end = each.next, level_end
-    return [reply_frame(FrameType.LEVELS, replies.Levels(updates))] if updates else []
+    return [reply_frame(FrameType.LEVELS, replies.LevelUpdates(updates))] if updates else []
 
 
 class ReplicaGroup:
@@ -169,19 +169,19 @@ class ReplicaGroup:
     The `lead` is served at once. The others are standbys, which are served with each progress update.
     """
 
-    def __init__(self, lead: Subscription) -> None:
+    def __init__(self, lead: ServedSubscription) -> None:
         self.lead = lead
         self.members = [lead]
         """Sorted by process, so that the groups of a pair of processes select the same lead."""
         self._publish_counts = {lead: lead.subscriber.publish_count}
         """For each member, its connection's PUBLISH count when it joined or its last turn ended."""
 
-    def add(self, subscription: Subscription) -> None:
+    def add(self, subscription: ServedSubscription) -> None:
         """Add a standby."""
         self.members = sorted([*self.members, subscription], key=lambda member: member.subscriber.process or "")
         self._publish_counts[subscription] = subscription.subscriber.publish_count
 
-    def remove(self, subscription: Subscription) -> None:
+    def remove(self, subscription: ServedSubscription) -> None:
         """Remove a member. If it was the lead, a remaining standby replaces it."""
         self.members.remove(subscription)
         del self._publish_counts[subscription]
@@ -203,10 +203,12 @@ class SubscriptionTable:
     """The subscriptions without a delivery interval, by partition and level. Of a replica group it serves the lead."""
 
     def __init__(self) -> None:
-        self._served: defaultdict[Appender, dict[int, list[Subscription]]] = defaultdict(lambda: defaultdict(list))
+        self._served: defaultdict[Appender, dict[int, list[ServedSubscription]]] = defaultdict(
+            lambda: defaultdict(list)
+        )
         self._groups: dict[tuple[Appender, int, str], ReplicaGroup] = {}
 
-    def add(self, subscription: Subscription) -> None:
+    def add(self, subscription: ServedSubscription) -> None:
         """Start delivering to a subscription."""
         key = subscription.appender, subscription.level, subscription.replica_group
         if key in self._groups:
@@ -216,7 +218,7 @@ class SubscriptionTable:
             self._groups[key] = ReplicaGroup(subscription)
         self._served[subscription.appender][subscription.level].append(subscription)
 
-    def remove(self, subscription: Subscription) -> None:
+    def remove(self, subscription: ServedSubscription) -> None:
         """Stop delivering to a subscription. If it was a lead replica's, a standby takes its place."""
         key = subscription.appender, subscription.level, subscription.replica_group
         group = self._groups.get(key)
@@ -236,7 +238,7 @@ class SubscriptionTable:
             if group.lead is not lead:
                 self._replace(lead, group.lead)
 
-    def _replace(self, old: Subscription, new: Subscription) -> None:
+    def _replace(self, old: ServedSubscription, new: ServedSubscription) -> None:
         served = self._served[old.appender][old.level]
         served[served.index(old)] = new
 

@@ -14,7 +14,7 @@ import uvloop
 
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
-from ordinal.exchange.decoding.spec import DecoderSpec
+from ordinal.exchange.decoding.decoder import DecoderSpec
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.records.partitions import COMMAND

@@ -25,11 +25,9 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.decoding.checkpoints.restore import LoggedCheckpoint, checkpoints_from, restore_nearest
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import digest_of_state
-from ordinal.exchange.decoding.cut import Cut
 from ordinal.exchange.decoding.decisions import logged_decisions
-from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.decoding.runner import DecoderCrashedError, apply_run, under_quarantine
-from ordinal.exchange.decoding.spec import DecoderSpec
+from ordinal.exchange.decoding.decoder import Decoder, DecoderSpec
+from ordinal.exchange.decoding.runner import Cut, DecoderCrashedError, apply_run, under_quarantine
 from ordinal.exchange.ledger.service.view import restore_stored_view
 from ordinal.exchange.record_text import RecordJson, describe_payload, payload_text, record_to_json
 from ordinal.exchange.records.codec import encode

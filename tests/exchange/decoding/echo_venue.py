@@ -5,10 +5,10 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from ordinal.exchange.decoding.cut import CheckpointLimits
 from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions
 from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
 from ordinal.exchange.streams.access import Access, AccessTable

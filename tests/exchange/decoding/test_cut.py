@@ -1,6 +1,6 @@
 """The cut schedule."""
 
-from ordinal.exchange.decoding.cut import CutSchedule
+from ordinal.exchange.decoding.runner import CutSchedule
 from ordinal.exchange.records.positions import Nanoseconds, Position
 
 SECOND = 1_000_000_000

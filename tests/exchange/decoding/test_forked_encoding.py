@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
+from ordinal.exchange.decoding.checkpoints.checkpointer import encode_in_child
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress
 from ordinal.exchange.decoding.decoder import Part
 

@@ -1,6 +1,6 @@
 """Two clock replicas produce the same ticks as one."""
 
-from ordinal.exchange.hosting.clock_pair import Clock
+from ordinal.exchange.hosting.clock_driver import Clock
 from ordinal.exchange.records.positions import StreamEnd
 
 

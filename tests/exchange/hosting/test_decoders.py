@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from ordinal.exchange.decoding.spec import ReadLevel
+from ordinal.exchange.decoding.decoder import ReadLevel
 from ordinal.exchange.hosting.decoders import DECODERS, decoder_specs
 from ordinal.exchange.records.platform.projection import ProjectionEntry
 from tests.golden import recordings

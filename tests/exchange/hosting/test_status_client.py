@@ -19,7 +19,7 @@ from ordinal.config.process_plan import OBSERVER, OPERATOR, peer_config, plan_pr
 from ordinal.config.venue import Venue
 from ordinal.errors import UnreachableError, UsageError
 from ordinal.exchange.hosting import status_client
-from ordinal.exchange.hosting.relay import open_relay
+from ordinal.exchange.hosting.engine import open_relay
 from ordinal.exchange.hosting.status_client import StatusClient, open_status_client, relay_statuses
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits
 from ordinal.exchange.operating_system import listen_unix

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.streams.local.storage.log_reader import open_log
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import values
 from tests.kit.in_process_venue import until
+from tests.kit.local_streams import open_log
 from tests.kit.logons import logged_on
 from tests.kit.running_demo import DEADLINE_S, http, ordinal, running_demo, wait_until_healthy
 

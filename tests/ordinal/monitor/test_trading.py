@@ -2,8 +2,8 @@
 
 from decimal import Decimal
 
-from ordinal.exchange.decoding.cut import CheckpointLimits
 from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.streams.api import SEQUENCED, ReadRun
 from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, TradingStatus

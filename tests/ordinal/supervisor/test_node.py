@@ -13,9 +13,9 @@ import pytest
 
 from ordinal.exchange.operating_system import open_pidfd
 from ordinal.exchange.records.partitions import VENUE_PARTITIONS
-from ordinal.exchange.streams.local.storage.log_reader import open_log
 from tests.kit.configs import DEMO, write_demo
 from tests.kit.load.config import PORT_OFFSETS
+from tests.kit.local_streams import open_log
 from tests.kit.ports import free_port_base
 from tests.kit.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo, wait_until_healthy
 

@@ -62,7 +62,7 @@ class LevelUpdate(Body):
     skipped_to: Position
 
 
-class Levels(Body):
+class LevelUpdates(Body):
     """LEVELS: progress that BLOCK frames have not conveyed."""
 
     updates: list[LevelUpdate]
@@ -75,7 +75,7 @@ class OwnerNotice(Body):
     stream: int
 
 
-class Gap(Body):
+class GapNotice(Body):
     """GAP: a run was rejected because it starts at `first`, beyond the stream's `end`."""
 
     partition: int
@@ -122,7 +122,7 @@ class Truncated(Reply):
     cut: Position
 
 
-class State(Reply):
+class StateReply(Reply):
     """STATE_REPLY: the ends of a partition and its streams."""
 
     state: PartitionState

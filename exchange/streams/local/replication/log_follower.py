@@ -46,8 +46,6 @@ class LogFollower:
 
     def _open(self) -> None:
         self.log = Log(self._data_dir, self.limits, self._loop.call_soon_threadsafe, self._on_committed, self._disk)
-        if self.log.torn is not None:
-            log.warning("torn tail truncated", segment=str(self.log.torn.segment.path), log_offset=self.log.torn.offset)
 
     @property
     def _idle(self) -> bool:

@@ -22,14 +22,20 @@ from ordinal.exchange.streams.local.storage.committer import write_file
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER, Log, truncate_stale_tail
 from ordinal.exchange.streams.local.storage.log_reader import load_log, log_directory
-from ordinal.exchange.streams.local.storage.log_table import LogState, PartitionTable, is_same_venue, latest, shared_end
+from ordinal.exchange.streams.local.storage.log_table import (
+    LoggedPartition,
+    LogState,
+    is_same_venue,
+    latest,
+    shared_end,
+)
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 
 _HAS_RUN = "has-run"
 """A marker file beside the log of a venue that has started successfully."""
-_NAME = "loss-accepted.json"
+_ACCEPTED_LOSS = "loss-accepted.json"
 log = logger()
 
 
@@ -202,7 +208,7 @@ class AcceptedLoss:
         return self.at // 1_000_000_000
 
 
-def first_unused_id(now: int, survivors: Iterable[PartitionTable] = ()) -> int:
+def first_unused_id(now: int, survivors: Iterable[LoggedPartition] = ()) -> int:
     """Return a position or transaction id above all that a lost log has used by `now` (nanoseconds UTC).
 
     It is the time in microseconds, since no partition sustains a million records a second. JavaScript represents it
@@ -216,16 +222,20 @@ def first_unused_id(now: int, survivors: Iterable[PartitionTable] = ()) -> int:
 def save_accepted_loss(data_dir: Path, loss: AcceptedLoss, disk: Disk = DISK) -> None:
     """Save the decision for the next sequencer start."""
     disk.make_directory(data_dir)
-    write_file(disk, data_dir / _NAME, json.dumps(asdict(loss)).encode())
+    write_file(disk, data_dir / _ACCEPTED_LOSS, json.dumps(asdict(loss)).encode())
     disk.sync_directory(data_dir)
 
 
 def load_accepted_loss(data_dir: Path, disk: Disk = DISK) -> AcceptedLoss | None:
     """Return the pending decision, or None."""
-    return AcceptedLoss(**json.loads(disk.read(data_dir / _NAME))) if disk.files(data_dir, _NAME) else None
+    return (
+        AcceptedLoss(**json.loads(disk.read(data_dir / _ACCEPTED_LOSS)))
+        if disk.files(data_dir, _ACCEPTED_LOSS)
+        else None
+    )
 
 
 def delete_accepted_loss(data_dir: Path, disk: Disk = DISK) -> None:
     """Delete a decision once its record is settled, so that it cannot apply to a later loss."""
-    disk.remove(data_dir / _NAME)
+    disk.remove(data_dir / _ACCEPTED_LOSS)
     disk.sync_directory(data_dir)

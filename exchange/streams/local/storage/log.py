@@ -23,6 +23,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     segment_header,
     segment_path,
 )
+from ordinal.exchange.telemetry.log import logger
 
 RESTORING_MARKER = "filling"
 """A marker file that exists while a log is being restored from another disk."""
@@ -30,6 +31,7 @@ RESTORING_MARKER = "filling"
 _FAST_SYNC_NS = 1_000_000
 _SLOW_SYNCS = 3
 """After this many consecutive slow syncs, syncing moves off the event loop until a sync is fast again."""
+log = logger()
 
 
 class Log:
@@ -54,6 +56,8 @@ class Log:
         self._lock = lock_directory(disk, directory)
         loaded = load_log(directory, disk, rebuild_indexes=True)
         self.torn = truncate_torn_tail(loaded)
+        if self.torn is not None:
+            log.warning("torn tail truncated", segment=str(self.torn.segment.path), log_offset=self.torn.offset)
         if not loaded.segments:
             loaded.segments.append(create_segment(disk, directory, 1, 0))
         self.reader = LogReader(loaded)
@@ -244,7 +248,7 @@ def truncate_torn_tail(loaded: LoadedLog) -> TornTail | None:
 
     Recovered data must be durable before it is advertised (architecture, epochs). A sync alone is not enough: after a
     failed sync, the kernel may treat unwritten pages as clean and serve them until reboot. Everything not known to be
-    synced is therefore rewritten.
+    synced is therefore rewritten. Raises LogError if the segment changes meanwhile, and OSError.
     """
     if not loaded.segments:
         return None

@@ -17,7 +17,7 @@ from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, BlockHead
 from ordinal.exchange.streams.local.storage.committer import write_file
 from ordinal.exchange.streams.local.storage.damage import Damage, LoggedBlock, salvage_blocks
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log_table import INDEX_GRAIN, LogTable, PartitionTable, SegmentIndex
+from ordinal.exchange.streams.local.storage.log_table import INDEX_GRAIN, LoggedPartition, LogTable, SegmentIndex
 from ordinal.exchange.streams.local.storage.segment import (
     Segment,
     damage_is_torn_tail,
@@ -94,7 +94,7 @@ def _scan_new(segments: list[Segment], loaded: LoadedLog, rebuild_indexes: bool 
             raise LogError(
                 f"{loaded.torn.segment.path}: damaged at log offset {loaded.torn.offset}, before the last segment"
             )
-        if segment.base < loaded.end or segment.base > loaded.end:
+        if segment.base != loaded.end:
             raise LogError(f"{segment.path}: begins at log offset {segment.base}, not at {loaded.end}")
         loaded.active_index = SegmentIndex()
         _scan(segment, loaded, segment.base)
@@ -152,7 +152,7 @@ class LogReader:
             self.damage[damage.segment] = damage
 
     @property
-    def partitions(self) -> dict[str, PartitionTable]:
+    def partitions(self) -> dict[str, LoggedPartition]:
         """The partitions by name."""
         return {table.name: table for table in self.table.partitions.values()}
 
@@ -461,11 +461,3 @@ def records_of(header: BlockHeader, block: bytes, names: dict[int, str]) -> Iter
             )  # fmt: skip
             position += 1
             stream_position += 1
-
-
-def open_log(data_dir: Path) -> LogReader:
-    """Open a venue's log read-only. Raises FileNotFoundError if it is missing and LogError if it is unusable."""
-    directory = log_directory(data_dir)
-    if not directory.is_dir():
-        raise FileNotFoundError(f"{directory}: log directory not found")
-    return LogReader(load_log(directory))

@@ -74,7 +74,7 @@ def is_same_venue(one: LogState, other: LogState) -> bool:
 
 
 @dataclass(slots=True)
-class StreamTable:
+class LoggedStream:
     """A stream's name, number within its partition, end, and latest fencing token (0 if never owned)."""
 
     name: str
@@ -84,19 +84,19 @@ class StreamTable:
 
 
 @dataclass(slots=True)
-class PartitionTable:
+class LoggedPartition:
     """A partition: its end, its epochs as (epoch, first position), its streams by number, its last sequencing time."""
 
     name: str
     number: int
     end: End = End(0)
     epochs: list[tuple[Epoch, Position]] = field(default_factory=list)
-    streams: dict[int, StreamTable] = field(default_factory=dict)
+    streams: dict[int, LoggedStream] = field(default_factory=dict)
     sequencing_time: Nanoseconds = Nanoseconds(0)
     lost_ranges: list[tuple[End, Position]] = field(default_factory=list)
     """The half-open ranges of positions that accepted losses have skipped. No two are adjacent."""
 
-    def stream(self, name: str) -> StreamTable | None:
+    def stream(self, name: str) -> LoggedStream | None:
         """Return the named stream, or None."""
         return next((stream for stream in self.streams.values() if stream.name == name), None)
 
@@ -104,7 +104,7 @@ class PartitionTable:
         """Begin a new epoch at the current end."""
         self.epochs.append((epoch, Position(self.end)))
         if BINDING_NUMBER not in self.streams:
-            self.streams[BINDING_NUMBER] = StreamTable(BINDING_STREAM, BINDING_NUMBER, StreamEnd(0))
+            self.streams[BINDING_NUMBER] = LoggedStream(BINDING_STREAM, BINDING_NUMBER, StreamEnd(0))
 
     def skip_to(self, position: Position) -> None:
         """Continue at a position beyond the end."""
@@ -126,10 +126,10 @@ class LogTable:
     """A log's partitions, by number, and its sequencer starts."""
 
     def __init__(self) -> None:
-        self.partitions: dict[int, PartitionTable] = {}
+        self.partitions: dict[int, LoggedPartition] = {}
         self.starts: list[SequencerStart] = []
 
-    def named(self, name: str) -> PartitionTable | None:
+    def named(self, name: str) -> LoggedPartition | None:
         """Return the named partition, or None."""
         return next((table for table in self.partitions.values() if table.name == name), None)
 
@@ -170,7 +170,7 @@ class LogTable:
         name, settle_level = msgpack.unpackb(body)
         partition = self.partitions.get(header.partition)
         if partition is None:
-            partition = PartitionTable(name, header.partition)
+            partition = LoggedPartition(name, header.partition)
             self.partitions[header.partition] = partition
         partition.epoch_starts(header.epoch)
         if header.first > partition.end:
@@ -180,13 +180,13 @@ class LogTable:
         if self.starts[-1:] != [start]:
             self.starts.append(start)
 
-    def _apply_bindings(self, partition: PartitionTable, run: Run) -> None:
+    def _apply_bindings(self, partition: LoggedPartition, run: Run) -> None:
         for payload in run.payloads():
             named = decode_binding(payload)
             if isinstance(named, StreamOwned):
                 partition.streams[named.number].fencing_token = named.fencing_token
             else:
-                partition.streams[named.number] = StreamTable(named.name, named.number, StreamEnd(0))
+                partition.streams[named.number] = LoggedStream(named.name, named.number, StreamEnd(0))
 
     def to_fields(self) -> list[Any]:
         """Convert the table to arrays for msgpack."""
@@ -211,12 +211,12 @@ class LogTable:
         starts, partitions = fields
         table.starts = [SequencerStart(*start) for start in starts]
         for name, number, end, epochs, streams, time, *lost_ranges in partitions:
-            table.partitions[number] = PartitionTable(
+            table.partitions[number] = LoggedPartition(
                 name,
                 number,
                 End(end),
                 [(Epoch(epoch), Position(start)) for epoch, start in epochs],
-                {key: StreamTable(stream, key, StreamEnd(last), token) for stream, key, last, token in streams},
+                {key: LoggedStream(stream, key, StreamEnd(last), token) for stream, key, last, token in streams},
                 Nanoseconds(time),
                 [(End(first), Position(following)) for first, following in lost_ranges],
             )

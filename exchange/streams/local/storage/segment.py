@@ -246,7 +246,7 @@ def load_index(disk: Disk, segment: Segment) -> tuple[SegmentIndex, LogTable] | 
     return SegmentIndex.from_fields(index), LogTable.from_fields(table)
 
 
-class Source(Protocol):
+class ArchiveSource(Protocol):
     """A file to archive."""
 
     @property
@@ -257,7 +257,7 @@ class Source(Protocol):
         """Read at most `size` bytes at `offset`."""
 
 
-def write_archive(disk: Disk, source: Source, target: Path, keep: Sequence[Range]) -> None:
+def write_archive(disk: Disk, source: ArchiveSource, target: Path, keep: Sequence[Range]) -> None:
     """Archive the chunks of `source` that overlap `keep`. The archive is verified and durable on return.
 
     Raises LogError, without writing `target`, if verification fails.
@@ -288,7 +288,7 @@ def write_archive(disk: Disk, source: Source, target: Path, keep: Sequence[Range
     disk.sync_directory(target.parent)
 
 
-def _verify(disk: Disk, source: Source, archive: Path) -> None:
+def _verify(disk: Disk, source: ArchiveSource, archive: Path) -> None:
     written = Archive(disk, archive)
     for start in range(0, written.size, CHUNK_BYTES):
         if written.has(start) and written.read(start, CHUNK_BYTES) != source.read(start, CHUNK_BYTES):

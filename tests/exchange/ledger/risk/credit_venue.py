@@ -4,7 +4,7 @@ import random
 from collections import defaultdict
 from collections.abc import Collection
 
-from ordinal.exchange.decoding.spec import ReadLevel
+from ordinal.exchange.decoding.decoder import ReadLevel
 from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.ledger.credit import SetAside

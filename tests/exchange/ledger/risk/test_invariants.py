@@ -6,7 +6,7 @@ from itertools import product
 
 import pytest
 
-from ordinal.exchange.decoding.spec import ReadLevel
+from ordinal.exchange.decoding.decoder import ReadLevel
 from ordinal.exchange.records.ledger.credit import AllocateBudget, BudgetReturned, SetAside
 from ordinal.exchange.records.ledger.operations import Deposit, Withdrawal
 from ordinal.exchange.records.ledger.transactions import Status, decode_transaction

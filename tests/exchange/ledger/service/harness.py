@@ -10,9 +10,9 @@ from pathlib import Path
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import access_table
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, encode_part
-from ordinal.exchange.decoding.cut import CheckpointLimits
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.ledger.transactor.transactor import Transactor

@@ -12,7 +12,7 @@ from ordinal.exchange.streams.api import retry_until_connected
 from ordinal.exchange.streams.jetstream.client import JetStreamClient
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold, encode_index_entry
-from ordinal.exchange.streams.jetstream.log_reader import LogReader
+from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, encode_attempt
 from ordinal.exchange.streams.limits import StreamLimits
 from tests.kit.nats_cluster import ADMIN
@@ -22,7 +22,7 @@ class LogWriter:
     """The only writer of attempts to one log."""
 
     def __init__(self, connection: Connection, partition: str) -> None:
-        self.log = LogReader(connection, partition)
+        self.log = NatsLogReader(connection, partition)
         self.fold = PartitionFold(partition)
         self.records: list[Record] = []
         self._connection = connection

@@ -15,11 +15,12 @@ from nats.aio.msg import Msg
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import SETTLED, ClaimRejectedError, ClaimRejectReason, LogError, StreamClientError
+from ordinal.exchange.streams.jetstream import client as client_module
 from ordinal.exchange.streams.jetstream import client as jetstream_client
-from ordinal.exchange.streams.jetstream import connection, outbox, ownership, tailer
+from ordinal.exchange.streams.jetstream import connection, outbox, tailer
 from ordinal.exchange.streams.jetstream.client import JetStreamClient
 from ordinal.exchange.streams.jetstream.connection import Connection, Headers
-from ordinal.exchange.streams.jetstream.log_reader import LogReader
+from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Difference, encode_attempt
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
@@ -52,7 +53,7 @@ class Venue:
 
     async def attempts(self) -> list[Attempt | None]:
         async with self.cluster.connection(self.name) as admin:
-            return [entry.attempt for entry in await LogReader(admin, "sym-1").fetch(1)]
+            return [entry.attempt for entry in await NatsLogReader(admin, "sym-1").fetch(1)]
 
 
 @pytest.fixture(scope="module")
@@ -92,7 +93,7 @@ async def test_every_reader_gets_each_record_once_although_messages_are_lost(
 
     monkeypatch.setattr(Connection, "publish", publish_unreliably)
     monkeypatch.setattr(LogTailer, "_on_live_message", receive_unreliably)
-    for module in (outbox, ownership):
+    for module in (outbox, client_module):
         monkeypatch.setattr(module, "RESEND_S", 0.02)
     async with venue.client("one") as one, venue.client("two") as two, venue.client("three") as three:
         readers = [Recorder(SETTLED, Position(0)).subscribe(client) for client in (one, two)]

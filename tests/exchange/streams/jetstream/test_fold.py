@@ -14,7 +14,7 @@ from ordinal.exchange.streams.jetstream.messages import (
     Attempt,
     Claim,
     Difference,
-    LogEntry,
+    NatsLogEntry,
     Release,
     Share,
     decode_attempt,
@@ -30,7 +30,7 @@ def append(stream: str, first: int, *runs: str, token: int = 0, tag: str | None 
 
 def fold_all(fold: PartitionFold, *attempts: Attempt | None) -> list[tuple[int, str, int, int, bytes]]:
     """Return each appended run as (position, stream, stream position, event time, joined payloads)."""
-    runs = [run for attempt in attempts for run in fold.apply(LogEntry(fold.sequence + 1, 5, 0, attempt))]
+    runs = [run for attempt in attempts for run in fold.apply(NatsLogEntry(fold.sequence + 1, 5, 0, attempt))]
     return [(run.position, run.stream, run.first, run.event_time, b"".join(run.payloads)) for run in runs]
 
 
@@ -81,7 +81,7 @@ def test_shared_stream_ignores_claims() -> None:
 
 def test_sequencing_time_does_not_go_back_with_a_new_leader() -> None:
     fold = PartitionFold("sym-1")
-    entries = [LogEntry(index + 1, time, 0, append("s", index, "a")) for index, time in enumerate((50, 20, 60))]
+    entries = [NatsLogEntry(index + 1, time, 0, append("s", index, "a")) for index, time in enumerate((50, 20, 60))]
     assert [run.sequencing_time for entry in entries for run in fold.apply(entry)] == [50, 50, 60]
 
 
@@ -91,7 +91,7 @@ def fold_times(*seconds: float, accepted_at: int | None = None) -> list[float]:
     for index, second in enumerate(seconds):
         fold = decode_index_entry(encode_index_entry(fold))
         stream = venue_time.STREAM if index == accepted_at else "clock"
-        (run,) = fold.apply(LogEntry(index + 1, int(second * 1e9), 0, append(stream, fold.end_of(stream), "a")))
+        (run,) = fold.apply(NatsLogEntry(index + 1, int(second * 1e9), 0, append(stream, fold.end_of(stream), "a")))
         times.append(run.sequencing_time / 1e9)
     return times
 
@@ -120,8 +120,8 @@ def test_sequencing_time_survives_a_wrong_clock(
 
 def test_only_an_appended_record_accepts_the_clock() -> None:
     fold = PartitionFold("sym-1")
-    fold.apply(LogEntry(1, 10**12, 0, append(venue_time.STREAM, 0, "a")))
-    fold.apply(LogEntry(2, 10**9, 0, append(venue_time.STREAM, 0, "a")))
+    fold.apply(NatsLogEntry(1, 10**12, 0, append(venue_time.STREAM, 0, "a")))
+    fold.apply(NatsLogEntry(2, 10**9, 0, append(venue_time.STREAM, 0, "a")))
     assert fold.clock.explain() == (
         "venue time 1970-01-01T00:16:40Z is 0:16:39 ahead of the system clock, 1970-01-01T00:00:01Z; correct the "
         "system clock or, if it is right, run: ordinal admin CONFIG accept-clock --why TEXT"

@@ -13,8 +13,8 @@ from ordinal.exchange.streams.api import LogError, LogNotFoundError
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.history import JetStreamHistory
 from ordinal.exchange.streams.jetstream.log_admin import call_api, prepare_logs
-from ordinal.exchange.streams.jetstream.log_reader import LogReader
-from ordinal.exchange.streams.jetstream.messages import LogEntry
+from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
+from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
 from tests.kit.nats_cluster import ADMIN, NatsCluster
 
@@ -59,14 +59,14 @@ async def test_stream_records_skip_the_parts_of_the_log_without_the_stream(
     for payload in (b"first", b"second"):
         await writer.write_randomly(("tape",), 15)
         await writer.append("rare", [payload])
-    history, fetch_next = JetStreamHistory(admin.address, ADMIN, PARTITIONS), LogReader.fetch_next
+    history, fetch_next = JetStreamHistory(admin.address, ADMIN, PARTITIONS), NatsLogReader.fetch_next
     fetched: list[int] = []
 
-    async def count_fetches(log: LogReader, sequence: int, last: int) -> list[LogEntry]:
+    async def count_fetches(log: NatsLogReader, sequence: int, last: int) -> list[NatsLogEntry]:
         fetched.append(sequence)
         return await fetch_next(log, sequence, last)
 
-    monkeypatch.setattr(LogReader, "fetch_next", count_fetches)
+    monkeypatch.setattr(NatsLogReader, "fetch_next", count_fetches)
     assert list(history.stream_records("sym-1", "rare")) == writer.of("rare")
     assert len(fetched) <= 6, "the whole log has about 40 batches"
 

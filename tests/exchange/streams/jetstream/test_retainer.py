@@ -13,9 +13,9 @@ from ordinal.exchange.streams.api import SETTLED, HistoryRemovedError, LogError
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.history import JetStreamHistory
 from ordinal.exchange.streams.jetstream.log_admin import call_api, prepare_logs
-from ordinal.exchange.streams.jetstream.messages import Append, Claim, LogEntry
-from ordinal.exchange.streams.jetstream.retainer import Retainer
-from ordinal.exchange.streams.jetstream.store_checks import Scrubber
+from ordinal.exchange.streams.jetstream.messages import Append, Claim, NatsLogEntry
+from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
+from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.streams.retention import REMOVE, Retention
 from ordinal.exchange.telemetry.status import LogDamage
@@ -36,7 +36,7 @@ class Venue:
         self.writers = {name: LogWriter(admin, name) for name in PARTITIONS}
         self.tailers = {name: LogTailer(admin, name, self, 60) for name in PARTITIONS}
 
-    def on_entry(self, entry: LogEntry, runs: object) -> None: ...
+    def on_entry(self, entry: NatsLogEntry, runs: object) -> None: ...
 
     def on_batch_end(self) -> None: ...
 
@@ -44,7 +44,7 @@ class Venue:
         """Apply a `history_s` of one hour, as of `after_ns` from now."""
         for tailer in self.tailers.values():
             await tailer.sync()
-        retainer = Retainer(self.admin, self.tailers, Retention(REMOVE, 3600, checkpoints))
+        retainer = NatsRetainer(self.admin, self.tailers, Retention(REMOVE, 3600, checkpoints))
         for _ in range(passes):
             await retainer.apply(time.time_ns() + after_ns)
 
@@ -197,7 +197,7 @@ async def test_scrubber_tells_removed_messages_from_a_lost_permanent_one(
     await venue.retain()
     log = venue.writers["sym-1"].log
     await call_api(venue.admin, f"STREAM.PURGE.{log.name}", {"filter": log.subject_of("operator")}, 30)
-    scrubber = Scrubber(venue.admin, venue.tailers, 2**26)
+    scrubber = NatsScrubber(venue.admin, venue.tailers, 2**26)
     for work in (scrubber.read_forever(), scrubber.review_forever()):
         venue.admin.spawn(work)
     async with asyncio.timeout(60):

@@ -3,13 +3,13 @@
 import pytest
 
 from ordinal.exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
-from ordinal.exchange.streams.local.appender import Appender, Gap
+from ordinal.exchange.streams.local.appender import Appender, RejectedRun
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, make_run, parse_runs
-from ordinal.exchange.streams.local.storage.log_table import PartitionTable
+from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
 
 
 def appender_at(end: int = 0, recent_bytes: int = 1_000_000) -> Appender:
-    table = PartitionTable("sym-1", 3, End(end))
+    table = LoggedPartition("sym-1", 3, End(end))
     table.epoch_starts(Epoch(1))
     return Appender(table, recent_bytes, streams_limit=3)
 
@@ -44,7 +44,7 @@ def test_a_gap_writes_nothing() -> None:
     tape = appender.bind("tape", Nanoseconds(1))
     assert tape is not None
     appender.seal(Nanoseconds(1), 0)
-    assert appender.publish(tape, None, run(1, b"x")) == Gap(tape, StreamPosition(1))
+    assert appender.publish(tape, None, run(1, b"x")) == RejectedRun(tape, StreamPosition(1))
     assert appender.seal(Nanoseconds(2), 0) is None
     assert (appender.end, tape.end) == (1, 0)
 
@@ -90,7 +90,7 @@ def test_recent_blocks_are_evicted_only_when_settled() -> None:
 
 
 def test_appender_resumes_at_the_log_end() -> None:
-    table = PartitionTable("sym-1", 3, End(40))
+    table = LoggedPartition("sym-1", 3, End(40))
     table.epoch_starts(Epoch(1))
     table.epoch_starts(Epoch(2))
     table.streams[0].end = StreamEnd(1)

@@ -9,7 +9,7 @@ from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, Publication, Re
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.appender import Appender
 from ordinal.exchange.streams.local.protocol.block import BlockReader, filter_block, make_run
-from ordinal.exchange.streams.local.storage.log_table import PartitionTable
+from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
 from tests.kit.disks import HeldDisk
 from tests.kit.local_streams import Recorder, client, sequencer, until
 
@@ -103,7 +103,7 @@ async def test_reader_of_an_idle_stream_does_not_rewind_if_nothing_was_lost(tmp_
 
 def blocks_of(*streams: str) -> list[bytes]:
     """Build one block per name, containing the next record of that stream."""
-    table = PartitionTable("sym-1", 1)
+    table = LoggedPartition("sym-1", 1)
     table.epoch_starts(Epoch(1))
     appender = Appender(table, 1_000_000, 10)
     blocks = []

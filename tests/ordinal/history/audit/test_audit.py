@@ -27,13 +27,13 @@ from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
 from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from ordinal.exchange.records.trading.trade_tape import decode_tape
 from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.local.storage.log_reader import open_log
 from ordinal.exchange.streams.retention import REMOVE
 from ordinal.history.audit.replay import AuditedStream, DifferenceError, PartitionAudit, audit_venue, log_ends
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.exchange.streams.local.storage.sealed_log import SEALED, retain, write
 from tests.kit.configs import DEMO, demo_venue
 from tests.kit.decoders import rederive
+from tests.kit.local_streams import open_log
 from tests.kit.logs import Writes, write_log
 from tests.kit.records import SYM_1_REFDATA, amend, new_order
 from tests.kit.running_demo import ordinal

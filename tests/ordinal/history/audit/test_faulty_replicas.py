@@ -26,7 +26,6 @@ from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeIn
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded
 from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
 from ordinal.exchange.streams.api import History
-from ordinal.exchange.streams.local.storage.log_reader import open_log
 from ordinal.history.audit.continuous_audit import ContinuousAudit, merge_settled_ends
 from ordinal.history.audit.replay import AuditedStream, DifferenceError, audit_venue
 from ordinal.history.venue_log import observer_config
@@ -34,7 +33,7 @@ from ordinal.monitor.health import ReplicaStates, StateDifference
 from tests.exchange.decoding.echo_venue import EchoVenue, echo_replica, echo_venue
 from tests.kit.configs import demo_venue
 from tests.kit.decoders import encode_snapshot
-from tests.kit.local_streams import until
+from tests.kit.local_streams import open_log, until
 from tests.kit.records import amend, new_order
 
 REFDATA = [

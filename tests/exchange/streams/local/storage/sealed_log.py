@@ -6,11 +6,10 @@ from pathlib import Path
 
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.storage.log_reader import open_log
 from ordinal.exchange.streams.local.storage.retainer import Retainer
 from ordinal.exchange.streams.local.storage.segment import CHUNK_BYTES
 from ordinal.exchange.streams.retention import Retention
-from tests.kit.local_streams import client, sequencer, until
+from tests.kit.local_streams import client, open_log, sequencer, until
 
 LIMITS = StreamLimits(segment_bytes=3 * CHUNK_BYTES, recent_bytes=CHUNK_BYTES)
 SEALED = 3

@@ -17,7 +17,7 @@ from ordinal.exchange.streams.local.protocol.block import checked_header, make_r
 from ordinal.exchange.streams.local.storage.committer import Committed, Committer, Job, Seal
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from ordinal.exchange.streams.local.storage.log import Log, create_segment
-from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, open_log
+from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     list_segments,
@@ -25,6 +25,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     segment_path,
 )
 from tests.kit.disks import DeferredDisk, FullDisk
+from tests.kit.local_streams import open_log
 from tests.simulation.machines import Machine
 from tests.simulation.world import KilledError, World
 

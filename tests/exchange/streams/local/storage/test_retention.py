@@ -11,13 +11,12 @@ from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import COMMITTED_1, HistoryRemovedError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.exchange.streams.local.storage.log_reader import open_log
 from ordinal.exchange.streams.local.storage.retainer import Retainer
 from ordinal.exchange.streams.local.storage.segment import CHUNK_BYTES, SegmentBytes, write_archive
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE, Retention
 from ordinal.exchange.telemetry.status import RetentionStatus
 from tests.exchange.streams.local.storage.sealed_log import LIMITS, SEALED, files, read_all, retain, write
-from tests.kit.local_streams import Recorder, client, sequencer, until
+from tests.kit.local_streams import Recorder, client, open_log, sequencer, until
 
 
 async def test_archived_history_reads_back_unchanged(tmp_path: Path) -> None:
