@@ -150,7 +150,8 @@ class Initiator:
         events = session.receive(data, now)
         while accepted := session.accept_logon(now):  # the peer has reset the sequence numbers in mid-session
             events += accepted + session.receive(b"", now)
-        return events + session.on_time(now)
+        session.on_time(now)
+        return events
 
 
 def _now() -> Instant:

@@ -10,7 +10,7 @@ from ordinal.gateway.messages.dictionary.message_table import (
     HEADER,
     TRAILER,
     Message,
-    Part,
+    MessagePart,
     Port,
     fields,
     inbound_messages,
@@ -113,7 +113,7 @@ def _message(editions: Mapping[Edition, Message], is_outbound: bool) -> str:
     return heading + _table({edition: it.parts for edition, it in editions.items()}, is_outbound)
 
 
-def _table(editions: Mapping[Edition, tuple[Part, ...]], is_outbound: bool) -> str:
+def _table(editions: Mapping[Edition, tuple[MessagePart, ...]], is_outbound: bool) -> str:
     paths = {edition: dict(_walk_fields(entries)) for edition, entries in editions.items()}
     rows = ["| tag | field | required | value | only in |", "|---|---|---|---|---|"]
     for path in _merge_paths(paths.values()):
@@ -126,7 +126,7 @@ def _table(editions: Mapping[Edition, tuple[Part, ...]], is_outbound: bool) -> s
     return "\n".join(rows) + "\n"
 
 
-def _walk_fields(entries: Iterable[Part], above: Path = ()) -> Iterator[tuple[Path, bool]]:
+def _walk_fields(entries: Iterable[MessagePart], above: Path = ()) -> Iterator[tuple[Path, bool]]:
     """Yield the path of each field and whether it is required. A group's fields follow its count."""
     for part in entries:
         yield (*above, part.tag), part.required

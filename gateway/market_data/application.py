@@ -15,7 +15,7 @@ from ordinal.gateway.fix.session.events import LoggedOn
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.market_data.encoder import MarketDataEncoder
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS, RequestRejectedError
-from ordinal.gateway.market_data.subscriber import FixSubscriber, Market, render_reject
+from ordinal.gateway.market_data.subscriber import FixSubscriber, SharedMarket, render_reject
 from ordinal.gateway.messages.dictionary.wire_format import WireFormat
 from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.operator_reader import OperatorReader
@@ -44,7 +44,7 @@ class MarketDataApplication:
 
     def __init__(self, feed: MarketDataFeed, references: Mapping[str, OperatorReader], limits: GatewayLimits) -> None:
         self.limits = limits
-        self.market = Market(feed.instruments)
+        self.market = SharedMarket(feed.instruments)
         self.handlers: dict[SessionContext, MarketDataHandler] = {}
         """The sessions that are logged on."""
         self.conflations = 0

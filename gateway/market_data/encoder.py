@@ -301,7 +301,7 @@ def _format_total_volume(instrument: InstrumentState, tags: frozenset[bytes]) ->
     return f"387={UNIT_TEXTS[units].quantities[volume]}\x01"
 
 
-class SessionStatus(IntEnum):
+class TradingSessionStatus(IntEnum):
     """TradSesStatus(340)."""
 
     HALTED = 1
@@ -324,13 +324,13 @@ _SECURITY_STATUS: Final = {
 }
 """SecurityTradingStatus(326), and TradingSessionSubID(625) where that alone does not identify the phase."""
 _SESSION_STATUS: Final = {
-    TradingPhase.CONTINUOUS: SessionStatus.OPEN,
-    TradingPhase.OPENING_AUCTION: SessionStatus.PRE_OPEN,
-    TradingPhase.CLOSING_AUCTION: SessionStatus.PRE_CLOSE,
-    TradingPhase.REOPENING_AUCTION: SessionStatus.OPEN,
-    TradingPhase.VOLATILITY_AUCTION: SessionStatus.OPEN,
-    TradingPhase.CLOSED: SessionStatus.CLOSED,
-    TradingPhase.HALTED: SessionStatus.HALTED,
+    TradingPhase.CONTINUOUS: TradingSessionStatus.OPEN,
+    TradingPhase.OPENING_AUCTION: TradingSessionStatus.PRE_OPEN,
+    TradingPhase.CLOSING_AUCTION: TradingSessionStatus.PRE_CLOSE,
+    TradingPhase.REOPENING_AUCTION: TradingSessionStatus.OPEN,
+    TradingPhase.VOLATILITY_AUCTION: TradingSessionStatus.OPEN,
+    TradingPhase.CLOSED: TradingSessionStatus.CLOSED,
+    TradingPhase.HALTED: TradingSessionStatus.HALTED,
 }
 """The first of these phases that any instrument is in determines the status of the trading session."""
 
@@ -356,13 +356,13 @@ def render_security_status(
     return SECURITY_STATUS, b"324=%b\x01%b" % (request_id, (body + text).encode("latin-1"))
 
 
-def find_session_status(instruments: Iterable[InstrumentState]) -> SessionStatus:
+def find_session_status(instruments: Iterable[InstrumentState]) -> TradingSessionStatus:
     """Return the status of the whole venue. Without a listed instrument, it is closed."""
     phases = {instrument.phase for instrument in instruments}
-    return next((status for phase, status in _SESSION_STATUS.items() if phase in phases), SessionStatus.CLOSED)
+    return next((status for phase, status in _SESSION_STATUS.items() if phase in phases), TradingSessionStatus.CLOSED)
 
 
-def render_session_status(request_id: bytes, status: SessionStatus, is_unsolicited: bool) -> Message:
+def render_session_status(request_id: bytes, status: TradingSessionStatus, is_unsolicited: bool) -> Message:
     """Return a TradingSessionStatus(h)."""
     values = request_id, TRADING_SESSION_ID, b"Y" if is_unsolicited else b"N", status
     return TRADING_SESSION_STATUS, b"335=%b\x01336=%b\x01325=%b\x01340=%d\x01" % values

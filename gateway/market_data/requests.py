@@ -83,7 +83,7 @@ class View(NamedTuple):
     entry_types: frozenset[EntryType]
 
 
-class BookRequest(NamedTuple):
+class MarketDataRequest(NamedTuple):
     """The terms of a MarketDataRequest. Without `is_incremental`, each update is a full refresh."""
 
     symbols: tuple[str, ...]
@@ -109,7 +109,7 @@ def parse_request_type(msg_type: bytes, fields: Fields) -> RequestType:
 
 def parse_book_request(
     fields: Fields, listed: Collection[str], entry_types: Mapping[bytes, EntryType], max_depth: int
-) -> BookRequest:
+) -> MarketDataRequest:
     """Parse a MarketDataRequest for a snapshot or a subscription. Raises RequestRejectedError.
 
     `listed` has the venue's symbols, and `entry_types` the types that the session's FIX version defines.
@@ -141,7 +141,7 @@ def parse_book_request(
             raise _unsupported(tag)
     for entry in entries:
         validate_instrument(entry)
-    return BookRequest(symbols, View(depth, frozenset(wanted)), update_type == b"1")
+    return MarketDataRequest(symbols, View(depth, frozenset(wanted)), update_type == b"1")
 
 
 def validate_instrument(fields: Fields) -> None:

@@ -27,7 +27,7 @@ from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.market_data.encoder import (
     ListResult,
     MarketDataEncoder,
-    SessionStatus,
+    TradingSessionStatus,
     affects_view,
     find_session_status,
     render_session_status,
@@ -35,7 +35,7 @@ from ordinal.gateway.market_data.encoder import (
 )
 from ordinal.gateway.market_data.requests import (
     REQUEST_ID_TAGS,
-    BookRequest,
+    MarketDataRequest,
     RequestRejectedError,
     RequestType,
     parse_book_request,
@@ -62,7 +62,7 @@ MARKET_DATA_DEPTH = 100
 
 
 @dataclass(slots=True)
-class Market:
+class SharedMarket:
     """What all subscribers of a gateway read.
 
     `instruments`: the feed's state, by symbol. `listed`: the partition of each symbol in reference data, which can be
@@ -92,9 +92,9 @@ class _Subscription:
     request_id: bytes
     route: bytes
     has_updates: bool
-    book: BookRequest | None
+    book: MarketDataRequest | None
     sequences: dict[str, int | None]
-    session_status: SessionStatus | None = None
+    session_status: TradingSessionStatus | None = None
 
 
 class FixSubscriber:
@@ -103,7 +103,7 @@ class FixSubscriber:
     Times are in nanoseconds UTC.
     """
 
-    def __init__(self, market: Market, encoder: MarketDataEncoder, limits: GatewayLimits) -> None:
+    def __init__(self, market: SharedMarket, encoder: MarketDataEncoder, limits: GatewayLimits) -> None:
         self.notice: Message | None = None
         """The News that explains the next snapshots, if the client did not request them."""
         self._market = market

@@ -131,7 +131,7 @@ _MAX_WAITING_BYTES = 1_048_576
 _BY_TIME = attrgetter("time")
 
 
-class LogEntry(NamedTuple):
+class MessageLogEntry(NamedTuple):
     """A message, garbled input or a connection event. `time` is when its last byte was read or written."""
 
     time: int
@@ -142,13 +142,13 @@ class LogEntry(NamedTuple):
     is_garbled: bool = False
 
 
-def read_session(gateway_dirs: Iterable[Path], session: str) -> Iterator[LogEntry]:
+def read_session(gateway_dirs: Iterable[Path], session: str) -> Iterator[MessageLogEntry]:
     """Yield a session's entries from several gateways in time order. Raises OSError if a file is unreadable.
 
     They include the unidentified connections that sent its SenderCompID(49), such as in a garbled Logon.
     """
     sender = re.compile(rb"\D49=%b(?![\w.-])" % re.escape(session.encode()))
-    logs: list[Iterable[LogEntry]] = []
+    logs: list[Iterable[MessageLogEntry]] = []
     for directory in gateway_dirs:
         unidentified = list(_read_log(directory, UNIDENTIFIED, is_authenticated=False))
         related = {entry.connection for entry in unidentified if sender.search(entry.data)}
@@ -158,11 +158,11 @@ def read_session(gateway_dirs: Iterable[Path], session: str) -> Iterator[LogEntr
     return heapq.merge(*logs, key=_BY_TIME)
 
 
-def _read_log(gateway_dir: Path, session: str, is_authenticated: bool) -> Iterator[LogEntry]:
+def _read_log(gateway_dir: Path, session: str, is_authenticated: bool) -> Iterator[MessageLogEntry]:
     gateway = gateway_dir.name
-    waiting: dict[tuple[int, ChunkKind], LogEntry] = {}
+    waiting: dict[tuple[int, ChunkKind], MessageLogEntry] = {}
 
-    def finish(key: tuple[int, ChunkKind]) -> Iterator[LogEntry]:
+    def finish(key: tuple[int, ChunkKind]) -> Iterator[MessageLogEntry]:
         if rest := waiting.pop(key, None):
             for data, is_garbled in split_messages(rest.data, is_final=True)[0]:
                 yield rest._replace(data=data, is_garbled=is_garbled)
@@ -171,15 +171,15 @@ def _read_log(gateway_dir: Path, session: str, is_authenticated: bool) -> Iterat
         for kind, time, connection, data in read_chunks(path):
             if kind is ChunkKind.EVENT:
                 yield from finish((connection, ChunkKind.IN))
-                yield LogEntry(time, gateway, connection, kind, data)
+                yield MessageLogEntry(time, gateway, connection, kind, data)
                 continue
             before = waiting.pop((connection, kind), None)
             text = data if before is None else before.data + data
             messages, rest = split_messages(text, is_final=len(text) > len(data) + _MAX_WAITING_BYTES)
             for message, is_garbled in messages:
-                yield LogEntry(time, gateway, connection, kind, message, is_garbled)
+                yield MessageLogEntry(time, gateway, connection, kind, message, is_garbled)
             if rest:
-                waiting[connection, kind] = LogEntry(time, gateway, connection, kind, rest)
+                waiting[connection, kind] = MessageLogEntry(time, gateway, connection, kind, rest)
     for key in list(waiting):
         yield from finish(key)
 

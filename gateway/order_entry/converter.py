@@ -51,7 +51,7 @@ from ordinal.gateway.messages.value_texts import ORDER_TYPE_CODES
 from ordinal.gateway.order_entry.field_parsers import (
     PRICE_REJECTIONS,
     QUANTITY_REJECTIONS,
-    InvalidRequestError,
+    InvalidTermError,
     SupportedValues,
     UnitParser,
     ValueParser,
@@ -192,7 +192,7 @@ class RequestConverter:
         try:
             listing = listing or self._require_listing(fields[Tag.SYMBOL])
             return partition, _build_change_request(partition, message, route, listing, unsupported)
-        except InvalidRequestError as error:
+        except InvalidTermError as error:
             return partition, _build_invalid_request(partition, message, route, error.reject_reason, error.detail)
 
     def convert_slow_path(
@@ -256,14 +256,14 @@ class RequestConverter:
         targets, reject_reason, detail = tuple(self._references), None, ""
         try:
             if scope not in tuple(MassScope):
-                raise InvalidRequestError(RejectReason.UNSUPPORTED_SCOPE, fields[scope_tag])
+                raise InvalidTermError(RejectReason.UNSUPPORTED_SCOPE, fields[scope_tag])
             if symbol is not None:
                 targets = (self._require_listing(fields[Tag.SYMBOL]).partition,)
             if Tag.SIDE in fields:
                 side = _SIDES[fields[Tag.SIDE]]
             if unsupported := describe_unsupported_field(msg_type, fields):
-                raise InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=unsupported)
-        except InvalidRequestError as error:
+                raise InvalidTermError(RejectReason.UNSUPPORTED_TERM, explanation=unsupported)
+        except InvalidTermError as error:
             targets, reject_reason, detail = (home_partition,), error.reject_reason, error.detail
         schema: type[MassCancel | MassStatusRequest] = MassCancel if cancels else MassStatusRequest
         return targets, schema(
@@ -318,7 +318,7 @@ class RequestConverter:
             price = listing.ticks[fields.get(Tag.PRICE)] if order_type in _PRICED_TYPES else None
             quantity = listing.lots[fields.get(Tag.ORDER_QTY)]
             options = None if is_plain else listing.option_values.add_to(instructions, fields)
-        except InvalidRequestError as error:
+        except InvalidTermError as error:
             partition = home_partition
             if error.reject_reason in UNIT_REJECTS and self._listings[symbol].is_revised:
                 # This may be a resend of an order that was valid before. The symbol's partition knows its ClOrdID.
@@ -382,7 +382,7 @@ class RequestConverter:
             return listing
         if self._find_listing(symbol.upper()):
             symbol = b"%b; %b is one" % (symbol, symbol.upper())
-        raise InvalidRequestError(RejectReason.UNKNOWN_SYMBOL, symbol)
+        raise InvalidTermError(RejectReason.UNKNOWN_SYMBOL, symbol)
 
 
 def _build_too_long(tag: bytes) -> SessionReject:
@@ -398,7 +398,7 @@ def _rank_listing(listings: Listings, symbol: str) -> tuple[bool, bool]:
 def _build_change_request(
     partition: str, message: ApplicationMessage, route: Route, listing: _Listing, unsupported: bytes | None
 ) -> CancelOrder | ReplaceOrder:
-    """Build the record of a cancel or replace. Raises InvalidRequestError."""
+    """Build the record of a cancel or replace. Raises InvalidTermError."""
     fields = message.fields
     shared = _parse_change_fields(partition, message, route)
     side = _SIDES[fields[Tag.SIDE]]
@@ -490,7 +490,7 @@ def _get_text(fields: Fields, tag: bytes) -> str | None:
 
 
 def _check_supported(fields: Fields, listing: _Listing, is_priced: bool, unsupported: bytes | None) -> None:
-    """Raise InvalidRequestError for `unsupported`, or a field that conflicts with the order type or instrument."""
+    """Raise InvalidTermError for `unsupported`, or a field that conflicts with the order type or instrument."""
     base = listing.base_currency
     if unsupported:
         explanation = unsupported
@@ -503,4 +503,4 @@ def _check_supported(fields: Fields, listing: _Listing, is_priced: bool, unsuppo
         explanation = b"Currency(15)=%b; omit it or send %b" % (fields[Tag.CURRENCY][:MAX_ECHO_BYTES], base)
     else:
         return
-    raise InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=explanation)
+    raise InvalidTermError(RejectReason.UNSUPPORTED_TERM, explanation=explanation)

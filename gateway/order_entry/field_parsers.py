@@ -33,7 +33,7 @@ _MAX_CACHED_VALUES = 16_384
 _Value = TypeVar("_Value", bound=int)
 
 
-class InvalidRequestError(Exception):
+class InvalidTermError(Exception):
     """An invalid request. The converter catches it and produces a record for the matcher to reject."""
 
     def __init__(self, reject_reason: RejectReason, value: bytes = b"", explanation: bytes = b"") -> None:
@@ -43,14 +43,14 @@ class InvalidRequestError(Exception):
 
 
 class SupportedValues(dict[bytes, _Value]):
-    """Maps the supported FIX values of a field to those stored in records. Any other raises InvalidRequestError."""
+    """Maps the supported FIX values of a field to those stored in records. Any other raises InvalidTermError."""
 
     def __init__(self, reject_reason: RejectReason, values: Mapping[bytes, _Value]) -> None:
         super().__init__(values)
         self._reject_reason = reject_reason
 
     def __missing__(self, text: bytes) -> _Value:
-        raise InvalidRequestError(self._reject_reason, text, b"allowed: " + b", ".join(self))
+        raise InvalidTermError(self._reject_reason, text, b"allowed: " + b", ".join(self))
 
 
 class _NumberRejections(NamedTuple):
@@ -73,7 +73,7 @@ MAX_FLOOR_REJECTIONS = _NumberRejections(*(RejectReason.INVALID_MAX_FLOOR,) * 3,
 
 
 class UnitParser(dict[bytes | None, int]):
-    """Maps a positive decimal to ticks or lots. An invalid value, or None, raises InvalidRequestError.
+    """Maps a positive decimal to ticks or lots. An invalid value, or None, raises InvalidTermError.
 
     Values are parsed on first use and cached. The cache is cleared when it is full.
     """
@@ -87,16 +87,16 @@ class UnitParser(dict[bytes | None, int]):
     def __missing__(self, text: bytes | None) -> int:
         rejections = self._rejections
         if text is None:
-            raise InvalidRequestError(rejections.missing)
+            raise InvalidTermError(rejections.missing)
         try:
             number = parse_units(text, self._mantissa, self._decimals)
         except NotANumberError:
-            raise InvalidRequestError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT) from None
+            raise InvalidTermError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT) from None
         except OffUnitError:
             unit_size = b"%b size %b" % (rejections.unit, decimal_text(self._mantissa, self._decimals))
-            raise InvalidRequestError(rejections.off_unit, text, unit_size) from None
+            raise InvalidTermError(rejections.off_unit, text, unit_size) from None
         if not number:
-            raise InvalidRequestError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT)
+            raise InvalidTermError(rejections.malformed, text, _ALLOWED_NUMBERS_TEXT)
         if len(self) >= _MAX_CACHED_VALUES:
             self.clear()
         self[text] = number
@@ -140,7 +140,7 @@ def list_default_fields(options: SessionOptions) -> list[tuple[bytes, bytes]]:
 
 
 def parse_instructions(fields: Fields) -> OrderOptions | None:
-    """Parse ExecInst and self-trade prevention; None if neither is given. Raises InvalidRequestError."""
+    """Parse ExecInst and self-trade prevention; None if neither is given. Raises InvalidTermError."""
     return _parse_instructions(
         fields.get(Tag.EXEC_INST),
         fields.get(Tag.SELF_MATCH_PREVENTION_INSTRUCTION),
@@ -173,7 +173,7 @@ class ValueParser:
         self._max_floors = UnitParser(lot_mantissa, lot_decimals, MAX_FLOOR_REJECTIONS)
 
     def add_to(self, options: OrderOptions | None, fields: Fields, is_replace: bool = False) -> OrderOptions | None:
-        """Add these to the instructions of an otherwise valid order or replace. Raises InvalidRequestError."""
+        """Add these to the instructions of an otherwise valid order or replace. Raises InvalidTermError."""
         min_qty = self._parse_min_qty(fields, is_replace) if Tag.MIN_QTY in fields else 0
         time = _parse_expire_time(fields[Tag.EXPIRE_TIME]) if Tag.EXPIRE_TIME in fields else 0
         date = _parse_expire_date(fields[Tag.EXPIRE_DATE]) if Tag.EXPIRE_DATE in fields else 0
@@ -202,7 +202,7 @@ class ValueParser:
         if can_rest and not may_repeat:
             # Smaller orders could not trade with a resting minimum, so the book could become crossed.
             raise _build_unsupported(b"MinQty(110)=%b on an order that can rest; omit it or send an IOC order", text)
-        with suppress(InvalidRequestError):
+        with suppress(InvalidTermError):
             if may_repeat or self._lots[text] <= self._lots[fields.get(Tag.ORDER_QTY, text)]:
                 return self._lots[text]
         raise _build_unsupported(b"MinQty(110)=%b; send a multiple of the lot size, at most OrderQty(38)", text)
@@ -219,22 +219,22 @@ class ValueParser:
         }
         if others:
             explanation = b"DisplayQty(1138) differs; send one of them"
-            raise InvalidRequestError(RejectReason.INVALID_MAX_FLOOR, fields[Tag.MAX_FLOOR], explanation)
+            raise InvalidTermError(RejectReason.INVALID_MAX_FLOOR, fields[Tag.MAX_FLOOR], explanation)
         return max_floor
 
 
 def _parse_expire_time(text: bytes) -> int:
     time = parse_timestamp(text)
     if not 0 < time <= MAX_INT:
-        raise InvalidRequestError(RejectReason.INVALID_EXPIRY, text, b"send a future time before the year 2262")
+        raise InvalidTermError(RejectReason.INVALID_EXPIRY, text, b"send a future time before the year 2262")
     return time
 
 
 def _parse_expire_date(text: bytes) -> int:
     if parse_timestamp(text + b"-00:00:00") < 0:
-        raise InvalidRequestError(RejectReason.INVALID_EXPIRY, text, b"send a current or future date as YYYYMMDD")
+        raise InvalidTermError(RejectReason.INVALID_EXPIRY, text, b"send a current or future date as YYYYMMDD")
     return int(text)
 
 
-def _build_unsupported(template: bytes, value: bytes) -> InvalidRequestError:
-    return InvalidRequestError(RejectReason.UNSUPPORTED_TERM, explanation=template % value[:MAX_ECHO_BYTES])
+def _build_unsupported(template: bytes, value: bytes) -> InvalidTermError:
+    return InvalidTermError(RejectReason.UNSUPPORTED_TERM, explanation=template % value[:MAX_ECHO_BYTES])

@@ -28,7 +28,7 @@ _ACTIONS: Mapping[UpdateAction, messages.Action] = {
 }
 
 
-class Market(NamedTuple):
+class MarketPresenter(NamedTuple):
     """The feed's state at one moment: instruments by symbol, and partitions by name."""
 
     instruments: Mapping[str, InstrumentState]

@@ -23,7 +23,7 @@ from ordinal.gateway.http.schemas import Request, decode_parameters
 from ordinal.gateway.public_api import messages
 from ordinal.gateway.public_api.connection import WebSocketConnection
 from ordinal.gateway.public_api.messages import Depth, Interval, Symbol, is_full_depth
-from ordinal.gateway.public_api.presenter import Market
+from ordinal.gateway.public_api.presenter import MarketPresenter
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
 
@@ -49,22 +49,22 @@ class _CandlesQuery(Request, frozen=True):
     limit: Annotated[int, Meta(ge=1, le=max(CANDLES_KEPT.values()), description="The largest number of candles.")] = 100
 
 
-def list_instruments(market: Market, parameters: Request) -> messages.Instruments:
+def list_instruments(market: MarketPresenter, parameters: Request) -> messages.Instruments:
     """List the instruments, with their status, best prices and statistics."""
     return messages.Instruments([market.get_presenter(symbol).present_instrument() for symbol in market.instruments])
 
 
-def get_book(market: Market, parameters: _BookQuery) -> messages.Book:
+def get_book(market: MarketPresenter, parameters: _BookQuery) -> messages.Book:
     """Return an order book, aggregated by price."""
     return market.get_presenter(parameters.symbol).present_book(parameters.depth)
 
 
-def list_trades(market: Market, parameters: _TradesQuery) -> messages.Trades:
+def list_trades(market: MarketPresenter, parameters: _TradesQuery) -> messages.Trades:
     """List an instrument's latest trades."""
     return market.get_presenter(parameters.symbol).present_trades(parameters.limit)
 
 
-def list_candles(market: Market, parameters: _CandlesQuery) -> messages.Candles:
+def list_candles(market: MarketPresenter, parameters: _CandlesQuery) -> messages.Candles:
     """List an instrument's latest candles."""
     return market.get_presenter(parameters.symbol).present_candles(parameters.interval, parameters.limit)
 

@@ -15,7 +15,7 @@ from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.public_api.presenter import Market
+from ordinal.gateway.public_api.presenter import MarketPresenter
 
 log = logger()
 
@@ -38,7 +38,7 @@ class MarketDataSource:
         self.listeners: list[Listener] = []
         self.on_interrupted: list[Callable[[], None]] = []
 
-    def get_market(self) -> Market:
+    def get_market(self) -> MarketPresenter:
         """Return the market, which is valid until the next `await`. Raise ApiError if it is disabled or not loaded."""
         if not self._config.market_data_partitions:
             raise ApiError(
@@ -47,7 +47,7 @@ class MarketDataSource:
         if self._feed is None:
             raise ApiError("not_ready", self._reason)
         stale = self._feed.stale_partitions(time.time_ns(), time.monotonic_ns())
-        return Market(self._feed.instruments, self._feed.markets, stale)
+        return MarketPresenter(self._feed.instruments, self._feed.markets, stale)
 
     def reload(self, config: ProcessConfig) -> None:
         """Load the partitions that a reloaded config adds, in the background."""

@@ -10,7 +10,7 @@ from ordinal.exchange.record_text import time_text
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.public_api import messages
-from ordinal.gateway.public_api.presenter import Market
+from ordinal.gateway.public_api.presenter import MarketPresenter
 
 _decode: Callable[[str], messages.ClientMessage] = msgspec.json.Decoder(messages.ClientMessage).decode
 _EXAMPLE = '{"type": "subscribe", "symbol": "ALFA", "depth": 10} or {"type": "unsubscribe", "symbol": "ALFA"}'
@@ -25,7 +25,7 @@ def parse_message(text: str) -> messages.ClientMessage | messages.Reject:
 
 
 @dataclass(slots=True)
-class _Subscription:
+class _BookSubscription:
     depth: int
     book_sequence: int
     """The book sequence number of the latest message sent."""
@@ -38,9 +38,9 @@ class WebSocketSubscriber:
         self._send = send
         self._max_subscriptions = max_subscriptions
         self._sequence = 0
-        self.subscriptions: dict[str, _Subscription] = {}
+        self.subscriptions: dict[str, _BookSubscription] = {}
 
-    def handle(self, request: messages.ClientMessage | messages.Reject, market: Market) -> bytes:
+    def handle(self, request: messages.ClientMessage | messages.Reject, market: MarketPresenter) -> bytes:
         """Execute the result of `parse_message`, and return the reply. Queue it before the next update."""
         return self._number(_encode_fields(self._execute(request, market)))
 
@@ -52,7 +52,9 @@ class WebSocketSubscriber:
         self._sequence += 1
         return b'{"sequence":%d,%b}' % (self._sequence, fields)
 
-    def _execute(self, request: messages.ClientMessage | messages.Reject, market: Market) -> messages.ServerMessage:
+    def _execute(
+        self, request: messages.ClientMessage | messages.Reject, market: MarketPresenter
+    ) -> messages.ServerMessage:
         if isinstance(request, messages.Reject):
             return request
         try:
@@ -64,7 +66,7 @@ class WebSocketSubscriber:
         except ApiError as error:
             return messages.Reject(error.code, error.message, request.symbol)
 
-    def _subscribe(self, symbol: str, depth: int, market: Market) -> messages.Snapshot:
+    def _subscribe(self, symbol: str, depth: int, market: MarketPresenter) -> messages.Snapshot:
         presenter = market.get_presenter(symbol)
         if symbol in self.subscriptions:
             raise ApiError("duplicate_subscription", f"already subscribed to {symbol!r}; unsubscribe first")
@@ -72,12 +74,12 @@ class WebSocketSubscriber:
             message = f"a connection may have {self._max_subscriptions} subscriptions; unsubscribe, or open another"
             raise ApiError("too_many_subscriptions", message)
         snapshot = presenter.present_snapshot(depth)
-        self.subscriptions[symbol] = _Subscription(depth, snapshot.book_sequence)
+        self.subscriptions[symbol] = _BookSubscription(depth, snapshot.book_sequence)
         return snapshot
 
 
 def send_updates(
-    subscribers: Iterable[WebSocketSubscriber], updates: Mapping[str, InstrumentUpdate], market: Market
+    subscribers: Iterable[WebSocketSubscriber], updates: Mapping[str, InstrumentUpdate], market: MarketPresenter
 ) -> None:
     """Send the feed's updates. Each is encoded once per depth, however many subscribers it has."""
     encoded: dict[tuple[str, int], bytes | None] = {}
@@ -97,7 +99,7 @@ def send_updates(
                 subscription.book_sequence = update.instrument.sequence
 
 
-def send_heartbeats(subscribers: Iterable[WebSocketSubscriber], market: Market, now_ns: int) -> None:
+def send_heartbeats(subscribers: Iterable[WebSocketSubscriber], market: MarketPresenter, now_ns: int) -> None:
     """Send a heartbeat to every subscriber."""
     fields = _encode_fields(messages.Heartbeat(time_text(now_ns), market.list_stale_symbols()))
     for subscriber in subscribers:

@@ -203,7 +203,7 @@ class OwnedSession:
         if self.connection.is_paused and self.connection.writable.is_set():
             self.fix.restart_inbound_timer(now)  # but not for a client that does not read, which may be gone
         self.handler.on_time(now)
-        self._handle_events(self.fix.on_time(now), now)
+        self.fix.on_time(now)
         self.flush()
 
     def on_eof(self) -> bool:

@@ -23,7 +23,7 @@ from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.gateway.message_log.files import LogEntry, read_session
+from ordinal.gateway.message_log.files import MessageLogEntry, read_session
 from ordinal.history.messages import entry_to_json, find_gateway_logs, format_entry, search_messages
 from ordinal.history.reporting.export import FileFormat, check_format, export_events
 from ordinal.history.reporting.merged_tape import Coverage, MergedTape, parse_cut
@@ -77,7 +77,7 @@ def messages(
         print(notice, file=sys.stderr)
     is_empty = True
     try:
-        entries: Iterable[LogEntry] = read_session(directories, session)
+        entries: Iterable[MessageLogEntry] = read_session(directories, session)
         if grep is not None:
             entries = search_messages(entries, grep)
         for entry in entries if last is None else deque(entries, last):

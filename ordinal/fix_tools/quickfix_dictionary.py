@@ -10,7 +10,7 @@ from ordinal.gateway.messages.dictionary.message_table import (
     HEADER,
     TRAILER,
     Message,
-    Part,
+    MessagePart,
     Port,
     fields,
     messages,
@@ -51,7 +51,7 @@ def _dictionary(
     attributes: Mapping[str, str],
     version: Version,
     dialect: Dialect,
-    frame: tuple[Sequence[Part], Sequence[Part]],
+    frame: tuple[Sequence[MessagePart], Sequence[MessagePart]],
     included: Iterable[Message],
 ) -> tuple[str, str]:
     header, trailer = frame
@@ -78,7 +78,7 @@ def _dictionary(
     return f"{name}.xml", ElementTree.tostring(root, encoding="unicode") + "\n"
 
 
-def _add(element: ElementTree.Element, members: Iterable[Part], names: Mapping[int, str]) -> set[int]:
+def _add(element: ElementTree.Element, members: Iterable[MessagePart], names: Mapping[int, str]) -> set[int]:
     """Add fields and groups to an element. Return the tags used."""
     used = set()
     for member in members:

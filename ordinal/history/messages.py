@@ -22,7 +22,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
     Version,
 )
-from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind, LogEntry, logs_directory
+from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind, MessageLogEntry, logs_directory
 from ordinal.gateway.messages.dictionary import message_table
 from ordinal.gateway.messages.dictionary.field_table import FIELDS
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
@@ -80,7 +80,7 @@ async def _wait_written(status_path: Path) -> str:
     return ""
 
 
-def search_messages(entries: Iterable[LogEntry], text: str) -> Iterator[LogEntry]:
+def search_messages(entries: Iterable[MessageLogEntry], text: str) -> Iterator[MessageLogEntry]:
     """Yield the entries that contain `text`, and the rejects that refer to one of them by RefSeqNum(45).
 
     `text` may have `|` for SOH, may start with a field's name and `=`, or may be the name of a message type.
@@ -107,7 +107,7 @@ def search_messages(entries: Iterable[LogEntry], text: str) -> Iterator[LogEntry
             yield entry
 
 
-def format_entry(entry: LogEntry, is_raw: bool) -> str:
+def format_entry(entry: MessageLogEntry, is_raw: bool) -> str:
     """Return an entry as one line of ASCII: with names, or if `is_raw` as it was sent, with `|` for SOH."""
     prefix = f"{time_text(entry.time)} {entry.gateway}"
     if entry.kind is ChunkKind.EVENT:
@@ -121,7 +121,7 @@ def format_entry(entry: LogEntry, is_raw: bool) -> str:
     return f"{prefix} {_name_message(msg_type)}({_escape(msg_type)}) {' '.join(fields)}"
 
 
-def entry_to_json(entry: LogEntry) -> dict[str, object]:
+def entry_to_json(entry: MessageLogEntry) -> dict[str, object]:
     """Return a line of `ordinal messages --json`. Bytes are decoded as Latin-1."""
     line: dict[str, object] = {"time": entry.time, "gateway": entry.gateway, "kind": entry.kind.name.lower()}
     line["text"] = entry.data.decode("latin-1")
@@ -136,7 +136,7 @@ def entry_to_json(entry: LogEntry) -> dict[str, object]:
     return line
 
 
-def _find_value(entry: LogEntry, tag: bytes) -> bytes:
+def _find_value(entry: MessageLogEntry, tag: bytes) -> bytes:
     found = _HEADER_FIELD[tag].search(entry.data)
     return b"" if found is None else found[1]
 

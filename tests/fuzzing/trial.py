@@ -118,7 +118,7 @@ class Trial:
             return
         deadline = session.next_deadline if session.connected else connection.next_deadline
         if deadline is not None and deadline <= now.monotonic:
-            self._handle_events(session.on_time(now), now)
+            session.on_time(now)
             connection.on_time(now)
         if chance > 0.99:
             session.logout(GatewayRejectReason.VENUE_STOPS.format(), now)

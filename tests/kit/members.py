@@ -110,8 +110,7 @@ class Member(asyncio.Protocol):
     def on_time(self) -> None:
         """Run the session's due timers, such as heartbeats."""
         if self._transport is not None:
-            for event in self.fix.on_time(instant()):
-                self._on_event(event)
+            self.fix.on_time(instant())
             self.write_out()
 
     def write_out(self) -> None:

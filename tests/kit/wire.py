@@ -171,7 +171,7 @@ class Venue:
 
     def on_time(self, seconds: float) -> None:
         """Run the session's timers at `at(seconds)`."""
-        assert self.session.on_time(at(seconds)) == []
+        self.session.on_time(at(seconds))
         self.wrote += self.session.data_to_send()
 
     def take(self) -> list[str]:

@@ -143,8 +143,7 @@ class FixClient(asyncio.Protocol):
 
     def _run_timers(self) -> None:
         """Run the session's due timers."""
-        for event in self.fix.on_time(self.now()):
-            self._on_event(event)
+        self.fix.on_time(self.now())
 
     # --- the connection
 

@@ -103,14 +103,14 @@ class _DictionaryFile:
         return DictionaryError(f"{self._path}: {problem}")
 
     def find_section(self, name: str) -> Element:
-        """Return a required child of the root element."""
+        """Return a required child of the root element. Raises DictionaryError."""
         section = self._root.find(name)
         if section is None:
             raise self.error(f"<{name}> is missing; add it to <fix>")
         return section
 
     def read_attribute(self, element: Element, name: str) -> str:
-        """Return a required attribute."""
+        """Return a required attribute. Raises DictionaryError."""
         value = element.get(name)
         if not value:
             raise self.error(f"{_describe(element)} has no attribute {name}; add it")
@@ -130,7 +130,7 @@ class _DictionaryFile:
         self.fields[tag] = FieldDefinition(name, type_.upper(), () if is_open else values)
 
     def read_members(self, parent: Element) -> _Members:
-        """Read the fields, groups and components in an element."""
+        """Read the fields, groups and components in an element. Raises DictionaryError."""
         members = _Members({}, {})
         for element in parent:
             name, is_required = self.read_attribute(element, "name"), element.get("required") in ("Y", "y")

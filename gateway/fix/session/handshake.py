@@ -21,7 +21,7 @@ from ordinal.gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason, SessionR
 from ordinal.gateway.fix.session.events import LoggedOn, LoggedOut, LogonReceived, ResetReceived, SeqNumTooLow
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
 from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.gateway.fix.session.state import ProtocolState, SessionTrigger, State
+from ordinal.gateway.fix.session.state import ProtocolState, SessionPhase, SessionTrigger
 from ordinal.gateway.fix.session.validator import MessageValidator
 from ordinal.gateway.fix.session.writer import MessageWriter, encode_text
 
@@ -128,7 +128,9 @@ class Handshake:
     def on_time(self, now: Instant) -> None:
         """Close the connection if the exchange in progress has timed out."""
         if now.monotonic >= self._state.handshake_deadline:
-            overdue = "Logout" if self._state.phase in (State.LOGOUT_SENT, State.LOGOUT_EXCHANGED) else "Logon"
+            overdue = (
+                "Logout" if self._state.phase in (SessionPhase.LOGOUT_SENT, SessionPhase.LOGOUT_EXCHANGED) else "Logon"
+            )
             self._state.close(f"{overdue} not completed in time")
 
     # The peer logs on.
@@ -182,7 +184,7 @@ class Handshake:
 
     def accept(self, now: Instant) -> bool:
         """Answer the pending Logon, or reject it if it is invalid. Return whether that established the session."""
-        if self._state.phase is not State.LOGON_RECEIVED or self._pending is None:
+        if self._state.phase is not SessionPhase.LOGON_RECEIVED or self._pending is None:
             return False
         if reason := self.validate(self._pending.fields, now):
             self.reject(reason, now)
@@ -197,7 +199,7 @@ class Handshake:
         A peer with unacknowledged messages is disconnected without a Logout, which stock engines would count in place
         of a missed message. The exceptions are LOGOUT_REQUIRED and a peer that is resetting its sequence numbers.
         """
-        if self._state.phase is not State.LOGON_RECEIVED:
+        if self._state.phase is not SessionPhase.LOGON_RECEIVED:
             return
         if self._state.has_unacked_messages and not self.requests_reset and reason.code not in LOGOUT_REQUIRED:
             self._state.close(reason.text)
@@ -309,7 +311,7 @@ class Handshake:
             state.close_silently(reason)
         elif state.is_established:
             state.close("logout during a resend")
-        elif state.phase in (State.CONNECTED, State.LOGON_SENT, State.LOGON_RECEIVED):
+        elif state.phase in (SessionPhase.CONNECTED, SessionPhase.LOGON_SENT, SessionPhase.LOGON_RECEIVED):
             state.close("logout before the logon was complete")
 
     def logout_and_close(self, reason: Reason, now: Instant) -> None:
@@ -324,9 +326,9 @@ class Handshake:
         """Handle the peer's Logout. The side that initiated the exchange closes the connection."""
         state = self._state
         state.events.append(LoggedOut(fields.get(Tag.TEXT, b"")))
-        if state.phase is State.LOGON_SENT:
+        if state.phase is SessionPhase.LOGON_SENT:
             state.close("logon rejected", SessionTrigger.LOGOUT_RECEIVED)
-        elif state.phase is State.LOGOUT_SENT:
+        elif state.phase is SessionPhase.LOGOUT_SENT:
             state.close("Logouts exchanged", SessionTrigger.LOGOUT_RECEIVED)
         else:
             self._writer.send(LOGOUT, b"", now)

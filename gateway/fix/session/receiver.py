@@ -31,7 +31,7 @@ from ordinal.gateway.fix.session.events import (
 from ordinal.gateway.fix.session.handshake import Handshake
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
 from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.gateway.fix.session.state import ProtocolState, State
+from ordinal.gateway.fix.session.state import ProtocolState, SessionPhase
 from ordinal.gateway.fix.session.validator import (
     MessageValidator,
     validate_gap_fill,
@@ -94,11 +94,11 @@ class MessageReceiver:
         if framing is None or state.is_closing:
             return
         framing.receive(data)
-        if not state.is_receiving and state.phase is State.LOGON_RECEIVED:
+        if not state.is_receiving and state.phase is SessionPhase.LOGON_RECEIVED:
             if framing.unread_bytes > self._limits.logon_buffer_bytes:
                 state.close(f"more than {self._limits.logon_buffer_bytes} bytes received before the Logon reply")
             return
-        while state.is_receiving or state.phase not in (State.CLOSING, State.LOGON_RECEIVED):
+        while state.is_receiving or state.phase not in (SessionPhase.CLOSING, SessionPhase.LOGON_RECEIVED):
             if state.is_receiving and not state.gap.highest and self._process_layouts(framing, now):
                 continue
             body = framing.next_frame()
@@ -113,7 +113,7 @@ class MessageReceiver:
             else:
                 state.report(InboundMessage({}, frame=framing.last_frame))
                 self._handshake.logout_and_close(SessionRejectReason.INCORRECT_BEGIN_STRING.format(), now)
-        if framing.failure and state.phase is not State.CLOSING:
+        if framing.failure and state.phase is not SessionPhase.CLOSING:
             self._handshake.logout_and_close(framing.failure, now)
 
     def _process_layouts(self, framing: Framing, now: Instant) -> bool:
@@ -178,7 +178,7 @@ class MessageReceiver:
         """Check that a message belongs to this session, and sequence it."""
         state, expected = self._state, self._state.next_in
         msg_seq_num = parse_seq_num(message.fields, Tag.MSG_SEQ_NUM)
-        if state.phase is State.LOGON_SENT:
+        if state.phase is SessionPhase.LOGON_SENT:
             self._handshake.on_logon_reply(message, now)
             self.process_gap(now)
         elif not state.is_receiving:

@@ -166,7 +166,10 @@ class Resends:
             self._open_end = msg_seq_num
 
     def advance_past(self, msg_seq_num: int) -> GapFill | None:
-        """Advance past `msg_seq_num`, and return the gap fill that must precede the message, if any."""
+        """Advance past `msg_seq_num`, and return the gap fill that must precede the message, if any.
+
+        Raises ValueError if the number is not in the remainder of the current range.
+        """
         begin, end = self._ranges[0] if self._ranges else (1, 0)
         if not begin <= msg_seq_num <= end:
             raise ValueError(f"message {msg_seq_num} is not the next one to resend")

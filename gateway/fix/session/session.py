@@ -33,7 +33,13 @@ from ordinal.gateway.fix.session.inbound_gap import InboundMessage
 from ordinal.gateway.fix.session.receiver import MessageReceiver
 from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, SentEntry, StoredMessageSent
 from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.gateway.fix.session.state import ProtocolState, SequenceState, SessionProgress, SessionTrigger, State
+from ordinal.gateway.fix.session.state import (
+    ProtocolState,
+    SequenceState,
+    SessionPhase,
+    SessionProgress,
+    SessionTrigger,
+)
 from ordinal.gateway.fix.session.validator import MessageValidator
 from ordinal.gateway.fix.session.writer import MessageWriter
 
@@ -102,7 +108,7 @@ class Session:
     @property
     def connected(self) -> bool:
         """Whether a connection is attached, whatever its state."""
-        return self._state.phase is not State.DISCONNECTED
+        return self._state.phase is not SessionPhase.DISCONNECTED
 
     @property
     def established(self) -> bool:
@@ -318,11 +324,8 @@ class Session:
         deadline = self._heartbeats.next_deadline()
         return min(deadline, self._receiver.gap_deadline()) if state.gap.requested_until else deadline
 
-    def on_time(self, now: Instant) -> list[Event]:
-        """Run the timers that are due: Heartbeat, TestRequest, and the peer, resend and handshake timeouts.
-
-        The return type matches `receive`, but timers currently produce no events.
-        """
+    def on_time(self, now: Instant) -> None:
+        """Run the timers that are due: Heartbeat, TestRequest, and the peer, resend and handshake timeouts."""
         state = self._state
         if not state.is_established:
             if self.connected and not state.is_closing:
@@ -333,7 +336,6 @@ class Session:
             self._receiver.on_gap_timeout(now)
         else:
             self._heartbeats.send_due(now)
-        return []
 
     def probe(self, now: Instant) -> None:
         """Send a TestRequest if the peer is idle. Call this when another connection tries to log on to the session."""

@@ -23,7 +23,7 @@ from ordinal.gateway.fix.session.sent_messages import AckTracker, Resends, SentE
 from ordinal.gateway.fix.session.settings import SessionSettings
 
 
-class State(Enum):
+class SessionPhase(Enum):
     """The protocol state of a session."""
 
     DISCONNECTED = auto()
@@ -53,54 +53,54 @@ class IllegalTriggerError(Exception):
     """The trigger is not valid in the current state. This is a bug in the driver; the peer cannot cause it."""
 
 
-TRANSITIONS: dict[State, dict[SessionTrigger, State]] = {
-    State.DISCONNECTED: {
-        SessionTrigger.CONNECTION_MADE: State.CONNECTED,
-        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+TRANSITIONS: dict[SessionPhase, dict[SessionTrigger, SessionPhase]] = {
+    SessionPhase.DISCONNECTED: {
+        SessionTrigger.CONNECTION_MADE: SessionPhase.CONNECTED,
+        SessionTrigger.CONNECTION_LOST: SessionPhase.DISCONNECTED,
     },
-    State.CONNECTED: {
-        SessionTrigger.LOGON_SENT: State.LOGON_SENT,
-        SessionTrigger.LOGON_RECEIVED: State.LOGON_RECEIVED,
-        SessionTrigger.FAILED: State.CLOSING,
-        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+    SessionPhase.CONNECTED: {
+        SessionTrigger.LOGON_SENT: SessionPhase.LOGON_SENT,
+        SessionTrigger.LOGON_RECEIVED: SessionPhase.LOGON_RECEIVED,
+        SessionTrigger.FAILED: SessionPhase.CLOSING,
+        SessionTrigger.CONNECTION_LOST: SessionPhase.DISCONNECTED,
     },
-    State.LOGON_SENT: {
-        SessionTrigger.LOGON_RECEIVED: State.ESTABLISHED,
+    SessionPhase.LOGON_SENT: {
+        SessionTrigger.LOGON_RECEIVED: SessionPhase.ESTABLISHED,
         # This Logout rejects our Logon. No session was established, so it needs no reply.
-        SessionTrigger.LOGOUT_RECEIVED: State.CLOSING,
-        SessionTrigger.FAILED: State.CLOSING,
-        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+        SessionTrigger.LOGOUT_RECEIVED: SessionPhase.CLOSING,
+        SessionTrigger.FAILED: SessionPhase.CLOSING,
+        SessionTrigger.CONNECTION_LOST: SessionPhase.DISCONNECTED,
     },
-    State.LOGON_RECEIVED: {
-        SessionTrigger.LOGON_SENT: State.ESTABLISHED,
-        SessionTrigger.LOGOUT_SENT: State.CLOSING,
-        SessionTrigger.FAILED: State.CLOSING,
-        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+    SessionPhase.LOGON_RECEIVED: {
+        SessionTrigger.LOGON_SENT: SessionPhase.ESTABLISHED,
+        SessionTrigger.LOGOUT_SENT: SessionPhase.CLOSING,
+        SessionTrigger.FAILED: SessionPhase.CLOSING,
+        SessionTrigger.CONNECTION_LOST: SessionPhase.DISCONNECTED,
     },
-    State.ESTABLISHED: {
-        SessionTrigger.LOGON_RECEIVED: State.LOGON_RECEIVED,
-        SessionTrigger.LOGOUT_SENT: State.LOGOUT_SENT,
-        SessionTrigger.LOGOUT_ANSWERED: State.LOGOUT_EXCHANGED,
-        SessionTrigger.FAILED: State.CLOSING,
-        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+    SessionPhase.ESTABLISHED: {
+        SessionTrigger.LOGON_RECEIVED: SessionPhase.LOGON_RECEIVED,
+        SessionTrigger.LOGOUT_SENT: SessionPhase.LOGOUT_SENT,
+        SessionTrigger.LOGOUT_ANSWERED: SessionPhase.LOGOUT_EXCHANGED,
+        SessionTrigger.FAILED: SessionPhase.CLOSING,
+        SessionTrigger.CONNECTION_LOST: SessionPhase.DISCONNECTED,
     },
-    State.LOGOUT_SENT: {
+    SessionPhase.LOGOUT_SENT: {
         # The side that initiated the Logout closes the connection (FIX 4.4 vol. 2, Logout).
-        SessionTrigger.LOGOUT_RECEIVED: State.CLOSING,
-        SessionTrigger.FAILED: State.CLOSING,
-        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+        SessionTrigger.LOGOUT_RECEIVED: SessionPhase.CLOSING,
+        SessionTrigger.FAILED: SessionPhase.CLOSING,
+        SessionTrigger.CONNECTION_LOST: SessionPhase.DISCONNECTED,
     },
-    State.LOGOUT_EXCHANGED: {
-        SessionTrigger.FAILED: State.CLOSING,
-        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+    SessionPhase.LOGOUT_EXCHANGED: {
+        SessionTrigger.FAILED: SessionPhase.CLOSING,
+        SessionTrigger.CONNECTION_LOST: SessionPhase.DISCONNECTED,
     },
-    State.CLOSING: {
-        SessionTrigger.CONNECTION_LOST: State.DISCONNECTED,
+    SessionPhase.CLOSING: {
+        SessionTrigger.CONNECTION_LOST: SessionPhase.DISCONNECTED,
     },
 }
 
 
-def next_state(state: State, trigger: SessionTrigger) -> State:
+def next_state(state: SessionPhase, trigger: SessionTrigger) -> SessionPhase:
     """Return the next state. Raises IllegalTriggerError if the table has no such transition."""
     following = TRANSITIONS[state].get(trigger)
     if following is None:
@@ -108,7 +108,7 @@ def next_state(state: State, trigger: SessionTrigger) -> State:
     return following
 
 
-RECEIVING_STATES = frozenset({State.ESTABLISHED, State.LOGOUT_SENT})
+RECEIVING_STATES = frozenset({SessionPhase.ESTABLISHED, SessionPhase.LOGOUT_SENT})
 """States in which inbound messages are processed. The peer may still request resends after our Logout."""
 
 
@@ -169,7 +169,7 @@ class ProtocolState:
         self.gap = self._create_gap()
         self.generation = 0
         """Increases whenever the resends in progress are abandoned."""
-        self.phase = State.DISCONNECTED
+        self.phase = SessionPhase.DISCONNECTED
         # These three follow from `phase`. They are stored because every read and write tests them.
         self.is_established = self.is_receiving = self.is_closing = False
         self.close_reason = ""
@@ -199,9 +199,9 @@ class ProtocolState:
     def transition(self, trigger: SessionTrigger) -> None:
         """Advance the state machine. Raises IllegalTriggerError."""
         self.phase = next_state(self.phase, trigger)
-        self.is_established = self.phase is State.ESTABLISHED
+        self.is_established = self.phase is SessionPhase.ESTABLISHED
         self.is_receiving = self.phase in RECEIVING_STATES
-        self.is_closing = self.phase is State.CLOSING
+        self.is_closing = self.phase is SessionPhase.CLOSING
 
     def close(self, text: str, trigger: SessionTrigger = SessionTrigger.FAILED) -> None:
         """Ask the driver to close the connection."""

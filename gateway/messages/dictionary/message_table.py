@@ -33,12 +33,12 @@ class Field(NamedTuple):
     outbound_only: frozenset[str] = frozenset()
 
 
-class Part(NamedTuple):
+class MessagePart(NamedTuple):
     """A member of a message or group. For a group's count tag, `parts` lists the members of an entry."""
 
     tag: int
     required: bool
-    parts: "tuple[Part, ...]" = ()
+    parts: "tuple[MessagePart, ...]" = ()
 
 
 class Message(NamedTuple):
@@ -47,7 +47,7 @@ class Message(NamedTuple):
     msg_type: str
     name: str
     is_admin: bool
-    parts: tuple[Part, ...]
+    parts: tuple[MessagePart, ...]
 
 
 class Port(StrEnum):
@@ -307,16 +307,16 @@ def _messages(lines: Iterable[str], version: Version, is_admin: bool = False) ->
             yield Message(msg_type, name, is_admin, parts(rest, version))
 
 
-def parts(text: str, version: Version) -> tuple[Part, ...]:
+def parts(text: str, version: Version) -> tuple[MessagePart, ...]:
     """Parse a list of tags. `*` marks a required tag, and parentheses enclose the members of a group."""
     return tuple(
-        Part(int(tag), bool(star), parts(inner or "", version))
+        MessagePart(int(tag), bool(star), parts(inner or "", version))
         for tag, versions, star, inner in _PART.findall(text)
         if _is_in(versions or None, version)
     )
 
 
-def walk_tags(members: tuple[Part, ...]) -> Iterator[int]:
+def walk_tags(members: tuple[MessagePart, ...]) -> Iterator[int]:
     """Yield the tags of the members, including those inside groups."""
     for member in members:
         yield member.tag

@@ -24,7 +24,7 @@ from ordinal.gateway.fix.instant import MICROSECONDS
 from ordinal.gateway.messages.dictionary.message_table import (
     HEADER,
     Derived,
-    Part,
+    MessagePart,
     derived,
     fields,
     inbound_messages,
@@ -113,7 +113,7 @@ def _encode_rule(rule: Derived) -> _Rule:
     return _Rule(rule.tag.encode(), rule.source.encode(), values, frozenset(map(str.encode, rule.only)))
 
 
-def _flatten_tags(members: tuple[Part, ...]) -> frozenset[bytes]:
+def _flatten_tags(members: tuple[MessagePart, ...]) -> frozenset[bytes]:
     tags: set[bytes] = set()
     for member in members:
         tags |= {b"%d" % member.tag, *_flatten_tags(member.parts)}

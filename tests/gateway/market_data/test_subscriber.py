@@ -34,7 +34,7 @@ from ordinal.gateway.fix.dictionary.tags import LAST_FIX_4_4_TAG, Version
 from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
 from ordinal.gateway.market_data.encoder import MarketDataEncoder
 from ordinal.gateway.market_data.requests import RequestRejectedError
-from ordinal.gateway.market_data.subscriber import FixSubscriber, Market, render_reject
+from ordinal.gateway.market_data.subscriber import FixSubscriber, SharedMarket, render_reject
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.dictionary.message_table import Port
 from ordinal.gateway.messages.dictionary.translation import translate_message
@@ -73,7 +73,7 @@ class Client:
         **limits: int,
     ) -> None:
         self.state = MarketState("sym-1")
-        self.market = Market(self.state.instruments)
+        self.market = SharedMarket(self.state.instruments)
         self._format = select_wire_format(version.begin_string, Dialect.EXTENDED if extended else Dialect.STRICT, None)
         self._dictionaries = extended or stock_dictionaries(version)
         self._encoder = MarketDataEncoder(self._format, entries_bytes)

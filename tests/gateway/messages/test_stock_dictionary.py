@@ -9,7 +9,7 @@ import pytest
 import quickfix
 
 from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.message_table import HEADER, TRAILER, Part, fields, messages, parts
+from ordinal.gateway.messages.dictionary.message_table import HEADER, TRAILER, MessagePart, fields, messages, parts
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.execution_report import render
 from tests.gateway.rejects import LOGONS, LOGOUTS, REJECTS, small_venue
@@ -66,7 +66,7 @@ def test_session_output_passes_quickfix_validation(dictionary: quickfix.DataDict
     assert types == {"A", "0", "1", "2", "3", "4", "5", "8", "j"}
 
 
-def compare_members(where: str, ours: Iterable[Part], stock: Members) -> Iterator[str]:
+def compare_members(where: str, ours: Iterable[MessagePart], stock: Members) -> Iterator[str]:
     """Yield the differences between our members of a message and the stock ones, including groups."""
     required = {member.tag: member.required for member in ours}
     for what, tags in {

@@ -19,7 +19,7 @@ from ordinal.exchange.records.trading.market_data import (
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.gateway.public_api.messages import Status, Subscribe
-from ordinal.gateway.public_api.presenter import Market, present_phase
+from ordinal.gateway.public_api.presenter import MarketPresenter, present_phase
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_updates
 
 UNITS = (1, 0, 1, 0)
@@ -30,10 +30,10 @@ def trade(second: int, price: int) -> BookChanged:
     return BookChanged("ALFA", second, time, (), PublicTrade(second, 0, time, price, 2, Side.BUY, UNITS), True)
 
 
-def build_market(*records: BookChanged | TradingDayStarted) -> Market:
+def build_market(*records: BookChanged | TradingDayStarted) -> MarketPresenter:
     state = MarketState("sym-1")
     apply_records(state, (InstrumentDefined("ALFA", UNITS, 1000, None, "ALFA", "USD"), *records))
-    return Market(state.instruments, {"sym-1": state}, ())
+    return MarketPresenter(state.instruments, {"sym-1": state}, ())
 
 
 def test_longer_candles_are_merged_from_shorter_ones() -> None:

@@ -8,14 +8,14 @@ from ordinal.gateway.fix.session.state import (
     RECEIVING_STATES,
     TRANSITIONS,
     IllegalTriggerError,
+    SessionPhase,
     SessionTrigger,
-    State,
     next_state,
 )
 
 
-def follow(*triggers: SessionTrigger) -> State:
-    state = State.DISCONNECTED
+def follow(*triggers: SessionTrigger) -> SessionPhase:
+    state = SessionPhase.DISCONNECTED
     for trigger in triggers:
         state = next_state(state, trigger)
     return state
@@ -24,31 +24,31 @@ def follow(*triggers: SessionTrigger) -> State:
 def test_either_side_may_send_logon_first() -> None:
     sent_first = (SessionTrigger.CONNECTION_MADE, SessionTrigger.LOGON_SENT, SessionTrigger.LOGON_RECEIVED)
     received_first = (SessionTrigger.CONNECTION_MADE, SessionTrigger.LOGON_RECEIVED, SessionTrigger.LOGON_SENT)
-    assert follow(*sent_first) is follow(*received_first) is State.ESTABLISHED
+    assert follow(*sent_first) is follow(*received_first) is SessionPhase.ESTABLISHED
 
 
 def test_logout_initiator_closes_and_responder_waits() -> None:
     established = (SessionTrigger.CONNECTION_MADE, SessionTrigger.LOGON_SENT, SessionTrigger.LOGON_RECEIVED)
-    assert follow(*established, SessionTrigger.LOGOUT_SENT, SessionTrigger.LOGOUT_RECEIVED) is State.CLOSING
-    assert follow(*established, SessionTrigger.LOGOUT_ANSWERED) is State.LOGOUT_EXCHANGED
+    assert follow(*established, SessionTrigger.LOGOUT_SENT, SessionTrigger.LOGOUT_RECEIVED) is SessionPhase.CLOSING
+    assert follow(*established, SessionTrigger.LOGOUT_ANSWERED) is SessionPhase.LOGOUT_EXCHANGED
 
 
 def test_connection_loss_leads_to_disconnected_from_every_state() -> None:
-    for state in State:
-        assert next_state(state, SessionTrigger.CONNECTION_LOST) is State.DISCONNECTED
+    for state in SessionPhase:
+        assert next_state(state, SessionTrigger.CONNECTION_LOST) is SessionPhase.DISCONNECTED
 
 
 def test_every_state_is_reached_and_every_connected_one_can_fail() -> None:
     reached = {following for row in TRANSITIONS.values() for following in row.values()}
-    assert reached == set(State) == set(TRANSITIONS)
-    assert {state for state in State if SessionTrigger.FAILED in TRANSITIONS[state]} == set(State) - {
-        State.DISCONNECTED,
-        State.CLOSING,
+    assert reached == set(SessionPhase) == set(TRANSITIONS)
+    assert {state for state in SessionPhase if SessionTrigger.FAILED in TRANSITIONS[state]} == set(SessionPhase) - {
+        SessionPhase.DISCONNECTED,
+        SessionPhase.CLOSING,
     }
 
 
 def test_undefined_transition_raises() -> None:
-    for state, trigger in product(State, SessionTrigger):
+    for state, trigger in product(SessionPhase, SessionTrigger):
         if trigger in TRANSITIONS[state]:
             continue
         with pytest.raises(IllegalTriggerError, match=f"{trigger.name} in {state.name}"):
@@ -56,4 +56,4 @@ def test_undefined_transition_raises() -> None:
 
 
 def test_messages_are_processed_between_logon_and_logout_reply() -> None:
-    assert {State.ESTABLISHED, State.LOGOUT_SENT} == RECEIVING_STATES
+    assert {SessionPhase.ESTABLISHED, SessionPhase.LOGOUT_SENT} == RECEIVING_STATES
