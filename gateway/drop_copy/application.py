@@ -36,6 +36,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     ORDER_MASS_STATUS_REQUEST,
     TRADE_CAPTURE_REPORT_REQUEST,
+    Tag,
     Version,
 )
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
@@ -59,7 +60,7 @@ from ordinal.gateway.transport.fix_connection import PauseReason
 RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
 """Types passed up by the session layer. Most then get a drop-copy reject instead of a generic "unsupported"."""
 
-_REQUEST_IDS = {TRADE_CAPTURE_REPORT_REQUEST: b"568", APPLICATION_MESSAGE_REQUEST: b"1346"}
+_REQUEST_IDS = {TRADE_CAPTURE_REPORT_REQUEST: Tag.TRADE_REQUEST_ID, APPLICATION_MESSAGE_REQUEST: Tag.APPL_REQ_ID}
 """The request ID tag of each replay request type. Responses echo the ID."""
 
 

@@ -32,6 +32,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_STATUS_REQUEST,
     TRADE_CAPTURE_REPORT,
     TRADE_CAPTURE_REPORT_REQUEST,
+    Tag,
 )
 from ordinal.gateway.fix.session.writer import encode_business_reject, encode_text
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
@@ -137,7 +138,7 @@ def resolve_participant(fields: Fields, scope: Scope) -> str | GatewayRejectReas
     The participant must own something in the scope. If several do, DeliverToCompID(128) selects one.
     """
     owners = scope.owners()
-    deliver_to = fields.get(b"128")
+    deliver_to = fields.get(Tag.DELIVER_TO_COMP_ID)
     if deliver_to is None and len(owners) == 1:
         return next(iter(owners))
     participant = "" if deliver_to is None else deliver_to.decode("latin-1")

@@ -22,7 +22,7 @@ from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
+from ordinal.gateway.fix.dictionary.tags import POSS_RESEND, Tag
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.trade_capture import (
     TradeRejectReason,
@@ -238,4 +238,6 @@ def create_trade_replay(
     if isinstance(request, TradeRequest) and not in_progress:
         return TradeReplay(request, scope, ends, dialect, dates)
     reject_reason = request if isinstance(request, TradeRejectReason) else TradeRejectReason.REPLAY_UNDER_WAY
-    return build_request_reject(TradeRequest(fields[b"568"], fields[b"569"]), reject_reason)
+    return build_request_reject(
+        TradeRequest(fields[Tag.TRADE_REQUEST_ID], fields[Tag.TRADE_REQUEST_TYPE]), reject_reason
+    )

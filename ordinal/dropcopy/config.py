@@ -28,6 +28,8 @@ from pydantic import (
 )
 
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
+from ordinal.gateway.fix.codec.messages import ROUTING_TAGS
+from ordinal.gateway.fix.dictionary.tags import Tag
 
 SECOND = 1_000_000_000
 DAY = 86_400 * SECOND
@@ -36,10 +38,15 @@ _WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
 
 _SAMPLE_WEEK = 20_458 * DAY  # 5 January 2026
 _UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-SESSION_TAGS = frozenset({8, 9, 10, 34, 35, 43, 49, 52, 56, 98, 108, 122, 141, 1137})
+_SESSION_TAGS = (
+    Tag.BEGIN_STRING, Tag.BODY_LENGTH, Tag.CHECK_SUM, Tag.MSG_SEQ_NUM, Tag.MSG_TYPE, Tag.POSS_DUP_FLAG,
+    Tag.SENDER_COMP_ID, Tag.SENDING_TIME, Tag.TARGET_COMP_ID, Tag.ENCRYPT_METHOD, Tag.HEART_BT_INT,
+    Tag.ORIG_SENDING_TIME, Tag.RESET_SEQ_NUM_FLAG, Tag.DEFAULT_APPL_VER_ID,
+)  # fmt: skip
+SESSION_TAGS = frozenset(map(int, _SESSION_TAGS))
 """The tags that the FIX session sets itself."""
-_ROUTING_TAGS = (50, 57, 115, 116, 128, 129, 142, 143, 144, 145)
-_REQUEST_ID_TAGS = {"H": 790, "AF": 584, "AD": 568}
+_ROUTING_TAGS = sorted(map(int, ROUTING_TAGS))
+_REQUEST_ID_TAGS = {"H": Tag.ORD_STATUS_REQ_ID, "AF": Tag.MASS_STATUS_REQ_ID, "AD": Tag.TRADE_REQUEST_ID}
 
 _PROFILES = Path(__file__).with_name("profiles")
 _SQLITE = "sqlite:///"
@@ -199,7 +206,7 @@ class Probe(StrictTable):
     @property
     def request_id_tag(self) -> int:
         """The tag that holds the recorder's request ID, and that the answer must repeat."""
-        return self.id_tag or _REQUEST_ID_TAGS[self.msg_type]
+        return self.id_tag or int(_REQUEST_ID_TAGS[self.msg_type])
 
 
 class VenueProfile(StrictTable):
@@ -261,7 +268,7 @@ class VenueProfile(StrictTable):
     @property
     def resets_at_logon(self) -> bool:
         """Whether each Logon has ResetSeqNumFlag(141)=Y."""
-        return self.logon_fields.get(141) == "Y"
+        return self.logon_fields.get(int(Tag.RESET_SEQ_NUM_FLAG)) == "Y"
 
     @model_validator(mode="after")
     def _check_session(self) -> Self:
@@ -273,16 +280,17 @@ class VenueProfile(StrictTable):
             )
         if others := self.header_fields.keys() - _ROUTING_TAGS:
             raise ValueError(f"header_fields has tag {min(others)}; allowed: {', '.join(map(str, _ROUTING_TAGS))}")
-        if self.logon_fields.get(141, "Y") not in ("Y", "N"):
-            raise ValueError(f'logon_fields has 141 = "{self.logon_fields[141]}"; allowed: "Y" or "N"')
+        reset_flag, credentials = int(Tag.RESET_SEQ_NUM_FLAG), {int(Tag.USERNAME), int(Tag.PASSWORD)}
+        if self.logon_fields.get(reset_flag, "Y") not in ("Y", "N"):
+            raise ValueError(f'logon_fields has 141 = "{self.logon_fields[reset_flag]}"; allowed: "Y" or "N"')
         if self.feed_heartbeats and (self.probe or self.subscription is not None):
             raise ValueError("feed_heartbeats already proves the feed current; remove probe and subscription")
-        if self.subscription and self.subscription.get(263, "1") != "1":
+        if self.subscription and self.subscription.get(int(Tag.SUBSCRIPTION_REQUEST_TYPE), "1") != "1":
             raise ValueError('subscription needs 263 = "1", because other requests miss the trades of an outage')
         taken = SESSION_TAGS.union(self.header_fields)
         conflicts = {
-            "logon_fields": self.logon_fields.keys() & (taken - {141} | {553, 554}),
-            "subscription": (self.subscription or {}).keys() & (taken | {568}),
+            "logon_fields": self.logon_fields.keys() & (taken - {reset_flag} | credentials),
+            "subscription": (self.subscription or {}).keys() & (taken | {int(Tag.TRADE_REQUEST_ID)}),
             "probe.fields": self.probe and self.probe.fields.keys() & (taken | {self.probe.request_id_tag}),
         }
         for key, tags in conflicts.items():

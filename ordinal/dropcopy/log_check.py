@@ -24,7 +24,7 @@ from ordinal.dropcopy.database.store import ScratchDatabase
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
 from ordinal.dropcopy.health import assess_health, read_facts
 from ordinal.gateway.fix.codec.fields import parse_timestamp
-from ordinal.gateway.fix.dictionary.tags import DATA_TAGS
+from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, Tag
 
 MAX_MESSAGE_BYTES = 1 << 20
 _BEGIN_STRING = rb"8=FIXT?\.\d\.\d(?:SP\d)?"
@@ -182,7 +182,7 @@ class _Trial:
 
     def add(self, message: LoggedMessage) -> None:
         header = dict(reversed(_HEADER_FIELD.findall(message.raw)))  # not those of a message in a data field
-        sender, target = header.get(b"49"), header.get(b"56")
+        sender, target = header.get(Tag.SENDER_COMP_ID), header.get(Tag.TARGET_COMP_ID)
         if (sender, target) != self._comp_ids and (message.is_complete or (sender and target)):
             self.result.other_messages += 1
             self.other_session = self.other_session or f"49={_show(sender)} and 56={_show(target)}"
@@ -193,12 +193,12 @@ class _Trial:
             detail = f"the message has no CheckSum(10) within {MAX_MESSAGE_BYTES} bytes; it may be truncated"
             self._add_stop(message.line, UNREADABLE_MESSAGE, detail)
             return
-        number = _parse_seq_num(header.get(b"34"))
+        number = _parse_seq_num(header.get(Tag.MSG_SEQ_NUM))
         if number:
             self._follow_sequence(message.line, number, header)
-        sent_at = parse_timestamp(header.get(b"52", b""))
+        sent_at = parse_timestamp(header.get(Tag.SENDING_TIME, b""))
         received_at = sent_at if 0 < sent_at < self._now else self._now
-        msg_type = header.get(b"35", b"").decode("latin-1") or None
+        msg_type = header.get(Tag.MSG_TYPE, b"").decode("latin-1") or None
         self._rows.append(LogRow(self.result.messages, 1, number, msg_type, received_at, message.raw))
         self._lines[self.result.messages] = message.line
         if len(self._rows) >= self._page_rows:
@@ -249,14 +249,14 @@ class _Trial:
                 group.lines.append(line)
 
     def _follow_sequence(self, line: int, number: int, header: dict[bytes, bytes]) -> None:
-        expected, msg_type = self._next_seq_num or number, header.get(b"35")
+        expected, msg_type = self._next_seq_num or number, header.get(Tag.MSG_TYPE)
         if msg_type == b"4":
-            new_seq_num = _parse_seq_num(header.get(b"36")) or number + 1
-            if header.get(b"123") == b"Y" and self._config.profile.gap_fills_only_admin:
+            new_seq_num = _parse_seq_num(header.get(Tag.NEW_SEQ_NO)) or number + 1
+            if header.get(Tag.GAP_FILL_FLAG) == b"Y" and self._config.profile.gap_fills_only_admin:
                 self._account_for(line, expected, number, new_seq_num - 1)
             elif new_seq_num > expected:
                 self._account_for(line, expected, new_seq_num, new_seq_num - 1)
-        elif number < expected and msg_type == b"A" and (number == 1 or header.get(b"141") == b"Y"):
+        elif number < expected and msg_type == b"A" and (number == 1 or header.get(Tag.RESET_SEQ_NUM_FLAG) == b"Y"):
             self._next_seq_num, self._epoch_start = number + 1, len(self.result.gaps)
         else:
             self._account_for(line, expected, number, number)

@@ -27,6 +27,7 @@ from ordinal.fix_tools.transcript import (
 )
 from ordinal.gateway.fix.codec.fields import parse_unsigned, timestamp_text
 from ordinal.gateway.fix.codec.framing import Framing, OtherBeginString
+from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.fix.limits import DEFAULT_LIMITS
 
 TRANSCRIPTS = "*.fix", "*.def"
@@ -34,7 +35,15 @@ TRANSCRIPTS = "*.fix", "*.def"
 _READ_BYTES = 65_536
 _PAUSE_S = 0.5
 _MSG_SEQ_NUM_DIGITS = 18
-_IDENTITY_TAGS = ("50", "57", "95", "96", "553", "554", "1137")
+_IDENTITY_TAGS = (
+    Tag.SENDER_SUB_ID,
+    Tag.TARGET_SUB_ID,
+    Tag.RAW_DATA_LENGTH,
+    Tag.RAW_DATA,
+    Tag.USERNAME,
+    Tag.PASSWORD,
+    Tag.DEFAULT_APPL_VER_ID,
+)
 """Fields that the open-order check copies from a transcript's Logon: sub-IDs, credentials and DefaultApplVerID."""
 
 
@@ -155,38 +164,41 @@ def _read(file: Path, text: str) -> list[Step]:
         raise UsageError(f"{file}: {error}") from error
 
 
-def _find_logons_to_check(transcripts: list[list[Step]], names: Mapping[str, str]) -> list[dict[str, str]]:
+def _find_logons_to_check(transcripts: list[list[Step]], names: Mapping[str, str]) -> list[dict[bytes, str]]:
     """Return the first Logon of each session whose orders the transcripts could cancel.
 
     Any Logon to a trading venue could: the session may be configured to cancel on disconnect. A Logon without a
     password goes to a test acceptor, and is checked only if a transcript asks for a mass cancel or 8013=Y.
     """
     sent = [message for steps in transcripts for message in _render_valid_messages(steps, names)]
-    cancels = any(message.get("35") == "q" or message.get("8013") == "Y" for message in sent)
-    logons: dict[tuple[str, str], dict[str, str]] = {}
+    cancels = any(message.get(Tag.MSG_TYPE) == "q" or message.get(Tag.CANCEL_ON_DISCONNECT) == "Y" for message in sent)
+    logons: dict[tuple[str, str], dict[bytes, str]] = {}
     for message in sent:
-        is_logon = message.get("35") == "A" and message.keys() >= {"8", "49", "56"}
-        if is_logon and (cancels or "554" in message or "96" in message):
-            logons.setdefault((message["49"], message["56"]), message)
+        is_addressed = message.keys() >= {Tag.BEGIN_STRING, Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID}
+        is_logon = message.get(Tag.MSG_TYPE) == "A" and is_addressed
+        if is_logon and (cancels or Tag.PASSWORD in message or Tag.RAW_DATA in message):
+            logons.setdefault((message[Tag.SENDER_COMP_ID], message[Tag.TARGET_COMP_ID]), message)
     return list(logons.values())
 
 
-def _render_valid_messages(steps: list[Step], names: Mapping[str, str]) -> Iterator[dict[str, str]]:
+def _render_valid_messages(steps: list[Step], names: Mapping[str, str]) -> Iterator[dict[bytes, str]]:
     """Yield the messages that a transcript sends, except those to which it expects a Logout or a disconnect."""
     for index, step in enumerate(steps):
         if step.action is not Action.SEND:
             continue
         reply = next((later for later in steps[index + 1 :] if later.connection == step.connection), step)
-        expects_logout = reply.action is Action.EXPECT and values_by_tag(reply.message).get("35") == "5"
+        expects_logout = reply.action is Action.EXPECT and values_by_tag(reply.message).get(Tag.MSG_TYPE) == "5"
         if reply.action is not Action.EXPECT_DISCONNECT and not expects_logout:
             with suppress(TranscriptError):  # reported with its line number when the transcript is played
                 yield values_by_tag(_text(frame_to_send(step.message, Placeholders(names, 1, 1), 0)))
 
 
-async def _require_no_open_orders(certification: Certification, logon: Mapping[str, str]) -> None:
+async def _require_no_open_orders(certification: Certification, logon: Mapping[bytes, str]) -> None:
     """Raise CheckFailedError unless the acceptor confirms that the session of `logon` has no open orders."""
-    begin_string = "FIX.4.4" if logon["8"] == "FIX.4.2" else logon["8"]  # FIX 4.2 has no mass status request
-    names = {"VERSION": begin_string, "SENDER": logon["49"], "TARGET": logon["56"]}
+    # FIX 4.2 has no mass status request.
+    begin_string = "FIX.4.4" if logon[Tag.BEGIN_STRING] == "FIX.4.2" else logon[Tag.BEGIN_STRING]
+    sender = logon[Tag.SENDER_COMP_ID]
+    names = {"VERSION": begin_string, "SENDER": sender, "TARGET": logon[Tag.TARGET_COMP_ID]}
     try:
         with closing(_Connection(names, time.time_ns() // 1_000)) as connection:
             async with asyncio.timeout(certification.wait_s):
@@ -195,50 +207,51 @@ async def _require_no_open_orders(certification: Certification, logon: Mapping[s
     except (_StepFailed, OSError) as error:
         reason = f"no reply within {certification.wait_s:g} s" if isinstance(error, TimeoutError) else reason_of(error)
         raise CheckFailedError(
-            f"Cannot check session {logon['49']} for open orders: {reason}. Nothing was played. "
+            f"Cannot check session {sender} for open orders: {reason}. Nothing was played. "
             "If the session has no orders to protect, pass --no-check-orders."
         ) from error
     if count:
         raise CheckFailedError(
-            f"Session {logon['49']} has {count} open order(s) in its mass cancel scope, which the transcripts could "
+            f"Session {sender} has {count} open order(s) in its mass cancel scope, which the transcripts could "
             "cancel. Nothing was played. Cancel the orders first, or use another session."
         )
 
 
-async def _count_open_orders(connection: _Connection, logon: Mapping[str, str]) -> int:
+async def _count_open_orders(connection: _Connection, logon: Mapping[bytes, str]) -> int:
     """Log on, send OrderMassStatusRequest(AF), which has the scope of a mass cancel, and log out."""
-    identity = "".join(f"{tag}={logon[tag]}|" for tag in _IDENTITY_TAGS if tag in logon)
+    identity = "".join(f"{tag.decode()}={logon[tag]}|" for tag in _IDENTITY_TAGS if tag in logon)
     # 8013=N: the end of this connection must not trigger cancel on disconnect.
-    reply = await _request(connection, f"35=A|{identity}98=0|108=30|141=Y|8013=N|", {"35": "A"})
-    if reply.get("35") != "A":
-        raise _StepFailed(f"the Logon was rejected: {reply.get('58', 'no reason given')}")
+    reply = await _request(connection, f"35=A|{identity}98=0|108=30|141=Y|8013=N|", {Tag.MSG_TYPE: "A"})
+    if reply.get(Tag.MSG_TYPE) != "A":
+        raise _StepFailed(f"the Logon was rejected: {reply.get(Tag.TEXT, 'no reason given')}")
     count = 0
     if await _accepts_cancels(connection):
-        reply = await _request(connection, "35=AF|584=<ID>|585=7|", {"584": str(connection.first_id), "912": "Y"})
-        count = parse_unsigned(reply.get("911", "").encode("latin-1"), _MSG_SEQ_NUM_DIGITS)
-        if count < 0 or (count == 0 and "58" in reply):  # rejected, or a partition did not reply
-            raise _StepFailed(f"the mass status request failed: {reply.get('58', 'TotNumReports(911) is missing')}")
+        last_report = {Tag.MASS_STATUS_REQ_ID: str(connection.first_id), Tag.LAST_RPT_REQUESTED: "Y"}
+        reply = await _request(connection, "35=AF|584=<ID>|585=7|", last_report)
+        count = parse_unsigned(reply.get(Tag.TOT_NUM_REPORTS, "").encode("latin-1"), _MSG_SEQ_NUM_DIGITS)
+        if count < 0 or (count == 0 and Tag.TEXT in reply):  # rejected, or a partition did not reply
+            raise _StepFailed(f"the mass status request failed: {reply.get(Tag.TEXT, 'TotNumReports(911) is missing')}")
     # Reports of a session that is in use stay unacknowledged, so that its owner receives them again.
-    await _request(connection, "35=5|" if count else "35=5|369=<IN-1>|", {"35": "5"})
+    await _request(connection, "35=5|" if count else "35=5|369=<IN-1>|", {Tag.MSG_TYPE: "5"})
     return count
 
 
 async def _accepts_cancels(connection: _Connection) -> bool:
     """Try to cancel an order that does not exist. A drop-copy session lists open orders but cannot cancel them."""
     cancel = "35=F|11=CERTIFY-<ID>|41=CERTIFY-<ID+1>|55=[N/A]|54=1|60=<TIME>|"
-    reply = await _request(connection, cancel, {"11": f"CERTIFY-{connection.first_id}"})
-    return reply.get("380") not in ("3", "6")  # BusinessRejectReason: unsupported message type, not authorized
+    reply = await _request(connection, cancel, {Tag.CL_ORD_ID: f"CERTIFY-{connection.first_id}"})
+    return reply.get(Tag.BUSINESS_REJECT_REASON) not in ("3", "6")  # unsupported message type, not authorized
 
 
-async def _request(connection: _Connection, message: str, expected: Mapping[str, str]) -> dict[str, str]:
+async def _request(connection: _Connection, message: str, expected: Mapping[bytes, str]) -> dict[bytes, str]:
     """Send a message. Return the first reply that has the `expected` fields, rejects the message or is a Logout."""
     seq_num = str(connection.next_out)
     await _send(Step(0, Action.SEND, 1, message), connection)
     while (text := await connection.next_message()) is not None:
         connection.next_in = _next_seq_num(text, connection.next_in or 1)
         reply = values_by_tag(text)
-        is_reject = reply.get("45") == seq_num and reply.get("97") != "Y"
-        if expected.items() <= reply.items() or is_reject or reply.get("35") == "5":
+        is_reject = reply.get(Tag.REF_SEQ_NUM) == seq_num and reply.get(Tag.POSS_RESEND) != "Y"
+        if expected.items() <= reply.items() or is_reject or reply.get(Tag.MSG_TYPE) == "5":
             return reply
     raise _StepFailed(f"the acceptor closed the connection without a reply to {message.partition('|')[0]}")
 
@@ -377,9 +390,10 @@ async def _next_difference(certification: Certification, step: Step, connection:
 
 def _next_seq_num(message: str, current: int) -> int:
     """Return the MsgSeqNum that follows a message. A SequenceReset sets it; a possible duplicate leaves it as is."""
-    values = dict(field.split("=", 1) for field in message.split("|") if "=" in field)
-    is_reset = values.get("35") == "4"
-    number = parse_unsigned(values.get("36" if is_reset else "34", "").encode("latin-1"), _MSG_SEQ_NUM_DIGITS)
-    if values.get("43") == "Y" or number < 0:
+    values = values_by_tag(message)
+    is_reset = values.get(Tag.MSG_TYPE) == "4"
+    text = values.get(Tag.NEW_SEQ_NO if is_reset else Tag.MSG_SEQ_NUM, "")
+    number = parse_unsigned(text.encode("latin-1"), _MSG_SEQ_NUM_DIGITS)
+    if values.get(Tag.POSS_DUP_FLAG) == "Y" or number < 0:
         return current
     return number + (not is_reset)

@@ -18,6 +18,7 @@ from ordinal.fix_tools.session import ClientSession, LogonSettings
 from ordinal.fix_tools.terminal_language import InvalidCommandError, Terminal, describe_reject
 from ordinal.fix_tools.terminal_market import GROUPS, BookCommand, BookUnavailableError, MarketView, fetch_book
 from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.dictionary.tags import Tag
 
 _HEART_BT_INT_S = 30
 _APPLICATION_TYPES = frozenset((b"8", b"9", b"j", b"r", b"B", b"W", b"X", b"Y", b"f"))
@@ -146,17 +147,17 @@ class _Connection:
         self._display(Text(f"logged on as {self._logon.session}; help shows the commands", "bold"))
 
     async def _on_message(self, fields: Fields) -> None:
-        if fields[b"35"] in (b"W", b"X", b"Y"):
+        if fields[Tag.MSG_TYPE] in (b"W", b"X", b"Y"):
             for output in self._market.report(fields):
                 self._display(output)
-        elif fields[b"35"] == b"f":
+        elif fields[Tag.MSG_TYPE] == b"f":
             for output in self._market.report_status(fields):
                 self._display(output)
-        elif fields.get(b"372") == b"V" and (request := self._market.reject_oldest()):
+        elif fields.get(Tag.REF_MSG_TYPE) == b"V" and (request := self._market.reject_oldest()):
             # Only the venue knows the purpose of the session, so the terminal always tries FIX first.
-            is_unsupported = fields.get(b"380") == b"3"
+            is_unsupported = fields.get(Tag.BUSINESS_REJECT_REASON) == b"3"
             self._display(await self._fall_back(request) if is_unsupported else describe_reject(fields))
-        elif fields[b"35"] == b"3":
+        elif fields[Tag.MSG_TYPE] == b"3":
             self._display(self._terminal.rejected(fields))
         else:
             self._display(self._terminal.report(fields))

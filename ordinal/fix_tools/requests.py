@@ -12,6 +12,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_CANCEL_REQUEST,
     ORDER_MASS_CANCEL_REQUEST,
     ORDER_STATUS_REQUEST,
+    Tag,
 )
 
 TERMINAL_STATUSES = (b"2", b"4", b"8", b"C")
@@ -95,24 +96,27 @@ Request = NewOrderSingle | Replace | Cancel | OrderStatusRequest | CancelAll
 
 def encode_request(request: Request, wall: int) -> Message:
     """Return the MsgType and body of a request. `wall` is TransactTime(60), in nanoseconds."""
-    fields = {11: request.cl_ord_id, 60: timestamp_text(wall).decode()}
+    fields = {Tag.CL_ORD_ID: request.cl_ord_id, Tag.TRANSACT_TIME: timestamp_text(wall).decode()}
     if not isinstance(request, CancelAll):
-        fields |= {55: request.symbol, 54: request.side.value}
+        fields |= {Tag.SYMBOL: request.symbol, Tag.SIDE: request.side.value}
     match request:
         case NewOrderSingle():
             msg_type, ord_type = NEW_ORDER_SINGLE, "2" if request.price else "1"
-            fields |= {38: request.quantity, 40: ord_type, 44: request.price, 59: request.time_in_force.value}
+            fields |= {Tag.ORDER_QTY: request.quantity, Tag.ORD_TYPE: ord_type, Tag.PRICE: request.price}
+            fields[Tag.TIME_IN_FORCE] = request.time_in_force.value
         case Replace():
             msg_type = ORDER_CANCEL_REPLACE_REQUEST
-            fields |= {41: request.orig_cl_ord_id, 38: request.quantity, 40: "2", 44: request.price}
+            fields[Tag.ORIG_CL_ORD_ID] = request.orig_cl_ord_id
+            fields |= {Tag.ORDER_QTY: request.quantity, Tag.ORD_TYPE: "2", Tag.PRICE: request.price}
         case Cancel():
-            msg_type, fields[41] = ORDER_CANCEL_REQUEST, request.orig_cl_ord_id
+            msg_type, fields[Tag.ORIG_CL_ORD_ID] = ORDER_CANCEL_REQUEST, request.orig_cl_ord_id
         case OrderStatusRequest():
             msg_type = ORDER_STATUS_REQUEST
-            fields |= {790: request.cl_ord_id, 11: request.orig_cl_ord_id, 60: ""}
+            fields |= {Tag.ORD_STATUS_REQ_ID: request.cl_ord_id, Tag.CL_ORD_ID: request.orig_cl_ord_id}
+            del fields[Tag.TRANSACT_TIME]
         case _:
-            msg_type, fields[530] = ORDER_MASS_CANCEL_REQUEST, "7"
-    return msg_type, "".join(f"{tag}={value}\x01" for tag, value in fields.items() if value).encode()
+            msg_type, fields[Tag.MASS_CANCEL_REQUEST_TYPE] = ORDER_MASS_CANCEL_REQUEST, "7"
+    return msg_type, "".join(f"{tag.decode()}={value}\x01" for tag, value in fields.items() if value).encode()
 
 
 def read_text(fields: Fields, tag: bytes) -> str:
@@ -122,4 +126,4 @@ def read_text(fields: Fields, tag: bytes) -> str:
 
 def read_reject_code(fields: Fields) -> str:
     """Return the reject code with which Text(58) begins, such as INSTRUMENT_HALTED."""
-    return read_text(fields, b"58").partition(":")[0]
+    return read_text(fields, Tag.TEXT).partition(":")[0]

@@ -20,7 +20,12 @@ from ordinal.gateway.fix.dictionary.tags import (
 
 TIMES_IN_FORCE: Final = {"day": "0", "gtc": "1", "open": "2", "ioc": "3", "fok": "4", "gtd": "6", "close": "7"}
 _SELF_TRADE_MODES: Final = {"newest": "1", "oldest": "2", "both": "3", "decrement": "100"}
-_VALUE_TAGS: Final = {"stop": b"99", "show": b"111", "min": b"110", "stp-id": b"2362"}
+_VALUE_TAGS: Final = {
+    "stop": Tag.STOP_PX,
+    "show": Tag.MAX_FLOOR,
+    "min": Tag.MIN_QTY,
+    "stp-id": Tag.SELF_MATCH_PREVENTION_ID,
+}
 """The options whose value is sent as typed."""
 _EXPIRY: Final = re.compile(r"(\d{4})-(\d\d)-(\d\d)(?:T(\d\d:\d\d)(:\d\d)?Z?)?", re.IGNORECASE)
 
@@ -73,7 +78,6 @@ _STATES = {
 _LIVE = ("0", "1")
 _NO_ID = "NONE"
 
-
 Command = tuple[bytes, bytes]
 """(MsgType, body) to send."""
 
@@ -100,15 +104,17 @@ def _parse_option(word: str, value: str) -> dict[bytes, str]:
         if (expiry := _EXPIRY.fullmatch(value)) is None:
             raise InvalidCommandError("gtd needs a date or a UTC time, such as 2030-01-31 or 2030-01-31T15:30")
         date = "".join(expiry.group(1, 2, 3))
-        return {b"59": "6"} | ({b"126": f"{date}-{expiry[4]}{expiry[5] or ':00'}"} if expiry[4] else {b"432": date})
+        if expiry[4]:
+            return {Tag.TIME_IN_FORCE: "6", Tag.EXPIRE_TIME: f"{date}-{expiry[4]}{expiry[5] or ':00'}"}
+        return {Tag.TIME_IN_FORCE: "6", Tag.EXPIRE_DATE: date}
     if word in TIMES_IN_FORCE:
-        return {b"59": TIMES_IN_FORCE[word]}
+        return {Tag.TIME_IN_FORCE: TIMES_IN_FORCE[word]}
     if word == "post":
-        return {b"18": "6"}
+        return {Tag.EXEC_INST: "6"}
     if word == "stp":
         if value.lower() not in _SELF_TRADE_MODES:
             raise InvalidCommandError(f"stp needs one of: {', '.join(_SELF_TRADE_MODES)}")
-        return {b"2964": _SELF_TRADE_MODES[value.lower()]}
+        return {Tag.SELF_MATCH_PREVENTION_INSTRUCTION: _SELF_TRADE_MODES[value.lower()]}
     if word not in _VALUE_TAGS:
         raise InvalidCommandError(f"{word} is not an option; allowed: {', '.join(OPTION_WORDS)}")
     if not value:
@@ -118,11 +124,11 @@ def _parse_option(word: str, value: str) -> dict[bytes, str]:
 
 def format_options(fields: Mapping[bytes, str]) -> str:
     """Format the time in force and options of an order or its report as they are typed."""
-    words = [word for word, code in TIMES_IN_FORCE.items() if code == fields.get(b"59")]
-    if expiry := fields.get(b"126", fields.get(b"432", "")):
+    words = [word for word, code in TIMES_IN_FORCE.items() if code == fields.get(Tag.TIME_IN_FORCE)]
+    if expiry := fields.get(Tag.EXPIRE_TIME, fields.get(Tag.EXPIRE_DATE, "")):
         words.append(f"{expiry[:4]}-{expiry[4:6]}-{expiry[6:8]}{expiry[8:17].replace('-', 'T')}")
     words += (f"{word} {fields[tag]}" for word, tag in _VALUE_TAGS.items() if tag in fields)
-    return " ".join([*words, "post"] if fields.get(b"18") == "6" else words)
+    return " ".join([*words, "post"] if fields.get(Tag.EXEC_INST) == "6" else words)
 
 
 @dataclass(slots=True)
@@ -145,13 +151,14 @@ class TerminalOrder:
 
     def apply_report(self, text: dict[bytes, str]) -> None:
         """Update the order from an ExecutionReport(8)."""
-        self.order_id, self.state, self.leaves, self.average = text[b"37"], text[b"39"], text[b"151"], text[b"6"]
-        self.quantity, self.price = text.get(b"38", self.quantity), text.get(b"44", self.price)
-        if b"40" in text:
-            self.order_type, self.options = text[b"40"], format_options(text)
-        self.side = text.get(b"54", self.side)  # a later replace must not change the short-sale marking
-        if text[b"150"] in ("5", "I"):
-            self.cl_ord_id = text[b"11"]
+        self.order_id, self.state = text[Tag.ORDER_ID], text[Tag.ORD_STATUS]
+        self.leaves, self.average = text[Tag.LEAVES_QTY], text[Tag.AVG_PX]
+        self.quantity, self.price = text.get(Tag.ORDER_QTY, self.quantity), text.get(Tag.PRICE, self.price)
+        if Tag.ORD_TYPE in text:
+            self.order_type, self.options = text[Tag.ORD_TYPE], format_options(text)
+        self.side = text.get(Tag.SIDE, self.side)  # a later replace must not change the short-sale marking
+        if text[Tag.EXEC_TYPE] in ("5", "I"):
+            self.cl_ord_id = text[Tag.CL_ORD_ID]
 
 
 class Terminal:
@@ -216,10 +223,10 @@ class Terminal:
         return order
 
     def _new_order(self, match: re.Match[str], wall: int) -> bytes:
-        options, price = {b"59": "0"} | parse_options(match["options"]), match["price"] or ""
+        options, price = {Tag.TIME_IN_FORCE: "0"} | parse_options(match["options"]), match["price"] or ""
         if price.lower() == "best":
             order_type, price = "K", ""
-        elif b"99" in options:
+        elif Tag.STOP_PX in options:
             order_type = "4" if price else "3"
         else:
             order_type = "2" if price else "1"
@@ -288,34 +295,34 @@ class Terminal:
     def report(self, fields: Fields) -> Text:
         """Process an application message from the venue and return the line to display."""
         text = {name: value.decode("latin-1") for name, value in fields.items()}
-        if b"6" in text:
-            text[b"6"] = _pad_decimals(text.get(b"31", text.get(b"44", "")), text[b"6"])
+        if Tag.AVG_PX in text:
+            text[Tag.AVG_PX] = _pad_decimals(text.get(Tag.LAST_PX, text.get(Tag.PRICE, "")), text[Tag.AVG_PX])
         escaped = {name: printable(value) for name, value in text.items()}
-        if fields[b"35"] == b"B":
-            return Text(f"news: {escaped.get(b'148', '')}: {escaped.get(b'58', '')}", "cyan")
-        if fields[b"35"] == b"r":  # drop copy only; each canceled order has its own report
-            summary = Text(f"mass cancel report: {escaped.get(b'533', '0')} canceled", "yellow")
-            return Text(f"{escaped.get(b'115', '')}: ").append_text(summary)
-        if fields[b"35"] not in (b"8", b"9"):
-            order = self._pending.pop(text.get(b"379", ""), None)
+        if fields[Tag.MSG_TYPE] == b"B":
+            return Text(f"news: {escaped.get(Tag.HEADLINE, '')}: {escaped.get(Tag.TEXT, '')}", "cyan")
+        if fields[Tag.MSG_TYPE] == b"r":  # drop copy only; each canceled order has its own report
+            summary = Text(f"mass cancel report: {escaped.get(Tag.TOTAL_AFFECTED_ORDERS, '0')} canceled", "yellow")
+            return Text(f"{escaped.get(Tag.ON_BEHALF_OF_COMP_ID, '')}: ").append_text(summary)
+        if fields[Tag.MSG_TYPE] not in (b"8", b"9"):
+            order = self._pending.pop(text.get(Tag.BUSINESS_REJECT_REF_ID, ""), None)
             if order is None:
                 return self.rejected(fields)
-            return Text(f"#{order.number} rejected: {escaped.get(b'58', '')}", "red")
-        requested = self._pending.pop(text.get(b"790", text.get(b"11", "")), None)
-        order = requested or self._find_by_order_id(text[b"37"])
-        if fields[b"35"] == b"9":
-            request = "replace" if text.get(b"434") == "2" else "cancel"
-            summary = Text(f"{request} rejected: {escaped.get(b'58', escaped.get(b'102', ''))}", "red")
+            return Text(f"#{order.number} rejected: {escaped.get(Tag.TEXT, '')}", "red")
+        requested = self._pending.pop(text.get(Tag.ORD_STATUS_REQ_ID, text.get(Tag.CL_ORD_ID, "")), None)
+        order = requested or self._find_by_order_id(text[Tag.ORDER_ID])
+        if fields[Tag.MSG_TYPE] == b"9":
+            request = "replace" if text.get(Tag.CXL_REJ_RESPONSE_TO) == "2" else "cancel"
+            summary = Text(f"{request} rejected: {escaped.get(Tag.TEXT, escaped.get(Tag.CXL_REJ_REASON, ''))}", "red")
         else:
             summary = _describe_report(escaped)
-            if order is None and escaped[b"150"] == "F":  # fills are normally identified by order number alone
-                summary.append(f", OrderID {escaped[b'37']}")
-            if fields.get(b"97") == b"Y":  # an earlier run may already have shown this report
+            if order is None and escaped[Tag.EXEC_TYPE] == "F":  # fills are normally identified by order number alone
+                summary.append(f", OrderID {escaped[Tag.ORDER_ID]}")
+            if fields.get(Tag.POSS_RESEND) == b"Y":  # an earlier run may already have shown this report
                 summary = Text("possible resend: ").append_text(summary)
-            if order is not None and text[b"37"] != _NO_ID:
+            if order is not None and text[Tag.ORDER_ID] != _NO_ID:
                 order.apply_report(text)
-        if b"115" in text:  # drop copy: show the originating session
-            summary = Text(f"{escaped[b'115']}: ").append_text(summary)
+        if Tag.ON_BEHALF_OF_COMP_ID in text:  # drop copy: show the originating session
+            summary = Text(f"{escaped[Tag.ON_BEHALF_OF_COMP_ID]}: ").append_text(summary)
         return summary if order is None else Text(f"#{order.number} ").append_text(summary)
 
     def rejected(self, fields: Fields) -> Text:
@@ -338,7 +345,7 @@ def list_completions(line: str) -> list[str]:
 
 def describe_reject(fields: Fields) -> Text:
     """Return the line for any reject that gives its reason in Text(58)."""
-    return Text(f"rejected: {printable(fields.get(b'58', b'').decode('latin-1'))}", "red")
+    return Text(f"rejected: {printable(fields.get(Tag.TEXT, b'').decode('latin-1'))}", "red")
 
 
 def encode_body(*fields: tuple[bytes, str]) -> bytes:
@@ -366,47 +373,56 @@ def _table(orders: list[TerminalOrder]) -> Table:
 
 def _describe_report(text: dict[bytes, str]) -> Text:
     """Describe an ExecutionReport(8) according to its ExecType(150)."""
-    order_id, reason = f"OrderID {text[b'37']}", text.get(b"58", "")
-    match text[b"150"]:
+    order_id, reason = f"OrderID {text[Tag.ORDER_ID]}", text.get(Tag.TEXT, "")
+    match text[Tag.EXEC_TYPE]:
         case "0":
             return Text(f"accepted: {_order_text(text)}, {order_id}")
         case "F":
-            last = f"{_side(text)} {text[b'32']} {text[b'55']} @ {text[b'31']}"
-            average = f"average {text[b'6']}, ExecID {text[b'17']}"
-            return Text(f"traded: {last}, {text[b'151']} left, {average}", "bold green")
+            last = f"{_side(text)} {text[Tag.LAST_QTY]} {text[Tag.SYMBOL]} @ {text[Tag.LAST_PX]}"
+            average = f"average {text[Tag.AVG_PX]}, ExecID {text[Tag.EXEC_ID]}"
+            return Text(f"traded: {last}, {text[Tag.LEAVES_QTY]} left, {average}", "bold green")
         case "5":
-            priority = {"0": ", kept time priority", "1": ", lost time priority"}.get(text.get(b"638", ""), "")
-            return Text(f"replaced: {_order_text(text)}, {text[b'151']} left{priority}, {order_id}", "cyan")
+            priorities = {"0": ", kept time priority", "1": ", lost time priority"}
+            priority = priorities.get(text.get(Tag.PRIORITY_INDICATOR, ""), "")
+            return Text(f"replaced: {_order_text(text)}, {text[Tag.LEAVES_QTY]} left{priority}, {order_id}", "cyan")
         case "4":
-            return Text(f"canceled{': ' if reason else ''}{reason}, {text[b'14']} filled, {order_id}", "yellow")
+            return Text(f"canceled{': ' if reason else ''}{reason}, {text[Tag.CUM_QTY]} filled, {order_id}", "yellow")
         case "C":
-            return Text(f"expired, {text[b'14']} filled, {order_id}", "yellow")
+            return Text(f"expired, {text[Tag.CUM_QTY]} filled, {order_id}", "yellow")
         case "D" | "L":
-            return Text(f"{_name_restatement(text)}: {_order_text(text)}, {text[b'151']} left, {order_id}", "cyan")
+            return Text(
+                f"{_name_restatement(text)}: {_order_text(text)}, {text[Tag.LEAVES_QTY]} left, {order_id}", "cyan"
+            )
         case "G" | "H":
-            event = "trade busted" if text[b"150"] == "H" else "trade corrected to"
-            last = f"{_side(text)} {text[b'32']} {text[b'55']} @ {text[b'31']}"
-            totals = f"{text[b'14']} filled, {text[b'151']} left, average {text[b'6']}"
-            return Text(f"{event}: {last}, {totals}, was ExecID {text[b'19']}", "bold yellow")
+            event = "trade busted" if text[Tag.EXEC_TYPE] == "H" else "trade corrected to"
+            last = f"{_side(text)} {text[Tag.LAST_QTY]} {text[Tag.SYMBOL]} @ {text[Tag.LAST_PX]}"
+            totals = f"{text[Tag.CUM_QTY]} filled, {text[Tag.LEAVES_QTY]} left, average {text[Tag.AVG_PX]}"
+            return Text(f"{event}: {last}, {totals}, was ExecID {text[Tag.EXEC_REF_ID]}", "bold yellow")
         case "8":
-            return Text(f"rejected: {reason or text.get(b'103', '')}, {order_id}", "red")
-        case "I" if text[b"39"] == "8":
+            return Text(f"rejected: {reason or text.get(Tag.ORD_REJ_REASON, '')}, {order_id}", "red")
+        case "I" if text[Tag.ORD_STATUS] == "8":
             return Text(f"status unknown: {reason}", "red")
         case "I":
-            state = _STATES.get(text[b"39"], f"OrdStatus {text[b'39']}")
-            return Text(f"{state}: {_order_text(text)}, {text[b'151']} left, average {text[b'6']}, {order_id}", "cyan")
-    return Text(f"ExecType {text[b'150']}: {_order_text(text)}")
+            state = _STATES.get(text[Tag.ORD_STATUS], f"OrdStatus {text[Tag.ORD_STATUS]}")
+            return Text(
+                f"{state}: {_order_text(text)}, {text[Tag.LEAVES_QTY]} left, average {text[Tag.AVG_PX]}, {order_id}",
+                "cyan",
+            )
+    return Text(f"ExecType {text[Tag.EXEC_TYPE]}: {_order_text(text)}")
 
 
 def _name_restatement(text: dict[bytes, str]) -> str:
-    if text.get(b"636") == "Y":
+    if text.get(Tag.WORKING_INDICATOR) == "Y":
         return "triggered"
-    return "reduced by self-trade prevention" if text.get(b"58", "").startswith("SELF_TRADE") else "restated"
+    return "reduced by self-trade prevention" if text.get(Tag.TEXT, "").startswith("SELF_TRADE") else "restated"
 
 
 def _order_text(text: dict[bytes, str]) -> str:
-    price = f" @ {text[b'44']}" if b"44" in text else " at market" if text.get(b"40") in _UNPRICED_TYPES else ""
-    return f"{_side(text)} {text.get(b'38', '?')} {text.get(b'55', '?')}{price} {format_options(text)}".rstrip()
+    price = " at market" if text.get(Tag.ORD_TYPE) in _UNPRICED_TYPES else ""
+    if Tag.PRICE in text:
+        price = f" @ {text[Tag.PRICE]}"
+    quantity, symbol = text.get(Tag.ORDER_QTY, "?"), text.get(Tag.SYMBOL, "?")
+    return f"{_side(text)} {quantity} {symbol}{price} {format_options(text)}".rstrip()
 
 
 def _pad_decimals(price: str, average: str) -> str:
@@ -417,4 +433,4 @@ def _pad_decimals(price: str, average: str) -> str:
 
 
 def _side(text: dict[bytes, str]) -> str:
-    return _SIDE_NAMES.get(text.get(b"54", ""), "?")
+    return _SIDE_NAMES.get(text.get(Tag.SIDE, ""), "?")

@@ -2,6 +2,7 @@
 
 import re
 import ssl
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -20,10 +21,25 @@ from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.fix_tools.terminal_language import Command, InvalidCommandError, describe_reject, encode_body
 from ordinal.gateway.fix.codec.fields import Fields, group_entries
 from ordinal.gateway.fix.dictionary.data_dictionary import GroupDefinition
+from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.history.book import PriceLevel, build_book_table
 
-_ENTRY_TAGS = frozenset(b"%d" % tag for tag in (55, 58, 269, 270, 271, 272, 273, 278, 279, 346, 2446))
-GROUPS = {b"268": GroupDefinition(b"279", _ENTRY_TAGS, {}, requires_delimiter=False)}
+_ENTRY_TAGS = frozenset(
+    (
+        Tag.SYMBOL,
+        Tag.TEXT,
+        Tag.MD_ENTRY_TYPE,
+        Tag.MD_ENTRY_PX,
+        Tag.MD_ENTRY_SIZE,
+        Tag.MD_ENTRY_DATE,
+        Tag.MD_ENTRY_TIME,
+        Tag.MD_ENTRY_ID,
+        Tag.MD_UPDATE_ACTION,
+        Tag.NUMBER_OF_ORDERS,
+        Tag.AGGRESSOR_SIDE,
+    )
+)
+GROUPS = {Tag.NO_MD_ENTRIES: GroupDefinition(Tag.MD_UPDATE_ACTION, _ENTRY_TAGS, {}, requires_delimiter=False)}
 """NoMDEntries(268). An entry of a snapshot has no MDUpdateAction(279), and starts where a tag repeats."""
 
 _COMMAND = re.compile(r"(?P<verb>book|watch|unwatch)\s+(?P<symbol>[!-~]+)(?:\s+(?P<depth>[0-9]{1,9}))?", re.IGNORECASE)
@@ -93,8 +109,15 @@ class MarketView:
             if watch_id is None:
                 raise InvalidCommandError(f"not watching {symbol}")
             if self._requests.pop(watch_id).is_answered:
-                self._send(b"e", encode_body((b"324", watch_id), (b"55", symbol), (b"263", "2")))
-            return b"V", encode_body((b"262", watch_id), (b"263", "2"))
+                self._send(
+                    b"e",
+                    encode_body(
+                        (Tag.SECURITY_STATUS_REQ_ID, watch_id),
+                        (Tag.SYMBOL, symbol),
+                        (Tag.SUBSCRIPTION_REQUEST_TYPE, "2"),
+                    ),
+                )
+            return b"V", encode_body((Tag.MD_REQ_ID, watch_id), (Tag.SUBSCRIPTION_REQUEST_TYPE, "2"))
         if verb == "watch" and watch_id is not None:
             raise InvalidCommandError(f"already watching {symbol}")
         is_watch = verb == "watch"
@@ -103,14 +126,14 @@ class MarketView:
         self._requests[str(self._count)] = request
         entry_types = (_BID, _OFFER, _TRADE) if is_watch else (_BID, _OFFER)
         return b"V", encode_body(
-            (b"262", str(self._count)),
-            (b"263", "1" if is_watch else "0"),
-            (b"264", str(request.depth)),
-            (b"265", "1" if is_watch else ""),
-            (b"267", str(len(entry_types))),
-            *((b"269", entry_type) for entry_type in entry_types),
-            (b"146", "1"),
-            (b"55", symbol),
+            (Tag.MD_REQ_ID, str(self._count)),
+            (Tag.SUBSCRIPTION_REQUEST_TYPE, "1" if is_watch else "0"),
+            (Tag.MARKET_DEPTH, str(request.depth)),
+            (Tag.MD_UPDATE_TYPE, "1" if is_watch else ""),
+            (Tag.NO_MD_ENTRY_TYPES, str(len(entry_types))),
+            *((Tag.MD_ENTRY_TYPE, entry_type) for entry_type in entry_types),
+            (Tag.NO_RELATED_SYM, "1"),
+            (Tag.SYMBOL, symbol),
         )
 
     def reject_oldest(self) -> BookCommand | None:
@@ -120,35 +143,42 @@ class MarketView:
 
     def report(self, fields: Fields) -> Iterator[RenderableType]:
         """Process a snapshot (W), an incremental refresh (X) or a reject (Y), and yield the output to display."""
-        key = fields.get(b"262", b"").decode("latin-1")
+        key = fields.get(Tag.MD_REQ_ID, b"").decode("latin-1")
         request = self._requests.get(key)
         if request is None:  # it was in transit during an unwatch
             return
-        if fields[b"35"] == b"Y":
+        if fields[Tag.MSG_TYPE] == b"Y":
             del self._requests[key]
             yield describe_reject(fields)
             return
         shown = request.describe_top() if request.is_watch and request.is_answered else None
-        if fields[b"35"] == b"W":
+        if fields[Tag.MSG_TYPE] == b"W":
             request.levels = {_BID: {}, _OFFER: {}}
         is_continued = False
-        for raw in group_entries(fields, b"268"):
+        for raw in group_entries(fields, Tag.NO_MD_ENTRIES):
             entry = {tag: value.decode("latin-1") for tag, value in raw.items()}
-            side, is_continued = entry[b"269"], entry.get(b"58") == "CONTINUED"
+            side, is_continued = entry[Tag.MD_ENTRY_TYPE], entry.get(Tag.TEXT) == "CONTINUED"
             if side == _TRADE:
-                trade = _TRADE_TEXTS[entry.get(b"279")].format(
-                    id=entry.get(b"278"), terms=f"{entry[b'271']} @ {entry[b'270']}"
+                trade = _TRADE_TEXTS[entry.get(Tag.MD_UPDATE_ACTION)].format(
+                    id=entry.get(Tag.MD_ENTRY_ID), terms=f"{entry[Tag.MD_ENTRY_SIZE]} @ {entry[Tag.MD_ENTRY_PX]}"
                 )
                 yield Text(printable(f"{request.symbol}: {trade}"), "bold")
-            elif entry.get(b"279") == _DELETE:
-                del request.levels[side][Decimal(entry[b"270"])]
+            elif entry.get(Tag.MD_UPDATE_ACTION) == _DELETE:
+                del request.levels[side][Decimal(entry[Tag.MD_ENTRY_PX])]
             else:
-                level = PriceLevel(entry[b"270"], entry[b"271"], int(entry[b"346"]))
+                level = PriceLevel(entry[Tag.MD_ENTRY_PX], entry[Tag.MD_ENTRY_SIZE], int(entry[Tag.NUMBER_OF_ORDERS]))
                 request.levels[side][Decimal(level.price)] = level
         if is_continued:
             return
         if request.is_watch and not request.is_answered:
-            self._send(b"e", encode_body((b"324", key), (b"55", request.symbol), (b"263", "1")))
+            self._send(
+                b"e",
+                encode_body(
+                    (Tag.SECURITY_STATUS_REQ_ID, key),
+                    (Tag.SYMBOL, request.symbol),
+                    (Tag.SUBSCRIPTION_REQUEST_TYPE, "1"),
+                ),
+            )
         request.is_answered = True
         if not request.is_watch:
             del self._requests[key]
@@ -158,14 +188,14 @@ class MarketView:
 
     def report_status(self, fields: Fields) -> Iterator[RenderableType]:
         """Process a SecurityStatus(f), and yield the phase and the indication if they have changed."""
-        text = {tag: fields.get(tag, b"").decode("latin-1") for tag in (b"31", b"58", b"324", b"326", b"330", b"331")}
-        request = self._requests.get(text[b"324"])
+        text = defaultdict(str, {tag: value.decode("latin-1") for tag, value in fields.items()})
+        request = self._requests.get(text[Tag.SECURITY_STATUS_REQ_ID])
         if request is None:  # it was in transit during an unwatch
             return
-        status = text[b"58"].lower().replace("_", " ") or _STATUS_NAMES[text[b"326"]]
-        if text[b"31"]:
-            buy, sell = Decimal(text[b"330"]), Decimal(text[b"331"])
-            status += f", indicative {min(buy, sell):f} @ {text[b'31']}"
+        status = text[Tag.TEXT].lower().replace("_", " ") or _STATUS_NAMES[text[Tag.SECURITY_TRADING_STATUS]]
+        if text[Tag.LAST_PX]:
+            buy, sell = Decimal(text[Tag.BUY_VOLUME]), Decimal(text[Tag.SELL_VOLUME])
+            status += f", indicative {min(buy, sell):f} @ {text[Tag.LAST_PX]}"
             if buy != sell:
                 status += f", imbalance {abs(buy - sell):f} to {'buy' if buy > sell else 'sell'}"
         if status != request.status:

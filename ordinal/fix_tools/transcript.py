@@ -23,14 +23,15 @@ from typing import NamedTuple
 
 from ordinal.gateway.fix.codec.fields import SOH, timestamp_text
 from ordinal.gateway.fix.codec.framing import checksum
+from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 
 _LINE = re.compile(r"([IEWie])(?:(\d),)?(.+)")
 _PLACEHOLDER = re.compile(r"<([A-Z]+)(?:([+-]\d+))?>")
 _TIMESTAMP = r"\d{8}-\d\d:\d\d:\d\d(?:\.\d{1,9})?"
 _WHOLE_SECONDS = len("YYYYMMDD-HH:MM:SS")
-_FRAMING = ("9", "10")
-_SECRETS = ("554", "925", "96", "1402", "1404")
+_FRAMING = (Tag.BODY_LENGTH, Tag.CHECK_SUM)
+_SECRETS = (Tag.PASSWORD, Tag.NEW_PASSWORD, Tag.RAW_DATA, Tag.ENCRYPTED_PASSWORD, Tag.ENCRYPTED_NEW_PASSWORD)
 """Password and NewPassword, plain and encrypted, and RawData, which may contain a password."""
 _RAW_DATA_LENGTH = re.compile(r"95=(\d{1,9})")
 
@@ -131,9 +132,9 @@ def _with_header(message: str, sender: str, target: str, number: str) -> str:
     if message.startswith("8="):
         return message
     msg_type, _, rest = message.partition("|")
-    header = {"49": f"<{sender}>", "56": f"<{target}>", "34": number, "52": "<TIME>"}
+    header = (f"49=<{sender}>", f"56=<{target}>", f"34={number}", "52=<TIME>")
     given = {field.partition("=")[0] for field in rest.split("|")}
-    defaults = "".join(f"{tag}={value}|" for tag, value in header.items() if tag not in given)
+    defaults = "".join(f"{field}|" for field in header if field.partition("=")[0] not in given)
     return f"8=<VERSION>|{msg_type}|{defaults}{rest}"
 
 
@@ -183,7 +184,7 @@ def compare_messages(expected: str, received: str, placeholders: Placeholders, a
             differences.append(
                 f"missing {tag}={_mask(tag, patterns[0])}" if not values else f"has {tag} {len(values)} times"
             )
-        elif not (any_text and tag == "58"):
+        elif not (any_text and tag.encode() == Tag.TEXT):
             pairs = zip(patterns, values, strict=True)
             differ = [(pattern, value) for pattern, value in pairs if not _matches(pattern, value, placeholders)]
             differences += [f"{tag} is {_mask(tag, value)}, not {_mask(tag, pattern)}" for pattern, value in differ]
@@ -197,13 +198,13 @@ def mask_secrets(message: str) -> str:
     return "".join(f"{tag}{equals}{_mask(tag, value)}|" for tag, equals, value in split)
 
 
-def values_by_tag(message: str) -> dict[str, str]:
+def values_by_tag(message: str) -> dict[bytes, str]:
     """Return the first value of each tag of a message written with `|` for SOH."""
-    return {tag: values[0] for tag, values in _by_tag(_split_fields(message)).items()}
+    return {tag.encode(): values[0] for tag, values in _by_tag(_split_fields(message)).items()}
 
 
 def _mask(tag: str, value: str) -> str:
-    return "***" if tag in _SECRETS and not _PLACEHOLDER.fullmatch(value) else value
+    return "***" if tag.encode() in _SECRETS and not _PLACEHOLDER.fullmatch(value) else value
 
 
 def _split_fields(message: str) -> Iterator[str]:
@@ -222,7 +223,7 @@ def _by_tag(fields: Iterable[str]) -> dict[str, list[str]]:
     values: dict[str, list[str]] = defaultdict(list)
     for field in fields:
         tag, _, value = field.partition("=")
-        if tag not in _FRAMING:
+        if tag.encode() not in _FRAMING:
             values[tag].append(value)
     return values
 

@@ -33,7 +33,10 @@ _POLL_S = 0.02
 _HEADER_FIELD = {
     tag: re.compile(rb"\x01%b=([^\x01]*)" % tag) for tag in (Tag.MSG_TYPE, Tag.MSG_SEQ_NUM, Tag.REF_SEQ_NUM)
 }
-_FIELD_NAMES = {tag: field.name for tag, field in FIELDS.items()} | {b"95": "RawDataLength", b"96": "RawData"}
+_FIELD_NAMES = {tag: field.name for tag, field in FIELDS.items()} | {
+    Tag.RAW_DATA_LENGTH: "RawDataLength",
+    Tag.RAW_DATA: "RawData",
+}
 _OMITTED_TAGS = (Tag.BODY_LENGTH, Tag.MSG_TYPE, Tag.CHECK_SUM)
 _LOGON_ONLY_TAGS = (Tag.BEGIN_STRING, Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID)
 """Tags that are the same in every message of a connection, unless the message is invalid."""

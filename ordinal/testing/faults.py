@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from ordinal.gateway.fix.codec.framing import TRAILERS, checksum
+from ordinal.gateway.fix.dictionary.tags import Tag
 
 _TRAILER = re.compile(rb"\x0110=[0-9]{3}\x01")
 _FRAME = re.compile(rb"(8=FIX[^\x01]*\x01)9=0*([0-9]{1,9})\x01(35=.*\x01)(10=[0-9]{3}\x01)", re.DOTALL)
 _SESSION_MESSAGES = (b"0", b"1", b"2", b"3", b"4", b"5", b"A")
-_PEG_OFFSET_VALUE = b"211"
 """A standard field of every FIX version, for which the venue rejects an order."""
 _MAX_FRAME_BYTES = 1 << 20
 """Input without a CheckSum is forwarded once it is this long."""
@@ -92,7 +92,7 @@ class _Message(NamedTuple):
 
     @property
     def is_resent(self) -> bool:
-        return self.fields.get(b"43") == b"Y"
+        return self.fields.get(Tag.POSS_DUP_FLAG) == b"Y"
 
 
 class FaultFilter:
@@ -110,17 +110,17 @@ class FaultFilter:
 
     def _filter_order(self, frame: bytes) -> bytes:
         message = _parse(frame)
-        script = message and self._scripts.get(message.fields.get(b"49", b""))
-        if message is None or script is None or message.fields[b"35"] != b"D":
+        script = message and self._scripts.get(message.fields.get(Tag.SENDER_COMP_ID, b""))
+        if message is None or script is None or message.fields[Tag.MSG_TYPE] != b"D":
             return frame
-        cl_ord_id = message.fields.get(b"11", b"")
+        cl_ord_id = message.fields.get(Tag.CL_ORD_ID, b"")
         if message.is_resent:  # it must equal the original, which the venue may not have received
             is_rejected = cl_ord_id in script.rejected_cl_ord_ids
         elif is_rejected := bool(script.count_message(RejectOrder)):
             script.rejected_cl_ord_ids.add(cl_ord_id)
-        if not is_rejected or _PEG_OFFSET_VALUE in message.fields:
+        if not is_rejected or Tag.PEG_OFFSET_VALUE in message.fields:
             return frame
-        body = message.body + _PEG_OFFSET_VALUE + b"=1\x01"
+        body = message.body + Tag.PEG_OFFSET_VALUE + b"=1\x01"
         frame = b"%b9=%d\x01%b" % (message.begin_string, len(body), body)
         return frame + TRAILERS[checksum(frame)]
 
@@ -131,8 +131,8 @@ class FaultFilter:
             if self.must_disconnect:
                 break
             message = _parse(frame)
-            script = message and self._scripts.get(message.fields.get(b"56", b""))
-            if message is None or script is None or message.fields[b"35"] in _SESSION_MESSAGES:
+            script = message and self._scripts.get(message.fields.get(Tag.TARGET_COMP_ID, b""))
+            if message is None or script is None or message.fields[Tag.MSG_TYPE] in _SESSION_MESSAGES:
                 deliveries.append(Delivery(now, frame))
             elif faults := set() if message.is_resent else script.count_message(SkipReport, Disconnect):
                 self.must_disconnect = Disconnect in faults

@@ -22,6 +22,7 @@ from ordinal.exchange.operating_system import USES_LINUX_CALLS
 from ordinal.fix_tools.requests import FixSide, FixTimeInForce, NewOrderSingle, read_text
 from ordinal.fix_tools.session import ClientSession, LogonSettings
 from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.supervisor.child_process import command_line
 from ordinal.testing.faults import Fault, FaultScript, RejectOrder
 from ordinal.testing.proxy import serve_proxy
@@ -166,11 +167,11 @@ class TemporaryVenue:
         cl_ord_ids = {order.cl_ord_id for order in orders}
 
         async def on_message(fields: Fields) -> None:
-            cl_ord_id, text = read_text(fields, b"11"), read_text(fields, b"58")
-            if fields[b"35"] != b"8":  # a session-level Reject does not name its order
+            cl_ord_id, text = read_text(fields, Tag.CL_ORD_ID), read_text(fields, Tag.TEXT)
+            if fields[Tag.MSG_TYPE] != b"8":  # a session-level Reject does not name its order
                 replies.update(dict.fromkeys(cl_ord_ids - set(replies), f"no report after the Reject: {text}"))
             elif cl_ord_id in cl_ord_ids:
-                replies.setdefault(cl_ord_id, text if fields[b"150"] == b"8" else "")
+                replies.setdefault(cl_ord_id, text if fields[Tag.EXEC_TYPE] == b"8" else "")
 
         logon = LogonSettings(_HOST, self._venue_ports["order_entry"], _COUNTERPARTY, self.comp_id, self.password)
         session = ClientSession(logon, on_message)

@@ -93,7 +93,7 @@ class JournalEntry(Struct, eq=False, gc=False):
     # The remaining fields are not stored.
     identity: Identity | None = None
     """The result of `BookingRules.identify`, once it is known."""
-    contract: dict[str, str] | None = None
+    contract: dict[bytes, str] | None = None
     """The values of `profile.contract_tags` by tag; None for a clearing record or a bust."""
     order_lifetime: int | None = DAY
     """How long before this report its order may have had fills, in nanoseconds; None if there is no limit."""

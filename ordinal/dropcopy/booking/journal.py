@@ -15,10 +15,10 @@ from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.config import DAY
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import contracts, fill_journal
+from ordinal.gateway.fix.dictionary.tags import Tag
 
-_SECURITY_ID = "48"
-_DISTINGUISHING_TAGS = ("65", "201", "202")
-"""SymbolSfx, PutOrCall and StrikePrice. A fill that lacks one is in another contract than a fill that has it."""
+_DISTINGUISHING_TAGS = (Tag.SYMBOL_SFX, Tag.PUT_OR_CALL, Tag.STRIKE_PRICE)
+"""A fill that lacks one of these is in another contract than a fill that has it."""
 
 _COLUMNS = fill_journal.c
 _LONGEST_GENERATION = 8 * DAY
@@ -34,23 +34,23 @@ class Contracts:
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
-        self._known: dict[str, dict[str, str]] = {}
+        self._known: dict[str, dict[bytes, str]] = {}
         self._changed: set[str] = set()
 
     def load(self, symbols: Collection[str]) -> None:
         """Load the symbols of the reports that will be added."""
         query = select(contracts).where(is_among(self._connection, contracts.c.symbol, symbols))
         for symbol, fields in self._connection.execute(query):
-            self._known.setdefault(symbol, msgspec.json.decode(fields))
+            self._known.setdefault(symbol, {tag.encode(): value for tag, value in msgspec.json.decode(fields).items()})
 
-    def add(self, report: JournalEntry, compared_tags: Collection[str]) -> None:
+    def add(self, report: JournalEntry, compared_tags: Collection[bytes]) -> None:
         """Remember what a report says about its contract. Raise BookingError if earlier fills said otherwise."""
         reported, known = report.contract, self._known.get(report.symbol)
         if reported is None or reported == known:
             return
         if known is not None:
             tags = known.keys() & reported.keys()
-            if report.action == "fill" and _SECURITY_ID not in tags:
+            if report.action == "fill" and Tag.SECURITY_ID not in tags:
                 tags.update(_DISTINGUISHING_TAGS)
             if differing := [tag for tag in compared_tags if tag in tags and known.get(tag) != reported.get(tag)]:
                 now, before = (_describe(fields, differing) for fields in (reported, known))
@@ -68,12 +68,17 @@ class Contracts:
         if self._changed:
             connection = self._connection
             connection.execute(delete(contracts).where(is_among(connection, contracts.c.symbol, self._changed)))
-            rows = [(name, msgspec.json.encode(self._known[name], order="sorted").decode()) for name in self._changed]
-            insert_rows(connection, contracts, rows)
+            insert_rows(connection, contracts, [(name, _encode(self._known[name])) for name in self._changed])
 
 
-def _describe(fields: dict[str, str], tags: list[str]) -> str:
-    return ", ".join(f"{tag}={fields[tag][:64]}" if tag in fields else f"no tag {tag}" for tag in tags)
+def _encode(fields: dict[bytes, str]) -> str:
+    return msgspec.json.encode({tag.decode(): value for tag, value in fields.items()}, order="sorted").decode()
+
+
+def _describe(fields: dict[bytes, str], tags: list[bytes]) -> str:
+    return ", ".join(
+        f"{tag.decode()}={fields[tag][:64]}" if tag in fields else f"no tag {tag.decode()}" for tag in tags
+    )
 
 
 class Journal:

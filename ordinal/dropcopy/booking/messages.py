@@ -18,6 +18,7 @@ from ordinal.dropcopy.booking.fields import (
 )
 from ordinal.dropcopy.config import DAY, DropCopyConfig
 from ordinal.dropcopy.database.schema import Fees, format_amount
+from ordinal.gateway.fix.dictionary.tags import Tag
 
 _Actions = dict[str, Action | None]
 
@@ -30,14 +31,14 @@ _TRADE_REPORT_TYPES: _Actions = {"": None, "0": None, "5": "correction", "6": "b
 _MULTILEG: dict[str, Multileg | None] = {"": None, "1": None, "2": "leg", "3": "summary"}
 _SPREAD_SIDES = SIDES | {"B": "buy", "C": "sell"}
 _LIQUIDITY = (
-    ("851", {"1": "add", "2": "remove"}),  # LastLiquidityInd
-    ("1444", {"1": "add", "2": "remove"}),  # SideLiquidityInd
-    ("1057", {"N": "add", "Y": "remove"}),  # AggressorIndicator
-    ("58", {"LIQUIDITY_ADDED": "add", "LIQUIDITY_REMOVED": "remove"}),  # Text, in Ordinal's TradeCaptureReport
+    (Tag.LAST_LIQUIDITY_IND, {"1": "add", "2": "remove"}),
+    (Tag.SIDE_LIQUIDITY_IND, {"1": "add", "2": "remove"}),
+    (Tag.AGGRESSOR_INDICATOR, {"N": "add", "Y": "remove"}),
+    (Tag.TEXT, {"LIQUIDITY_ADDED": "add", "LIQUIDITY_REMOVED": "remove"}),  # in Ordinal's TradeCaptureReport
 )
 _ACCOUNT_ROLES = ("24", "38", "83")  # PartyRole(452): customer, position and clearing account
 _FORWARD_TYPES = ("FXFWD", "FXNDF", "FXSWAP", "FWD", "FORWARD")  # SecurityType(167)
-_DECIMAL_TAGS = ("202", "231")  # StrikePrice, ContractMultiplier: 4500 equals 4500.0
+_DECIMAL_TAGS = (Tag.STRIKE_PRICE, Tag.CONTRACT_MULTIPLIER)  # 4500 equals 4500.0
 _UNCONFIRMED_EXEC_TYPES = ("6", "8", "A", "E")
 """Pending and rejected requests. A gateway may answer them without knowing the order's CumQty."""
 _ENDED_STATUSES = ("2", "4", "C")  # OrdStatus(39): filled, canceled, expired
@@ -48,7 +49,7 @@ _FEE_REMEDY = 'this fee cannot be valued; set booking.fees = "configured"'
 
 def unwrap_report(fields: Fields) -> bytes:
     """Return the FIX message in XmlData(213), without any XML tags around it. It is empty if there is none."""
-    data = fields.get("213", "").encode("latin-1")
+    data = fields.get(Tag.XML_DATA, "").encode("latin-1")
     start = data.find(b"8=FIX") if b"8=FIX" in data else data.find(b"35=")
     if start < 0:
         return b""
@@ -64,10 +65,10 @@ class MessageReader:
     def __init__(self, config: DropCopyConfig) -> None:
         self._profile, self._booking = config.profile, config.booking
         self._ignored = _TYPES_WITHOUT_TRADES.union(config.profile.ignored_msg_types) - {"n"}
-        self._symbol_tag, *self._symbol_suffix_tags = map(str, config.profile.symbol_tag)
-        self._symbol_name = f"Symbol({self._symbol_tag})"
-        self._contract_tags = frozenset(map(str, config.profile.contract_tags))
-        self._trade_id_tag = str(config.profile.trade_id_tag) if config.profile.pairing == "trade_id" else None
+        self._symbol_tag, *self._symbol_suffix_tags = (b"%d" % tag for tag in config.profile.symbol_tag)
+        self._symbol_name = f"Symbol({self._symbol_tag.decode()})"
+        self._contract_tags = frozenset(b"%d" % tag for tag in config.profile.contract_tags)
+        self._trade_id_tag = b"%d" % config.profile.trade_id_tag if config.profile.pairing == "trade_id" else None
 
     def read(self, msg_type: str | None, raw: bytes) -> list[JournalEntry]:
         """Return a message's reports. Raise BookingError if it may carry a trade but is not understood."""
@@ -78,11 +79,11 @@ class MessageReader:
             if not (message := unwrap_report(fields)) and "n" in self._profile.ignored_msg_types:
                 return []
             if not message:
-                raise build_error("XmlData(213)", fields.get("213"), "expected a FIX message")
+                raise build_error("XmlData(213)", fields.get(Tag.XML_DATA), "expected a FIX message")
             if not self._profile.wrapped_reports:
                 raise build_error("MsgType(35)", "n", "it wraps a FIX message; set profile.wrapped_reports = true")
             fields, sides = split_message(message)
-            if (msg_type := fields.get("35")) in self._ignored:
+            if (msg_type := fields.get(Tag.MSG_TYPE)) in self._ignored:
                 return []
         if msg_type == "8":
             return self._read_execution_report(fields)
@@ -91,72 +92,80 @@ class MessageReader:
         raise build_error("MsgType(35)", msg_type, "ask the venue whether it can carry a trade")
 
     def _read_execution_report(self, fields: Fields) -> list[JournalEntry]:
-        exec_type, trans_type = fields.get("150"), fields.get("20")
+        exec_type, trans_type = fields.get(Tag.EXEC_TYPE), fields.get(Tag.EXEC_TRANS_TYPE)
         if exec_type == "I" or trans_type == "3":
             return self._read_status_report(fields)
         action = parse_choice("ExecTransType(20)", trans_type, _AMENDMENTS)
         if action := action or parse_choice("ExecType(150)", exec_type, _EXEC_TYPES):
-            return [self._build_entry(action, fields.get("17"), fields.get("19"), fields, fields)]
-        if parse_amount("LastQty(32)", fields.get("32") or "0"):
-            raise build_error("LastQty(32)", fields["32"], f"expected 0, because ExecType {exec_type} is not a trade")
+            return [self._build_entry(action, fields.get(Tag.EXEC_ID), fields.get(Tag.EXEC_REF_ID), fields, fields)]
+        if parse_amount("LastQty(32)", fields.get(Tag.LAST_QTY) or "0"):
+            problem = f"expected 0, because ExecType {exec_type} is not a trade"
+            raise build_error("LastQty(32)", fields[Tag.LAST_QTY], problem)
         return [] if exec_type in _UNCONFIRMED_EXEC_TYPES else self._read_order_status(fields)
 
     def _read_status_report(self, fields: Fields) -> list[JournalEntry]:
         """Read a report whose LastQty may repeat the last fill, or be a new one. The bookkeeper decides which."""
-        if "584" in fields or "790" in fields:  # it answers a status request
+        if Tag.MASS_STATUS_REQ_ID in fields or Tag.ORD_STATUS_REQ_ID in fields:  # it answers a status request
             return self._read_order_status(fields)
-        quantity = parse_quantity("LastQty(32)", fields.get("32") or "0", "status")
-        if quantity and fields.get("17", "0") != "0":
+        quantity = parse_quantity("LastQty(32)", fields.get(Tag.LAST_QTY) or "0", "status")
+        if quantity and fields.get(Tag.EXEC_ID, "0") != "0":
             if self._profile.fills_in_status_reports:
-                entry = self._build_entry("fill", fields["17"], None, fields, fields)
+                entry = self._build_entry("fill", fields[Tag.EXEC_ID], None, fields, fields)
             else:
-                entry = self._build_status(fields, parse_text("ExecID(17)", fields["17"]), quantity)
+                entry = self._build_status(fields, parse_text("ExecID(17)", fields[Tag.EXEC_ID]), quantity)
             entry.may_repeat_fill = True
             return [entry]
         return self._read_order_status(fields, quantity)
 
     def _read_order_status(self, fields: Fields, last_qty: Decimal = ZERO) -> list[JournalEntry]:
         """Return what a report without a new fill says about its order's CumQty, if anything."""
-        is_identified = fields.get("37") and fields.get("54") in SIDES and fields.get(self._symbol_tag)
+        is_identified = fields.get(Tag.ORDER_ID) and fields.get(Tag.SIDE) in SIDES and fields.get(self._symbol_tag)
         # A venue may fill a spread only through its legs, whose quantities are not the spread's.
-        is_spread = fields.get("442", "1") != "1" or "555" in fields or fields.get("167") == "MLEG"
-        if not is_identified or is_spread or not fields.get("14") or fields.get("39") == "8":
+        is_spread = (
+            fields.get(Tag.MULTI_LEG_REPORTING_TYPE, "1") != "1"
+            or Tag.NO_LEGS in fields
+            or fields.get(Tag.SECURITY_TYPE) == "MLEG"
+        )
+        if not is_identified or is_spread or not fields.get(Tag.CUM_QTY) or fields.get(Tag.ORD_STATUS) == "8":
             return []
         return [self._build_status(fields, "", last_qty)]
 
     def _build_status(self, fields: Fields, exec_id: str, last_qty: Decimal) -> JournalEntry:
-        side = parse_choice("Side(54)", fields.get("54"), _SPREAD_SIDES)
+        side = parse_choice("Side(54)", fields.get(Tag.SIDE), _SPREAD_SIDES)
         entry = JournalEntry(
             "status", exec_id, side, "", self._find_account(fields), self._read_symbol(fields), last_qty
         )
-        if "60" in fields:
-            entry.transact_time = parse_time("TransactTime(60)", fields["60"])
+        if Tag.TRANSACT_TIME in fields:
+            entry.transact_time = parse_time("TransactTime(60)", fields[Tag.TRANSACT_TIME])
         # An acknowledgement shows only that the order began, and a venue may stamp it after the first fill.
-        entry.is_time_estimated = "60" not in fields or fields.get("150") == "0"
-        if fields.get("14"):
-            entry.cum_qty = parse_quantity("CumQty(14)", fields["14"], "status")
+        entry.is_time_estimated = Tag.TRANSACT_TIME not in fields or fields.get(Tag.EXEC_TYPE) == "0"
+        if fields.get(Tag.CUM_QTY):
+            entry.cum_qty = parse_quantity("CumQty(14)", fields[Tag.CUM_QTY], "status")
         _read_order(entry, fields)
         return entry
 
     def _read_trade_capture_report(self, fields: Fields, sides: list[Fields]) -> list[JournalEntry]:
         actions = (
-            parse_choice("TradeReportTransType(487)", fields.get("487"), _AMENDMENTS),
-            parse_choice("TradeReportType(856)", fields.get("856"), _TRADE_REPORT_TYPES),
-            parse_choice("ExecType(150)", fields.get("150", "F"), _TRADE_EXEC_TYPES),
+            parse_choice("TradeReportTransType(487)", fields.get(Tag.TRADE_REPORT_TRANS_TYPE), _AMENDMENTS),
+            parse_choice("TradeReportType(856)", fields.get(Tag.TRADE_REPORT_TYPE), _TRADE_REPORT_TYPES),
+            parse_choice("ExecType(150)", fields.get(Tag.EXEC_TYPE, "F"), _TRADE_EXEC_TYPES),
         )
         action: Action = "bust" if "bust" in actions else "correction" if "correction" in actions else "fill"
-        if fields.get("939", "0") != "0" and action != "bust":
-            raise build_error("TrdRptStatus(939)", fields["939"], "only an accepted trade can be booked")
-        if not sides or fields["552"].lstrip("0") != str(len(sides)):
-            raise build_error("NoSides(552)", fields.get("552"), f"the group has {len(sides)} Side(54) fields")
+        if fields.get(Tag.TRD_RPT_STATUS, "0") != "0" and action != "bust":
+            raise build_error("TrdRptStatus(939)", fields[Tag.TRD_RPT_STATUS], "only an accepted trade can be booked")
+        if not sides or fields[Tag.NO_SIDES].lstrip("0") != str(len(sides)):
+            raise build_error("NoSides(552)", fields.get(Tag.NO_SIDES), f"the group has {len(sides)} Side(54) fields")
         entries = []
         for side in [fields] if len(sides) == 1 else self._select_own_sides(sides):
-            tag = str(self._profile.trade_capture_id_tag)
-            exec_id = side.get("1427") or side.get(tag) or fields.get(tag)
+            tag = b"%d" % self._profile.trade_capture_id_tag
+            exec_id = side.get(Tag.SIDE_EXEC_ID) or side.get(tag) or fields.get(tag)
             if not exec_id:
-                raise build_error(f"tag {tag}", None, "set profile.trade_capture_id_tag to the tag of the fill's ID")
+                remedy = "set profile.trade_capture_id_tag to the tag of the fill's ID"
+                raise build_error(f"tag {tag.decode()}", None, remedy)
             # TradeReportRefID(572) names a report, so it finds the fill only where the two have the same ID.
-            reference = fields.get("19") or (fields.get("572", exec_id) if exec_id == fields.get("571") else exec_id)
+            is_report_id = exec_id == fields.get(Tag.TRADE_REPORT_ID)
+            referenced_id = fields.get(Tag.TRADE_REPORT_REF_ID, exec_id) if is_report_id else exec_id
+            reference = fields.get(Tag.EXEC_REF_ID) or referenced_id
             entries.append(self._build_entry(action, exec_id, reference, fields, side))
         if len({(entry.exec_id, entry.side) for entry in entries}) < len(entries):
             raise BookingError("two sides have the same Side(54) and ExecID; expected a SideExecID(1427) for each")
@@ -174,11 +183,11 @@ class MessageReader:
         self, action: Action, exec_id: str | None, reference: str | None, fields: Fields, side: Fields
     ) -> JournalEntry:
         """Build one side's entry. `side` holds its fields, and is `fields` itself unless the message has several."""
-        multileg = self._read_multileg(fields, side) if "442" in fields or "752" in side or "167" in fields else None
+        multileg = self._read_multileg(fields, side)
         entry = JournalEntry(
             action,
             parse_text("ExecID(17)", exec_id),
-            parse_choice("Side(54)", side.get("54"), _SPREAD_SIDES if multileg == "summary" else SIDES),
+            parse_choice("Side(54)", side.get(Tag.SIDE), _SPREAD_SIDES if multileg == "summary" else SIDES),
             _read_liquidity(side),
             self._find_account(side),
             self._read_symbol(fields),
@@ -189,24 +198,27 @@ class MessageReader:
         if action != "bust":
             self._read_terms(entry, fields, side)
         # A venue that does not count its fills sends a CumQty of 0.
-        if (text := side.get("14")) and (cum_qty := parse_quantity("CumQty(14)", text, "status")) >= entry.quantity:
+        text = side.get(Tag.CUM_QTY)
+        if text and (cum_qty := parse_quantity("CumQty(14)", text, "status")) >= entry.quantity:
             entry.cum_qty = cum_qty
         if action != "fill":
             entry.ref_exec_id = parse_text("ExecRefID(19)", reference)
             if reference == exec_id:  # the amendment needs a key of its own
-                entry.exec_id += "/" + parse_text("TradeReportID(571)", fields.get("571", action))
+                entry.exec_id += "/" + parse_text("TradeReportID(571)", fields.get(Tag.TRADE_REPORT_ID, action))
             return entry
         if not entry.account:
             self._check_default_account(side)
         if self._trade_id_tag:
             entry.trade_id = parse_optional_text("the trade ID", fields.get(self._trade_id_tag))
-        if multileg == "summary" and fields.get("555", "").isdecimal():
-            entry.legs = max(entry.legs, int(fields["555"][:4]))
+        if multileg == "summary" and fields.get(Tag.NO_LEGS, "").isdecimal():
+            entry.legs = max(entry.legs, int(fields[Tag.NO_LEGS][:4]))
         return entry
 
     def _read_multileg(self, fields: Fields, side: Fields) -> Multileg | None:
-        multileg = parse_choice("MultiLegReportingType(442)", side.get("752") or fields.get("442"), _MULTILEG)
-        if "442" not in fields and fields.get("167") == "MLEG" and self._profile.legs_reported:
+        reported = fields.get(Tag.MULTI_LEG_REPORTING_TYPE)
+        value = side.get(Tag.SIDE_MULTI_LEG_REPORTING_TYPE) or reported
+        multileg = parse_choice("MultiLegReportingType(442)", value, _MULTILEG)
+        if reported is None and fields.get(Tag.SECURITY_TYPE) == "MLEG" and self._profile.legs_reported:
             return multileg or "summary"
         if multileg == "summary" and not self._profile.legs_reported:
             remedy = "if the venue also reports each leg with 442=2, set profile.legs_reported = true"
@@ -221,11 +233,12 @@ class MessageReader:
         return parse_text("the symbol from profile.symbol_tag", " ".join([symbol, *suffixes]))
 
     def _read_time(self, entry: JournalEntry, fields: Fields) -> None:
-        if "60" in fields:
-            entry.transact_time = parse_time("TransactTime(60)", fields["60"])
+        if Tag.TRANSACT_TIME in fields:
+            entry.transact_time = parse_time("TransactTime(60)", fields[Tag.TRANSACT_TIME])
         elif self._profile.transact_time_optional:
             # OrigSendingTime(122) gives a resent report the time of its first transmission.
-            entry.transact_time = parse_time("SendingTime(52)", fields.get("122") or fields.get("52"))
+            sending_time = fields.get(Tag.ORIG_SENDING_TIME) or fields.get(Tag.SENDING_TIME)
+            entry.transact_time = parse_time("SendingTime(52)", sending_time)
             entry.is_time_estimated = True
         else:
             remedy = "to use SendingTime(52) instead, set profile.transact_time_optional = true"
@@ -235,32 +248,35 @@ class MessageReader:
         """Read the contract, quantity, price and fees of a fill or correction."""
         if entry.symbol == "[N/A]":
             raise build_error("Symbol(55)", entry.symbol, "set profile.symbol_tag to the tag that names the instrument")
-        entry.quantity = parse_quantity("LastQty(32)", side.get("1009") or fields.get("32"), entry.action)
-        entry.price = parse_amount("LastPx(31)", fields.get("31"))
+        last_qty = side.get(Tag.SIDE_LAST_QTY) or fields.get(Tag.LAST_QTY)
+        entry.quantity = parse_quantity("LastQty(32)", last_qty, entry.action)
+        entry.price = parse_amount("LastPx(31)", fields.get(Tag.LAST_PX))
         entry.contract = {}
         for tag in self._contract_tags.intersection(fields):
             if value := side.get(tag) or fields[tag]:
                 entry.contract[tag] = _read_contract_field(tag, value)
-        if "64" in entry.contract and fields.get("167") not in _FORWARD_TYPES:
-            del entry.contract["64"]  # elsewhere, SettlDate follows the trade date
-        if ("12" in side or "137" in side or "2640" in side) and self._booking.fees == "reported":
-            entry.reported_fee = _read_fees(side, entry.quantity, side.get("15") or fields.get("15", ""))
+        if Tag.SETTL_DATE in entry.contract and fields.get(Tag.SECURITY_TYPE) not in _FORWARD_TYPES:
+            del entry.contract[Tag.SETTL_DATE]  # elsewhere, SettlDate follows the trade date
+        has_fee = Tag.COMMISSION in side or Tag.MISC_FEE_AMT in side or Tag.COMMISSION_AMOUNT in side
+        if has_fee and self._booking.fees == "reported":
+            currency = side.get(Tag.CURRENCY) or fields.get(Tag.CURRENCY, "")
+            entry.reported_fee = _read_fees(side, entry.quantity, currency)
             if entry.multileg == "summary" and entry.reported_fee:
                 raise BookingError(f"spread summary {entry.exec_id} has a fee that belongs to no leg; {_FEE_REMEDY}")
 
     def _find_account(self, side: Fields) -> str:
         """Return the reported account, or an empty string."""
         if role := self._profile.account_party_role:
-            parties = side.read_group("448", "452")
-            if accounts := {party["448"] for party in parties if party.get("452") == str(role)}:
+            parties = side.read_group(Tag.PARTY_ID, Tag.PARTY_ROLE)
+            if accounts := {party[Tag.PARTY_ID] for party in parties if party.get(Tag.PARTY_ROLE) == str(role)}:
                 return parse_text(f"the PartyID(448) with PartyRole {role}", "\x01".join(accounts))
-        return parse_optional_text("Account(1)", side.get("1")) or ""
+        return parse_optional_text("Account(1)", side.get(Tag.ACCOUNT)) or ""
 
     def _check_default_account(self, side: Fields) -> None:
         """Raise BookingError if a fill without an account may not belong to the default account."""
         if role := self._profile.account_party_role:
             raise build_error(f"the party with PartyRole {role}", None, "check profile.account_party_role")
-        for reported in side.get("452", "").split("\x01"):
+        for reported in side.get(Tag.PARTY_ROLE, "").split("\x01"):
             if reported in _ACCOUNT_ROLES:
                 remedy = f"Parties(453) names an account; set profile.account_party_role = {reported}"
                 raise build_error("Account(1)", None, remedy)
@@ -268,17 +284,17 @@ class MessageReader:
 
 def _read_order(entry: JournalEntry, side: Fields) -> None:
     """Read the IDs of a report's order, and what shows where its CumQty may come from."""
-    entry.order_id = parse_optional_text("OrderID(37)", side.get("37"))
-    entry.order_lifetime = _LIFETIMES.get(side.get("59", ""), DAY)
-    entry.may_inherit_cum_qty = side.get("150") == "5"
-    if side.get("39") not in _ENDED_STATUSES and "14" in side:
-        entry.cl_ord_id = parse_optional_text("ClOrdID(11)", side.get("11")) or ""
-    if "41" in side and "14" in side:
-        entry.orig_cl_ord_id = parse_optional_text("OrigClOrdID(41)", side["41"])
+    entry.order_id = parse_optional_text("OrderID(37)", side.get(Tag.ORDER_ID))
+    entry.order_lifetime = _LIFETIMES.get(side.get(Tag.TIME_IN_FORCE, ""), DAY)
+    entry.may_inherit_cum_qty = side.get(Tag.EXEC_TYPE) == "5"
+    if side.get(Tag.ORD_STATUS) not in _ENDED_STATUSES and Tag.CUM_QTY in side:
+        entry.cl_ord_id = parse_optional_text("ClOrdID(11)", side.get(Tag.CL_ORD_ID)) or ""
+    if Tag.ORIG_CL_ORD_ID in side and Tag.CUM_QTY in side:
+        entry.orig_cl_ord_id = parse_optional_text("OrigClOrdID(41)", side[Tag.ORIG_CL_ORD_ID])
 
 
-def _read_contract_field(tag: str, value: str) -> str:
-    return format_amount(parse_amount(f"tag {tag}", value)) if tag in _DECIMAL_TAGS else value
+def _read_contract_field(tag: bytes, value: str) -> str:
+    return format_amount(parse_amount(f"tag {tag.decode()}", value)) if tag in _DECIMAL_TAGS else value
 
 
 def _read_liquidity(side: Fields) -> str:
@@ -290,16 +306,16 @@ def _read_liquidity(side: Fields) -> str:
 
 def _read_fees(side: Fields, quantity: Decimal, trade_currency: str) -> Fees:
     """Return Commission(12) and every MiscFeeAmt(137), by currency. A fee without one is in Currency(15)."""
-    if "2640" in side:
-        raise build_error("CommissionAmount(2640)", side["2640"], _FEE_REMEDY)
-    commission, comm_type = parse_amount("Commission(12)", side.get("12", "0")), side.get("13", "3")
+    if Tag.COMMISSION_AMOUNT in side:
+        raise build_error("CommissionAmount(2640)", side[Tag.COMMISSION_AMOUNT], _FEE_REMEDY)
+    commission, comm_type = parse_amount("Commission(12)", side.get(Tag.COMMISSION, "0")), side.get(Tag.COMM_TYPE, "3")
     if commission and comm_type not in ("1", "3"):  # per unit, absolute
         raise build_error("CommType(13)", comm_type, _FEE_REMEDY)
-    currency = parse_currency("CommCurrency(479)", side.get("479") or trade_currency)
+    currency = parse_currency("CommCurrency(479)", side.get(Tag.COMM_CURRENCY) or trade_currency)
     fees = [(currency, EXACT.multiply(commission, quantity if comm_type == "1" else ONE))]
-    for fee in side.read_group("137", "138", "891"):
-        if fee.get("891", "0") != "0":
-            raise build_error("MiscFeeBasis(891)", fee["891"], _FEE_REMEDY)
-        currency = parse_currency("MiscFeeCurr(138)", fee.get("138") or trade_currency)
-        fees.append((currency, parse_amount("MiscFeeAmt(137)", fee["137"])))
+    for fee in side.read_group(Tag.MISC_FEE_AMT, Tag.MISC_FEE_CURR, Tag.MISC_FEE_BASIS):
+        if fee.get(Tag.MISC_FEE_BASIS, "0") != "0":
+            raise build_error("MiscFeeBasis(891)", fee[Tag.MISC_FEE_BASIS], _FEE_REMEDY)
+        currency = parse_currency("MiscFeeCurr(138)", fee.get(Tag.MISC_FEE_CURR) or trade_currency)
+        fees.append((currency, parse_amount("MiscFeeAmt(137)", fee[Tag.MISC_FEE_AMT])))
     return sum_fees(fees)

@@ -4,6 +4,7 @@ from decimal import Decimal
 
 from ordinal.dropcopy.booking.entry import ONE, ZERO, BookingError, Identity, JournalEntry
 from ordinal.dropcopy.config import DropCopyConfig, InstrumentTerms, to_nanoseconds
+from ordinal.gateway.fix.dictionary.tags import Tag
 
 _FX_TYPES = ("FOR", "FXSPOT", "FXFWD", "FXNDF", "FXSWAP")  # SecurityType(167)
 _PER_UNIT, _PERCENT = "2", "1"  # PriceType(423)
@@ -17,7 +18,7 @@ class BookingRules:
         self._calendar = config.profile.reset if config.profile.exec_ids == "reused" else None
         self._per_side, self._per_symbol = config.profile.exec_ids_per_side, config.profile.exec_ids_per_symbol
         self._generations: list[tuple[int, int]] = []
-        self.contract_tags = [str(tag) for tag in config.profile.contract_tags]
+        self.contract_tags = [b"%d" % tag for tag in config.profile.contract_tags]
         self._terms: dict[str, list[tuple[int, InstrumentTerms]]] = {}
         for terms in sorted(config.instrument, key=lambda terms: -terms.effective_at):
             self._terms.setdefault(terms.symbol, []).append((terms.effective_at, terms))
@@ -93,14 +94,15 @@ class BookingRules:
         return next((self._terms[name] for name in self._patterns if symbol.startswith(name[:-1])), [])
 
 
-def _check_units(fill: JournalEntry, contract: dict[str, str], terms: InstrumentTerms | None) -> None:
+def _check_units(fill: JournalEntry, contract: dict[bytes, str], terms: InstrumentTerms | None) -> None:
     """Raise BookingError if a report shows that its value is not quantity times price times the default multiplier."""
-    price_type, multiplier = contract.get("423", _PER_UNIT), contract.get("231", "1")
+    price_type, multiplier = contract.get(Tag.PRICE_TYPE, _PER_UNIT), contract.get(Tag.CONTRACT_MULTIPLIER, "1")
     if price_type not in (_PER_UNIT, _PERCENT):
         raise BookingError(f"PriceType(423) is {price_type[:64]!a}; supported: 1 (percent) and 2 (per unit)")
-    if contract.get("167") in _FX_TYPES and fill.symbol.partition(" ")[0].endswith(f"/{contract.get('15')}"):
+    currency = contract.get(Tag.CURRENCY)
+    if contract.get(Tag.SECURITY_TYPE) in _FX_TYPES and fill.symbol.partition(" ")[0].endswith(f"/{currency}"):
         remedy = f"book it with `reconcile`, in the first currency of {fill.symbol}"
-        raise BookingError(f"ExecID {fill.exec_id} gives its quantity in {contract['15']}; {remedy}")
+        raise BookingError(f"ExecID {fill.exec_id} gives its quantity in {currency}; {remedy}")
     is_stated = terms is not None and "multiplier" in terms.model_fields_set
     if not is_stated and (price_type == _PERCENT or multiplier not in ("0", "1")):
         field = "PriceType(423) 1" if price_type == _PERCENT else f"ContractMultiplier(231) {multiplier}"

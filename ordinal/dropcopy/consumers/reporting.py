@@ -22,19 +22,20 @@ from ordinal.dropcopy.database.log import LogRow, read_log, read_watermark
 from ordinal.dropcopy.database.schema import dropcopy_log
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
+from ordinal.gateway.fix.dictionary.tags import Tag
 
 FILE_ROWS = 10_000
 REPORTING_WRITE_FAILED = "REPORTING_WRITE_FAILED"
 _TAG_COLUMNS = {
-    "exec_id": "17",
-    "exec_type": "150",
-    "order_id": "37",
-    "account": "1",
-    "symbol": "55",
-    "side": "54",
-    "last_qty": "32",
-    "last_px": "31",
-    "transact_time": "60",
+    "exec_id": Tag.EXEC_ID,
+    "exec_type": Tag.EXEC_TYPE,
+    "order_id": Tag.ORDER_ID,
+    "account": Tag.ACCOUNT,
+    "symbol": Tag.SYMBOL,
+    "side": Tag.SIDE,
+    "last_qty": Tag.LAST_QTY,
+    "last_px": Tag.LAST_PX,
+    "transact_time": Tag.TRANSACT_TIME,
 }
 
 
@@ -130,7 +131,7 @@ def _build_table(rows: Sequence[LogRow]) -> Any:
 def _extract_tags(frame: bytes) -> list[str | None]:
     try:
         fields, _ = split_message(frame)
-        if fields.get("35") == "n":
+        if fields.get(Tag.MSG_TYPE) == "n":
             fields, _ = split_message(unwrap_report(fields))
     except BookingError:
         return [None] * len(_TAG_COLUMNS)

@@ -202,7 +202,8 @@ class FeedVerifier:
             stream.day, stream.fills, stream.digest = time[:8], 0, 0
         if row.msg_type == "8":
             # In FIX 4.2, only ExecTransType(20) tells a bust or correction from a fill.
-            stream.fills += fields.get(Tag.EXEC_TYPE) in (b"F", b"1", b"2") and fields.get(b"20") not in (b"1", b"2")
+            is_amendment = fields.get(Tag.EXEC_TRANS_TYPE) in (b"1", b"2")
+            stream.fills += fields.get(Tag.EXEC_TYPE) in (b"F", b"1", b"2") and not is_amendment
             stream.digest = (stream.digest + crc32(fields.get(Tag.EXEC_ID, b""))) % 2**32
         return None
 

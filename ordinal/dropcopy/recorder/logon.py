@@ -29,11 +29,12 @@ class LogonBuilder:
     def __init__(self, config: DropCopyConfig) -> None:
         source, profile = config.source, config.profile
         password, self._secret = source.read_password() or "", source.read_signing_secret()
-        self._fields = encode_values({553: source.username or "", 554: password, **profile.logon_fields})
+        credentials = {Tag.USERNAME: (source.username or "").encode(), Tag.PASSWORD: password.encode()}
+        self._fields = credentials | encode_values(profile.logon_fields)
         self._fields.pop(Tag.RESET_SEQ_NUM_FLAG, None)  # the session sends it, because it must also reset its numbers
         # An error may quote the secret, or only its first line.
         variants = self._secret, repr(self._secret)[1:-1], *self._secret.splitlines()
-        secrets = password, profile.logon_fields.get(96), *variants  # 96 is RawData
+        secrets = password, profile.logon_fields.get(int(Tag.RAW_DATA)), *variants
         self._secrets = [secret.encode() for secret in secrets if secret]
         self._signatures: list[bytes] = []
         self._hook = _load_hook(profile.logon_hook) if profile.logon_hook else None

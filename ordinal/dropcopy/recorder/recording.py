@@ -51,7 +51,6 @@ _EARLY_LOGOUT = 10 * SECOND
 """How long before a reset a Logout counts as the scheduled one. It allows only for a difference between the clocks."""
 _MAX_REJECTION_BYTES = 500
 _EXPECTED_SEQ_NUM = re.compile(rb"too low\W+expect\w+\W+(\d{1,18})", re.IGNORECASE)
-_XML_DATA = b"213"
 _WRAPPED_FIELD = re.compile(rb"(?:^|\x01)(\d+)=([^\x01]*)")
 
 
@@ -257,8 +256,8 @@ class Recording:
                 self._batch.resolutions.append(finding)
             elif finding:
                 self._add_hole(finding)
-        elif fields.get(b"148") in _LOSS_HEADLINES:  # Ordinal without feed heartbeats
-            detail = decode_text(b"%b: %b" % (fields[b"148"], fields.get(Tag.TEXT, b"")))
+        elif fields.get(Tag.HEADLINE) in _LOSS_HEADLINES:  # Ordinal without feed heartbeats
+            detail = decode_text(b"%b: %b" % (fields[Tag.HEADLINE], fields.get(Tag.TEXT, b"")))
             self._add_hole(Hole(row.position, HoleKind.UNRECOVERABLE, row.epoch, row.received_at, detail))
         else:
             self._find_evidence(fields, row.received_at)
@@ -266,7 +265,7 @@ class Recording:
     def _find_evidence(self, fields: Fields, now: int) -> None:
         sent_at = fields.get(Tag.ORIG_SENDING_TIME) or fields.get(Tag.SENDING_TIME, b"")  # a resend proves nothing new
         if fields.get(Tag.MSG_TYPE) == b"n" and self._profile.wrapped_reports:
-            fields = dict(reversed(_WRAPPED_FIELD.findall(fields.get(_XML_DATA, b""))))
+            fields = dict(reversed(_WRAPPED_FIELD.findall(fields.get(Tag.XML_DATA, b""))))
         msg_type = fields.get(Tag.MSG_TYPE, b"")
         if is_rejection(msg_type, fields):
             return

@@ -22,7 +22,6 @@ PROBES_PER_LIMIT = 3
 """Probes per staleness limit on a quiet feed, so that one slow answer does not close the order gate."""
 _ID_PREFIX = b"DC-"
 _RESUBSCRIBE_AFTER = 30 * SECOND
-_TRADE_REQUEST_RESULT = b"749"
 
 Send = Callable[[bytes, bytes], int | None]
 """Queues a MsgType and body, and returns the MsgSeqNum; None if the session is not logged on."""
@@ -43,7 +42,7 @@ class _Request:
 def is_rejection(msg_type: bytes, fields: Fields) -> bool:
     """Return whether a message is a Reject(3), a BusinessMessageReject(j) or a negative acknowledgement (AQ)."""
     if msg_type == TRADE_CAPTURE_REPORT_REQUEST_ACK:
-        return fields.get(Tag.TRADE_REQUEST_STATUS) == b"2" or fields.get(_TRADE_REQUEST_RESULT, b"0") != b"0"
+        return fields.get(Tag.TRADE_REQUEST_STATUS) == b"2" or fields.get(Tag.TRADE_REQUEST_RESULT, b"0") != b"0"
     return msg_type in (REJECT, BUSINESS_MESSAGE_REJECT)
 
 
@@ -74,8 +73,9 @@ class Requests:
         if fields is not None and (
             last is None or (last.is_rejected and abs(now - last.sent_at) >= _RESUBSCRIBE_AFTER)
         ):
-            all_trades = {569: "0", 263: "1"}  # TradeRequestType, SubscriptionRequestType
-            self._subscription = _send(send, TRADE_CAPTURE_REPORT_REQUEST, 568, all_trades | fields, b"S", now)
+            all_trades = {int(Tag.TRADE_REQUEST_TYPE): "0", int(Tag.SUBSCRIPTION_REQUEST_TYPE): "1"}
+            id_tag = int(Tag.TRADE_REQUEST_ID)
+            self._subscription = _send(send, TRADE_CAPTURE_REPORT_REQUEST, id_tag, all_trades | fields, b"S", now)
         if probe and (not self._probes or abs(now - max(self._probes[-1].sent_at, current_at or 0)) >= self._interval):
             self._probes.append(_send(send, probe.msg_type.encode(), probe.request_id_tag, probe.fields, b"P", now))
 

@@ -17,7 +17,7 @@ from ordinal.fix_tools.requests import (
     read_text,
 )
 from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTION_REPORT
+from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTION_REPORT, Tag
 
 _RANGE = re.compile(r"allowed: ([0-9.]+) to ([0-9.]+)")
 _LIMIT = re.compile(r", limit ([0-9.]+)")
@@ -87,23 +87,27 @@ class Trader:
 
     def on_message(self, fields: Fields) -> str:
         """Apply a message from the venue. Return the reject code if it rejects an order, and otherwise ""."""
-        order = self._orders.get(read_text(fields, b"41") or read_text(fields, b"379") or read_text(fields, b"11"))
+        order = self._orders.get(
+            read_text(fields, Tag.ORIG_CL_ORD_ID)
+            or read_text(fields, Tag.BUSINESS_REJECT_REF_ID)
+            or read_text(fields, Tag.CL_ORD_ID)
+        )
         if order is None:
             return ""
         market, instrument = order.market, order.market.instrument
         self._convert_orders(market)
-        if fields.get(b"150") == b"F":
-            lots = instrument.parse_quantity(read_text(fields, b"32"))
+        if fields.get(Tag.EXEC_TYPE) == b"F":
+            lots = instrument.parse_quantity(read_text(fields, Tag.LAST_QTY))
             order.leaves -= lots
             self.positions[instrument.symbol] += order.side.sign * lots
-            market.on_fill(instrument.parse_price(read_text(fields, b"31")), lots)
+            market.on_fill(instrument.parse_price(read_text(fields, Tag.LAST_PX)), lots)
         # A business reject refers to a new order, and a cancel is rejected only if its order has ended.
-        if fields[b"35"] != EXECUTION_REPORT or fields[b"39"] in TERMINAL_STATUSES:
+        if fields[Tag.MSG_TYPE] != EXECUTION_REPORT or fields[Tag.ORD_STATUS] in TERMINAL_STATUSES:
             del self._orders[order.cl_ord_id]
-        if fields[b"35"] != BUSINESS_MESSAGE_REJECT and fields.get(b"150") != b"8":
+        if fields[Tag.MSG_TYPE] != BUSINESS_MESSAGE_REJECT and fields.get(Tag.EXEC_TYPE) != b"8":
             return ""
         code = read_reject_code(fields)
-        _learn_from_reject(market, code, read_text(fields, b"58"))
+        _learn_from_reject(market, code, read_text(fields, Tag.TEXT))
         market.pause()
         return code
 

@@ -18,7 +18,7 @@ from ordinal.fix_tools.requests import (
     read_text,
 )
 from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTION_REPORT, REJECT
+from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTION_REPORT, REJECT, Tag
 
 WINDOW = 500
 """The maximum number of unanswered requests. It is below the default `throttle_breaches`, to avoid a ban."""
@@ -127,29 +127,34 @@ class Player:
     def on_message(self, fields: Fields) -> None:
         """Apply a message from the venue, which may queue a request. Reports of other runs are ignored."""
         # Only BusinessRejectReason(380) Other is about one request. The rest say that the port takes no such message.
-        if fields[b"35"] == REJECT or (fields[b"35"] == BUSINESS_MESSAGE_REJECT and fields.get(b"380") != b"0"):
+        msg_type, reason = fields[Tag.MSG_TYPE], fields.get(Tag.BUSINESS_REJECT_REASON)
+        if msg_type == REJECT or (msg_type == BUSINESS_MESSAGE_REJECT and reason != b"0"):
             self._count_reject(SESSION_REJECT, self.line, fields)
             return
-        cl_ord_id = read_text(fields, b"790") or read_text(fields, b"379") or read_text(fields, b"11")
+        cl_ord_id = (
+            read_text(fields, Tag.ORD_STATUS_REQ_ID)
+            or read_text(fields, Tag.BUSINESS_REJECT_REF_ID)
+            or read_text(fields, Tag.CL_ORD_ID)
+        )
         if not cl_ord_id.startswith(self._prefix):
             return
-        exec_type, pending = fields.get(b"150"), self._pending.get(cl_ord_id)
+        exec_type, pending = fields.get(Tag.EXEC_TYPE), self._pending.get(cl_ord_id)
         # Both sides of a trade may be ours. Their reports are consecutive, and have the same SecondaryExecID(527).
-        if exec_type == b"F" and self._last_trades.get(fields[b"55"]) != fields[b"527"]:
-            self._last_trades[fields[b"55"]] = fields[b"527"]
+        if exec_type == b"F" and self._last_trades.get(fields[Tag.SYMBOL]) != fields[Tag.SECONDARY_EXEC_ID]:
+            self._last_trades[fields[Tag.SYMBOL]] = fields[Tag.SECONDARY_EXEC_ID]
             self.summary.trades += 1
         if pending is not None:
             self._on_response(pending, fields)
         order = pending.order if pending else self._by_cl_ord_id.get(cl_ord_id)
-        if order is not None and fields.get(b"39") in TERMINAL_STATUSES:
+        if order is not None and fields.get(Tag.ORD_STATUS) in TERMINAL_STATUSES:
             self._forget(order)
 
     def _on_response(self, pending: _Pending, fields: Fields) -> None:
-        request, order, exec_type = pending.request, pending.order, fields.get(b"150")
+        request, order, exec_type = pending.request, pending.order, fields.get(Tag.EXEC_TYPE)
         if order is None:
-            if isinstance(request, CancelAll) and fields.get(b"531") != b"7":
+            if isinstance(request, CancelAll) and fields.get(Tag.MASS_CANCEL_RESPONSE) != b"7":
                 self._count_reject(read_reject_code(fields), pending.line, fields)
-        elif fields[b"35"] != EXECUTION_REPORT or exec_type == b"8":
+        elif fields[Tag.MSG_TYPE] != EXECUTION_REPORT or exec_type == b"8":
             if (code := read_reject_code(fields)) in _NOT_OPEN_CODES:
                 self.summary.skipped[_NOT_OPEN] += 1  # as if the order's last report had arrived before the row
             else:
@@ -166,7 +171,7 @@ class Player:
         else:
             self.summary.orders += exec_type == b"0"
             self._last_orders[order.symbol] = order
-            if pending.completes and fields[b"39"] not in TERMINAL_STATUSES:
+            if pending.completes and fields[Tag.ORD_STATUS] not in TERMINAL_STATUSES:
                 return  # the IOC order stays pending until its last report
         del self._pending[request.cl_ord_id]
         if order is not None and isinstance(request, Replace):
@@ -199,7 +204,7 @@ class Player:
 
     def _count_reject(self, code: str, line: int, fields: Fields) -> None:
         self.summary.rejects[code] += 1
-        self.summary.first_rejects.setdefault(code, RejectedRow(line, read_text(fields, b"58")))
+        self.summary.first_rejects.setdefault(code, RejectedRow(line, read_text(fields, Tag.TEXT)))
 
     def _next_id(self) -> str:
         self._last_id += 1
