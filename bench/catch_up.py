@@ -14,10 +14,11 @@ from bench.process_usage import resident_bytes
 from bench.reader_process import reader_process
 from bench.sessions import LIVE_SESSIONS, live_run, p99_pair
 from bench.tables import table
+from bench.venues import generated_venue
 from tests.kit.load.client import LoadClient
 from tests.kit.load.layout import VenueLayout
 from tests.kit.load.order_program import BUY, DAY, IMMEDIATE_OR_CANCEL, MIDDLE_TICKS, SELL, SYMBOLS, OrderProgram
-from tests.kit.venue_process import VenueProcess, generated_venue
+from tests.kit.running_venue import RunningVenue
 
 BACKLOG_REPORTS, FILLS_PER_RUN = 1_000_000, 25_000
 """The backlog must outlast at least one run of the live sessions."""
@@ -48,7 +49,7 @@ async def _catch_up(scratch: Path) -> dict[str, Any]:
 
 
 async def _catch_up_one(
-    venue: VenueProcess, live: LoadClient, comp_id: str, gateways: str, port: int
+    venue: RunningVenue, live: LoadClient, comp_id: str, gateways: str, port: int
 ) -> dict[str, Any]:
     """Let the lagging session read during every second run of the live sessions, until it has caught up."""
     pids = [pid for name, pid in (await venue.processes()).items() if name.startswith(gateways)]
@@ -88,7 +89,7 @@ async def _catch_up_one(
     }
 
 
-async def _build_backlog(venue: VenueProcess, lagging: str, others: list[str]) -> None:
+async def _build_backlog(venue: RunningVenue, lagging: str, others: list[str]) -> None:
     """Build a backlog by filling a disconnected member's resting orders one lot at a time."""
     maker = await LoadClient.connect(venue.host, venue.order_entry_port, [lagging])
     resting = OrderProgram("rest", 1)

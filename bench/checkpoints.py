@@ -14,10 +14,11 @@ from rich.table import Table
 from bench import checkpoint_hold
 from bench.measured_run import MeasuredRun, run_window
 from bench.tables import table
+from bench.venues import scratch_venue
 from tests.kit.load.client import LoadClient
 from tests.kit.load.config import COMP_IDS, WARM_UP_ORDERS, WINDOW, config_with
 from tests.kit.load.order_program import seeded_program
-from tests.kit.venue_process import VenueProcess, running_venue
+from tests.kit.running_venue import RunningVenue
 
 ROUNDS, ROUND_ORDERS = 4, 87_500
 """The total ends just after a cut, so the checkpoints written are in proportion to the orders entered."""
@@ -30,13 +31,13 @@ def measure(scratch: Path) -> dict[str, Any]:
     with ExitStack() as stack:
         directory = Path(stack.enter_context(TemporaryDirectory()))
         without = config_with(directory, checkpoint_records=NEVER, checkpoint_s=NEVER)
-        venues = {WITH: stack.enter_context(running_venue(scratch))}
-        venues[WITHOUT] = stack.enter_context(running_venue(scratch, without))
+        venues = {WITH: stack.enter_context(scratch_venue(scratch))}
+        venues[WITHOUT] = stack.enter_context(scratch_venue(scratch, without))
         result = uvloop.run(_measure(venues))
     return result | {"hold_ms": checkpoint_hold.measure()}
 
 
-async def _measure(venues: dict[str, VenueProcess]) -> dict[str, Any]:
+async def _measure(venues: dict[str, RunningVenue]) -> dict[str, Any]:
     clients: dict[str, LoadClient] = {}
     runs: dict[str, list[MeasuredRun]] = {name: [] for name in venues}
     for name, venue in venues.items():

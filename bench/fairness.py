@@ -20,11 +20,13 @@ from rich.table import Table
 from bench import offender
 from bench.measured_run import delays, run_rate
 from bench.tables import table
+from bench.venues import scratch_venue
 from tests.kit.load.client import LoadClient
-from tests.kit.load.config import ORDER_ENTRY_OFFSET, read_clearing_section
+from tests.kit.load.config import read_clearing_section
 from tests.kit.load.layout import VenueLayout
 from tests.kit.load.order_program import seeded_program
-from tests.kit.venue_process import VenueError, running_venue
+from tests.kit.ports import ORDER_ENTRY_OFFSET
+from tests.kit.running_venue import VenueError
 
 RATE, SECONDS = 200, 20
 _LAYOUT = VenueLayout(
@@ -43,7 +45,7 @@ def measure(scratch: Path, behaviours: Iterable[str] = offender.BEHAVIOURS, seco
 async def _measure(scratch: Path, behaviour: str, seconds: int) -> dict[str, Any]:
     async with AsyncExitStack() as stack:
         config = _write_config(Path(stack.enter_context(TemporaryDirectory(dir=scratch))))
-        venue = stack.enter_context(running_venue(scratch, config))
+        venue = stack.enter_context(scratch_venue(scratch, config))
         await venue.wait_until_open()
         client = await LoadClient.connect(venue.host, venue.order_entry_port, _OTHERS)
         stack.push_async_callback(client.close)

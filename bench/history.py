@@ -12,11 +12,12 @@ from rich.table import Table
 
 from bench.recovery import kill_under_load, restart_seconds
 from bench.tables import table
+from bench.venues import scratch_venue
 from ordinal.exchange.decoding.runner import CheckpointLimits
 from tests.kit.load.client import LoadClient
 from tests.kit.load.config import COMP_IDS, WINDOW
 from tests.kit.load.order_program import seeded_program
-from tests.kit.venue_process import VenueProcess, running_venue
+from tests.kit.running_venue import RunningVenue
 
 HISTORY_SIZES = (200_000, 2_000_000)
 BATCH_ORDERS, LAST_ORDERS = 100_000, 5_000
@@ -28,11 +29,11 @@ DEADLINE_S = 600.0
 
 def measure(scratch: Path) -> dict[str, Any]:
     """Measure decoder restart (seconds) and sequencer recovery (milliseconds) at each history size."""
-    with running_venue(scratch) as venue:
+    with scratch_venue(scratch) as venue:
         return uvloop.run(_measure(venue))
 
 
-async def _measure(venue: VenueProcess) -> dict[str, Any]:
+async def _measure(venue: RunningVenue) -> dict[str, Any]:
     await venue.wait_until_open()
     client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
     samples = []
@@ -58,7 +59,7 @@ async def _enter(client: LoadClient, orders: int, entered: int) -> int:
     return orders
 
 
-async def _records_to_replay(venue: VenueProcess) -> int:
+async def _records_to_replay(venue: RunningVenue) -> int:
     """Return the largest number of records that a replica would replay if it restarted now."""
     replicas = [replica for name in RESTARTED for replica in (await venue.status(name)).decoders]
     return max(replica.position - replica.checkpoint.end for replica in replicas)

@@ -24,6 +24,7 @@ from bench.ingestion_queries import measure_queries
 from bench.latency.options import Options
 from bench.latency.targets import check_out
 from bench.tables import table
+from bench.venues import ordinal_command
 from ordinal.dropcopy.config import load_config
 from ordinal.dropcopy.consumers.loop import PAGE_ROWS
 from ordinal.dropcopy.database.bulk import insert_rows
@@ -33,7 +34,6 @@ from ordinal.dropcopy.database.store import Database
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from tests.kit.load.fix_text import VENUE, frame, utc_timestamp
 from tests.kit.postgres import PostgresServer
-from tests.kit.venue_process import ordinal_command
 
 MESSAGES = 570_000
 HISTORY_ROWS = (10_000, 5_000_000)

@@ -23,6 +23,7 @@ from rich.table import Table
 from bench.measured_run import MeasuredRun, delays, percentiles_us, run_rate, run_window
 from bench.subscribers import DEPTH, Books, RoundReport
 from bench.tables import as_range, spread, table
+from bench.venues import scratch_venue
 from ordinal.config.loader import load_venue
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.history.book import view_book
@@ -30,7 +31,7 @@ from tests.kit.load.client import LoadClient
 from tests.kit.load.config import WARM_UP_ORDERS, WINDOW
 from tests.kit.load.layout import VenueLayout
 from tests.kit.load.order_program import SYMBOLS, seeded_program
-from tests.kit.venue_process import VenueError, VenueProcess, running_venue
+from tests.kit.running_venue import RunningVenue, VenueError
 
 RATE = 2_000
 SUBSCRIBERS = 200
@@ -42,7 +43,7 @@ _NAMES = {"off": "no market data", "unused": "no subscribers", "on": "subscriber
 class _Venue:
     config: Path
     layout: VenueLayout
-    process: VenueProcess
+    process: RunningVenue
     client: LoadClient
     pids: dict[str, int]
     runs: list[MeasuredRun] = field(default_factory=list)
@@ -80,7 +81,7 @@ async def _measure(scratch: Path, rounds: int, subscribers: int) -> dict[str, An
 async def _start(stack: AsyncExitStack, scratch: Path, market_data_count: int) -> _Venue:
     layout = VenueLayout(symbol_partitions=2, gateways=1, market_data_count=market_data_count)
     config = layout.write(Path(stack.enter_context(TemporaryDirectory(dir=scratch))))
-    process = stack.enter_context(running_venue(scratch, config))
+    process = stack.enter_context(scratch_venue(scratch, config))
     await process.wait_until_open()
     client = await LoadClient.connect(process.host, process.order_entry_port, layout.order_entry)
     stack.push_async_callback(client.close)

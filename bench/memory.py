@@ -9,10 +9,11 @@ from rich.table import Table
 from bench.measured_run import MeasuredRun, run_window
 from bench.process_usage import resident_mib
 from bench.tables import table
+from bench.venues import scratch_venue
 from tests.kit.load.client import LoadClient
 from tests.kit.load.config import COMP_IDS, WINDOW
 from tests.kit.load.order_program import OrderProgram, seeded_program
-from tests.kit.venue_process import VenueProcess, running_venue
+from tests.kit.running_venue import RunningVenue
 
 FIRST_ORDERS, LAST_ORDERS = 500_000, 2_000_000
 BATCH_ORDERS = 100_000
@@ -21,11 +22,11 @@ Live = list[tuple[int, str, str, int, int]]
 
 def measure(scratch: Path) -> dict[str, Any]:
     """Measure each process's RSS in MiB at two order counts, and the growth in percent."""
-    with running_venue(scratch) as venue:
+    with scratch_venue(scratch) as venue:
         return uvloop.run(_measure(venue))
 
 
-async def _measure(venue: VenueProcess) -> dict[str, Any]:
+async def _measure(venue: RunningVenue) -> dict[str, Any]:
     await venue.wait_until_open()
     processes = await venue.processes()
     client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)

@@ -16,8 +16,8 @@ from collections.abc import Awaitable, Callable, Iterable
 import uvloop
 
 from ordinal.exchange.matching.limits import MatcherLimits
-from tests.kit.load.config import DROP_COPY_OFFSET, MARKET_DATA_OFFSET, ORDER_ENTRY_OFFSET
 from tests.kit.load.fix_text import frame, logon, utc_timestamp
+from tests.kit.ports import DROP_COPY_OFFSET, MARKET_DATA_OFFSET, ORDER_ENTRY_OFFSET
 
 PARTICIPANT, SESSIONS = "P001", 4
 SYMBOLS = {"YANK": "sym-1", "ZULU": "sym-2"}

@@ -21,7 +21,8 @@ from bench.latency.targets import DEADLINE_S, ROOT, Target, check_out, start_tar
 from bench.tables import as_range, spread, table
 from tests.kit.load.config import WARM_UP_ORDERS
 from tests.kit.load.order_program import seeded_program
-from tests.kit.venue_process import VenueError
+from tests.kit.ports import HOST
+from tests.kit.running_venue import VenueError
 
 ON, OFF = "on", "off"
 SESSIONS = 8
@@ -74,7 +75,7 @@ async def _scrape(target: Target) -> None:
     """Fetch the metrics once while the load runs, which is more often than Prometheus would."""
 
     def fetch() -> None:
-        with urlopen(target.venue.metrics_url, timeout=DEADLINE_S) as response:
+        with urlopen(f"http://{HOST}:{target.venue.http_port}/metrics", timeout=DEADLINE_S) as response:
             response.read()
 
     while not any(session.arrivals for session in target.client.sessions):  # noqa: ASYNC110

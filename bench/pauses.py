@@ -10,6 +10,7 @@ import uvloop
 from rich.table import Table
 
 from bench.tables import table
+from bench.venues import scratch_venue
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.config.loader import load_venue
 from ordinal.exchange.records.codec import encode
@@ -18,7 +19,7 @@ from ordinal.exchange.records.trading.phases import UTC
 from tests.kit.load.config import CONFIG
 from tests.kit.load.fix_text import PASSWORD, frame, new_order_body, utc_timestamp
 from tests.kit.load.order_program import BUY, DAY, IMMEDIATE_OR_CANCEL
-from tests.kit.venue_process import VenueProcess, running_venue
+from tests.kit.running_venue import RunningVenue
 
 RESTING = 100_000
 PRICES = 1_000
@@ -93,11 +94,11 @@ class _Scenario:
 
 def measure(scratch: Path) -> dict[str, dict[str, int]]:
     """Measure each kind of pause once."""
-    with running_venue(scratch) as venue:
+    with scratch_venue(scratch) as venue:
         return uvloop.run(asyncio.wait_for(_measure(venue), DEADLINE_S))
 
 
-async def _measure(venue: VenueProcess) -> dict[str, dict[str, int]]:
+async def _measure(venue: RunningVenue) -> dict[str, dict[str, int]]:
     await venue.wait_until_open()
     owner = await _Member.log_on("ACME-1", venue.host, venue.order_entry_port, "8013=Y\x01")
     drop_copy = await _Member.log_on("ACME-C", venue.host, venue.drop_copy_port)
@@ -117,7 +118,7 @@ async def _measure(venue: VenueProcess) -> dict[str, dict[str, int]]:
     return results
 
 
-async def _end_day(venue: VenueProcess) -> None:
+async def _end_day(venue: RunningVenue) -> None:
     """Set the end of day to the next whole second, and wait for it. The config accepts only whole minutes."""
     async with operator_peer(load_venue(CONFIG), venue.data) as peer:
         await peer.open("sym-1", reference_data.STREAM)

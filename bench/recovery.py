@@ -4,6 +4,8 @@ Orders are sent at a fixed rate throughout, and each must be answered exactly on
 """
 
 import asyncio
+import os
+import signal
 import time
 from dataclasses import dataclass
 from itertools import pairwise
@@ -15,12 +17,13 @@ from rich.table import Table
 
 from bench.measured_run import run_rate, run_window
 from bench.tables import table
+from bench.venues import scratch_venue
 from ordinal.exchange.hosting.process_config import CLOCK
 from tests.kit.load.client import LoadClient
 from tests.kit.load.config import COMP_IDS, WINDOW
 from tests.kit.load.order_program import seeded_program
 from tests.kit.load.report_check import RunReports
-from tests.kit.venue_process import VenueError, VenueProcess, running_venue
+from tests.kit.running_venue import RunningVenue, VenueError
 
 RATE = 2_000.0
 SPACING_S = 3.0
@@ -43,11 +46,11 @@ class Kill:
 
 def measure(scratch: Path) -> dict[str, Any]:
     """Measure the time until trading resumes, the longest pauses, and decoder restart times."""
-    with running_venue(scratch) as venue:
+    with scratch_venue(scratch) as venue:
         return uvloop.run(_measure(venue))
 
 
-async def _measure(venue: VenueProcess) -> dict[str, Any]:
+async def _measure(venue: RunningVenue) -> dict[str, Any]:
     await venue.wait_until_open()
     client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
     try:
@@ -69,7 +72,7 @@ async def _measure(venue: VenueProcess) -> dict[str, Any]:
 
 
 async def kill_under_load(
-    client: LoadClient, venue: VenueProcess, victims: tuple[str, ...], prefix: str
+    client: LoadClient, venue: RunningVenue, victims: tuple[str, ...], prefix: str
 ) -> list[dict[str, Any]]:
     """Kill each of `victims` in turn while orders arrive at RATE. Return each kill's impact on members."""
     seconds = SPACING_S * (len(victims) + 1)
@@ -85,13 +88,13 @@ async def kill_under_load(
     return [_impact(kill, run.reports) for kill in kills]
 
 
-async def _kill_in_turn(venue: VenueProcess, victims: tuple[str, ...], kills: list[Kill]) -> None:
+async def _kill_in_turn(venue: RunningVenue, victims: tuple[str, ...], kills: list[Kill]) -> None:
     start = time.monotonic()
     for number, name in enumerate(victims, 1):
         await asyncio.sleep(start + SPACING_S * number - time.monotonic())
         pid = (await venue.processes())[name]
         kills.append(Kill(name, time.perf_counter_ns()))
-        venue.kill(pid)
+        os.kill(pid, signal.SIGKILL)
 
 
 def _impact(kill: Kill, reports: RunReports) -> dict[str, Any]:
@@ -112,10 +115,10 @@ def _longest_pause_ms(reports: RunReports, begin: int, end: int) -> float:
     return round(max(later - earlier for earlier, later in pairwise([begin, *inside, end])) / 1e6, 1)
 
 
-async def restart_seconds(venue: VenueProcess, name: str) -> float:
+async def restart_seconds(venue: RunningVenue, name: str) -> float:
     """Kill an idle decoder and return the seconds until it has caught up, including the supervisor's delay."""
     killed = (await venue.processes())[name]
-    venue.kill(killed)
+    os.kill(killed, signal.SIGKILL)
     start = time.monotonic()
     while time.monotonic() - start < RESTART_DEADLINE_S:
         await asyncio.sleep(0.01)

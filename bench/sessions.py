@@ -10,10 +10,11 @@ from rich.table import Table
 from bench.counting_session import connect
 from bench.measured_run import MeasuredRun, delays, run_rate
 from bench.tables import table
+from bench.venues import generated_venue
 from tests.kit.load.client import LoadClient, LoadSession
 from tests.kit.load.layout import VenueLayout
 from tests.kit.load.order_program import seeded_program
-from tests.kit.venue_process import VenueProcess, generated_venue
+from tests.kit.running_venue import RunningVenue
 
 MAX_ATTEMPTS = 20
 STORM = VenueLayout(gateways=1, participants=125, hash_memory=19 * 1024)
@@ -45,7 +46,7 @@ async def _logons(scratch: Path) -> dict[str, Any]:
     return figures | {"live_alone_us": delays(alone.reports), "live_during_us": delays(during.reports)}
 
 
-async def _log_all_on(venue: VenueProcess, comp_ids: list[str]) -> dict[str, Any]:
+async def _log_all_on(venue: RunningVenue, comp_ids: list[str]) -> dict[str, Any]:
     """Log on all sessions concurrently, retrying failed Logons as a FIX engine would."""
     loop = asyncio.get_running_loop()
     start = loop.time()
@@ -53,7 +54,7 @@ async def _log_all_on(venue: VenueProcess, comp_ids: list[str]) -> dict[str, Any
     return {"sessions": len(comp_ids), "seconds": round(loop.time() - start, 2), "tries": sum(tries)}
 
 
-async def _log_on(venue: VenueProcess, comp_id: str) -> int:
+async def _log_on(venue: RunningVenue, comp_id: str) -> int:
     for number in range(1, MAX_ATTEMPTS):
         session = await connect(LoadSession(comp_id), venue.host, venue.order_entry_port)
         if await asyncio.gather(session.logged_on, return_exceptions=True) == [None]:

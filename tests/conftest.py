@@ -1,12 +1,17 @@
 """Grouping of tests for the parallel workers of `make test`, and cleanup between tests."""
 
-from collections.abc import Iterator
+import asyncio
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+import uvloop
 
 from ordinal.exchange.telemetry.log import structlog
 from tests.kit.fix_client import close_all
+from tests.tidy.sources import imports
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -18,6 +23,13 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         group = "load" if _is_load_test(item.path) else str(item.path)
         item.add_marker(pytest.mark.xdist_group(group))
+
+
+def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
+    """Run the tests of an in-process venue on uvloop, as in production, and the others on the standard loop."""
+    if "tests.kit.in_process_venue" in imports(item.path):
+        return {"uvloop": uvloop.new_event_loop}
+    return {"asyncio": asyncio.new_event_loop}
 
 
 def _is_load_test(file: Path) -> bool:
@@ -36,3 +48,11 @@ def restore_logging() -> Iterator[None]:
     """Restore the logging config, which commands change when they run in the test process."""
     yield
     structlog.reset_defaults()
+
+
+@pytest.fixture
+def scratch() -> Iterator[Path]:
+    """A temporary directory that is removed after the test, because logs written under load are large."""
+    path = Path(tempfile.mkdtemp(prefix="ordinal-"))
+    yield path
+    shutil.rmtree(path, ignore_errors=True)

@@ -1,6 +1,8 @@
 """Measures the time from a kill -9 until the cluster accepts a new order, with the default limits."""
 
 import asyncio
+import os
+import signal
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -41,7 +43,7 @@ async def _kill(cluster: ClusterProcess, kind: str, gateways: list[str], prefix:
     killed_at = time.perf_counter_ns()
     for pid in pids:
         with suppress(ProcessLookupError):  # a process exits with its supervisor
-            cluster.kill(pid)
+            os.kill(pid, signal.SIGKILL)
     if kind == NODE:
         await client.close()
         client = await _log_on(cluster, gateways[1])

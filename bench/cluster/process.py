@@ -8,8 +8,9 @@ from pathlib import Path
 from ordinal.exchange.telemetry.status import ReplicationStatus
 from ordinal.exchange.telemetry.status_socket import fetch_status
 from tests.kit.load.layout import PORT_BASE, VenueLayout
-from tests.kit.ports import HOST, free_port_base
-from tests.kit.venue_process import OPEN_DEADLINE_S, POLL_S, VenueError, VenueProcess, ordinal_command, start_supervisor
+from tests.kit.ports import HOST
+from tests.kit.running_venue import RunningVenue, VenueError
+from tests.kit.waiting import DEADLINE_S, POLL_S
 
 NODES = ("n1", "n2", "n3")
 GATEWAY_OFFSETS = {"n1": 1, "n2": 11}
@@ -48,7 +49,7 @@ class ClusterLayout(VenueLayout):
             yield f'[process.decoders-{tag}]\nnode = "{node}"\nruns = [{roles}]\n'
 
 
-class ClusterProcess(VenueProcess):
+class ClusterProcess(RunningVenue):
     """A running cluster. `run-cluster` restarts a killed node or server after a delay."""
 
     def find_gateway_port(self, node: str) -> int:
@@ -57,7 +58,7 @@ class ClusterProcess(VenueProcess):
 
     def find_server(self, node: str) -> int:
         """Return the pid of a node's NATS server."""
-        children = Path(f"/proc/{self.supervisor_pid}/task/{self.supervisor_pid}/children").read_text().split()
+        children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split()
         return next(int(pid) for pid in children if f"/{node}/nats.conf" in Path(f"/proc/{pid}/cmdline").read_text())
 
     async def list_node_processes(self, node: str) -> dict[str, int]:
@@ -77,8 +78,8 @@ class ClusterProcess(VenueProcess):
     async def wait_until_open(self, without: str = "") -> None:
         """Wait until every node is open, and every partition has a leader and two current followers."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(OPEN_DEADLINE_S):
-                while self._supervisor.poll() is None:
+            async with asyncio.timeout(DEADLINE_S):
+                while self.process.poll() is None:
                     await asyncio.sleep(POLL_S)
                     with suppress(OSError, ValueError):
                         nodes = [await fetch_status(self.data / node / "run" / "node.sock") for node in NODES]
@@ -92,12 +93,6 @@ class ClusterProcess(VenueProcess):
 async def running_cluster(layout: ClusterLayout, directory: Path) -> AsyncIterator[ClusterProcess]:
     """Start a cluster in a new directory, wait until it is open, and stop it on exit."""
     directory.mkdir()
-    data, log = directory / "data", directory / "venue.log"
-    port_base = free_port_base(tuple(range(1, _HTTP_OFFSET + len(NODES))))
-    command = [*ordinal_command(None), "run-cluster", str(layout.write(directory))]
-    cluster = ClusterProcess(start_supervisor(command, data, port_base, log), data, port_base, log)
-    try:
+    with ClusterProcess(directory / "data", layout.write(directory), detached=True) as cluster:
         await cluster.wait_until_open()
         yield cluster
-    finally:
-        cluster.stop()

@@ -19,13 +19,14 @@ from bench.latency.log_cursor import LogCursor
 from bench.latency.options import CLIENT, DEMO, LOG, QUICKFIX
 from bench.measured_run import paused_collector
 from bench.process_usage import cpu_of, read_counters
+from bench.venues import ordinal_command
 from tests.kit.load.client import LoadClient, LoadError
 from tests.kit.load.config import read_clearing_section
 from tests.kit.load.layout import VenueLayout
 from tests.kit.load.order_program import OrderProgram
 from tests.kit.load.report_check import ReportError, RunReports, check_run
 from tests.kit.ports import HOST, free_port_base
-from tests.kit.venue_process import VenueError, VenueProcess, ordinal_command, venue_on
+from tests.kit.running_venue import RunningVenue, VenueError
 
 ROOT = Path(__file__).parents[2]
 DEADLINE_S = 120.0
@@ -46,7 +47,7 @@ class Target:
     pids: dict[str, int]
     client: LoadClient
     drop_copies: list[CountingSession]
-    venue: VenueProcess | None = None
+    venue: RunningVenue | None = None
     tree: Path | None = None
     log: LogCursor | None = None
     requests: int = field(default=0, init=False)
@@ -153,7 +154,8 @@ async def start_target(
         tables = tables.replace("[venue]\n", "[venue]\nmessage_log = false\n")
     config.write_text(f"{tables}[limits]\n" + "".join(f"{key} = {value}\n" for key, value in limits.items()))
     shutil.copy(Path(__file__).with_name("call_counter.py"), directory / "sitecustomize.py")
-    venue = stack.enter_context(venue_on(directory / "data", directory / "venue.log", config, tree, directory))
+    program = ordinal_command(tree, directory)
+    venue = stack.enter_context(RunningVenue(directory / "data", config, program=program, detached=True))
     await venue.wait_until_open()
     connected = await log_on(stack, layout, venue.order_entry_port, venue.drop_copy_port)
     log = LogCursor(venue.data)

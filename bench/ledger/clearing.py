@@ -18,6 +18,7 @@ from rich.table import Table
 from bench.measured_run import MeasuredRun, delays, run_rate, run_window
 from bench.process_usage import cpu_of
 from bench.tables import as_range, spread, table
+from bench.venues import scratch_venue
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.trades import TradeExecuted
@@ -27,7 +28,7 @@ from ordinal.exchange.records.positions import StreamPosition
 from tests.kit.load.client import LoadClient
 from tests.kit.load.config import COMP_IDS, CONFIG, WARM_UP_ORDERS, WINDOW, extend_config, read_clearing_section
 from tests.kit.load.order_program import seeded_program
-from tests.kit.venue_process import VenueError, VenueProcess, running_venue
+from tests.kit.running_venue import RunningVenue, VenueError
 
 RATE = 1_000
 ROUNDS, ROUND_ORDERS = 50, 1_000
@@ -36,7 +37,7 @@ IDLE_S = 10
 
 @dataclass(slots=True)
 class _Venue:
-    process: VenueProcess
+    process: RunningVenue
     client: LoadClient
     pids: dict[str, int]
     warm_up: MeasuredRun
@@ -71,7 +72,7 @@ async def _measure(scratch: Path, rounds: int) -> dict[str, Any]:
 
 
 async def _start(stack: AsyncExitStack, scratch: Path, config: Path) -> _Venue:
-    process = stack.enter_context(running_venue(scratch, config))
+    process = stack.enter_context(scratch_venue(scratch, config))
     await process.wait_until_open()
     client = await LoadClient.connect(process.host, process.order_entry_port, COMP_IDS)
     stack.push_async_callback(client.close)

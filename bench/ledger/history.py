@@ -5,6 +5,8 @@ its next checkpoint, so that both replay equally much after a kill.
 """
 
 import asyncio
+import os
+import signal
 import time
 from collections import defaultdict
 from contextlib import AsyncExitStack, suppress
@@ -23,7 +25,7 @@ from bench.recovery import restart_seconds
 from bench.tables import table
 from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.gateway.ledger_api.operations import OpenAccount
-from tests.kit.venue_process import VenueError
+from tests.kit.running_venue import VenueError
 
 HISTORY_SIZES = (500_000, 5_000_000)
 SETTINGS = "[limits]\ndeduplication_window = 100000\n"
@@ -81,7 +83,7 @@ async def _time_restart(venue: LedgerVenue, name: str) -> float:
     if name.startswith("clearing"):
         return await restart_seconds(process, name)
     killed = (await process.processes())[name]
-    process.kill(killed)
+    os.kill(killed, signal.SIGKILL)
     start = time.monotonic()
     async with asyncio.timeout(DEADLINE_S):
         while True:

@@ -26,7 +26,7 @@ from bench.process_usage import cpu_of, resident_mib
 from bench.tables import table
 from ordinal.gateway.ledger_api.operations import Wait
 from tests.kit.postgres import PostgresServer
-from tests.kit.venue_process import VenueError
+from tests.kit.running_venue import VenueError
 
 ROUNDS, ROUND_PAYMENTS = 20, 25_000
 LATENCY_SAMPLES = 1_000

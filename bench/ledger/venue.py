@@ -8,6 +8,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from bench.ledger.workload import ASSET, BATCH, OPENING_CENTS, Payment
+from bench.venues import scratch_venue
 from ordinal.client.ledger import LedgerClient, connect
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
@@ -23,7 +24,7 @@ from ordinal.gateway.ledger_api.operations import (
     Transfer,
 )
 from tests.kit.load.config import SHIPPED_CONFIGS, extend_config
-from tests.kit.venue_process import VenueProcess, running_venue
+from tests.kit.running_venue import RunningVenue
 
 REPLICAS = ("clearing-a", "clearing-b")
 DEADLINE_S, POLL_S = 60.0, 0.005
@@ -46,7 +47,7 @@ def build_call(payment: Payment) -> Submission:
 class LedgerVenue:
     """A running ledger and its client."""
 
-    process: VenueProcess
+    process: RunningVenue
     client: LedgerClient
 
     async def register_function(self) -> None:
@@ -95,7 +96,7 @@ async def funded_ledger(scratch: Path, accounts: Sequence[str], settings: str = 
     """Start a ledger with `settings` appended to its config, and open and fund the accounts."""
     with TemporaryDirectory(dir=scratch) as directory:
         config = extend_config(SHIPPED_CONFIGS / "ledger.toml", Path(directory), settings)
-        with running_venue(scratch, config) as process:
+        with scratch_venue(scratch, config) as process:
             await process.wait_until_open()
             async with connect(process.ledger_url, "demo") as client:
                 for first in range(0, len(accounts), BATCH):

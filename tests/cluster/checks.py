@@ -9,7 +9,7 @@ from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading import trade_tape
 from ordinal.exchange.records.trading.order_entry import Side, decode_order_stream, is_request, unwrap
 from tests.cluster.members import FailoverClient
-from tests.kit.cluster import wait_for
+from tests.kit.cluster import until_clear
 from tests.kit.members import ReportBody
 
 _RESEND_TAGS = (b"9", b"10", b"43", b"52", b"122")
@@ -81,4 +81,4 @@ async def check_ledgers(urls: Sequence[str], expected: Mapping[tuple[str, str], 
                 return f"{url}: {totals} != {expected}"
         return None
 
-    await wait_for(find_difference)
+    await until_clear(find_difference)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.kit.cluster import wait_for
+from tests.kit.cluster import until_clear
 from tests.kit.members import REPORTS, ReportBody, body_of
 from tests.kit.stock_quickfix import StockClient
 
@@ -95,4 +95,4 @@ class OrderFlow:
                 client.collect_reports()
             return [f"{each.comp_id} is not trading" for each in clients if min(each.last_accepted.values()) <= last_id]
 
-        await wait_for(find_waiting)
+        await until_clear(find_waiting)

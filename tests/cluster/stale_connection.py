@@ -3,7 +3,7 @@
 import asyncio
 from contextlib import suppress
 
-from tests.kit.cluster import DEADLINE_S, Node
+from tests.kit.cluster import RECOVERY_S, Node
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 
 SESSION = "CRUX-2"
@@ -49,7 +49,7 @@ class StaleConnection:
 
 async def _log_on(node: Node, number: int, body: str) -> FixClient:
     """Retry until the gateway answers. Without a reset, each attempt uses a new MsgSeqNum, as an engine would."""
-    async with asyncio.timeout(DEADLINE_S):
+    async with asyncio.timeout(RECOVERY_S):
         while True:
             client = await FixClient.connect(node.ports["order_entry"], SESSION, number, None, "", node.host.address)
             await client.log_on(body)

@@ -20,9 +20,9 @@ from ordinal.exchange.records.positions import Record
 from tests.cluster import checks
 from tests.cluster.members import FailoverClient, OrderFlow
 from tests.cluster.stale_connection import SESSION, STALE_ORDER, StaleConnection
-from tests.kit.cluster import Cluster, Node, running_cluster, wait_for
+from tests.kit.cluster import Cluster, Node, running_cluster, until_clear
 from tests.kit.hosts import find_missing_feature
-from tests.processes.audits import assert_audit_passes
+from tests.kit.program import assert_audit_passes
 from tests.processes.logged_reports import expected_drop_copies, expected_reports, render_reports
 
 ROUND = (
@@ -160,7 +160,7 @@ async def check_against_streams(cluster: Cluster, flow: OrderFlow) -> None:
                 unanswered[trader.comp_id] = missing
         return unanswered
 
-    await wait_for(find_unanswered)
+    await until_clear(find_unanswered)
     records = await asyncio.to_thread(read_partitions, cluster)
     market = [record for name in cluster.venue.symbol_partitions for record in records[name]]
     orders = checks.list_sequenced_orders(market)
@@ -175,7 +175,7 @@ async def check_against_streams(cluster: Cluster, flow: OrderFlow) -> None:
             client.collect_reports()
         return [each.comp_id for each in expected if len(each.received) < sum(map(len, expected[each].values()))]
 
-    await wait_for(find_lagging)
+    await until_clear(find_lagging)
     for client, streams in expected.items():
         checks.check_reports(client, streams)
     balances = checks.sum_trades(market)

@@ -7,19 +7,19 @@ import pytest
 
 from tests.kit.configs import write_cluster
 from tests.kit.fix_client import FixClient, values
-from tests.kit.logons import logged_on, logged_on_again
-from tests.kit.running_demo import RunningVenue, ordinal, running_demo, wait_until_healthy
+from tests.kit.program import ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
 
 SETTINGS = '[durability]\nhistory = "remove"\n[limits]\nhistory_s = 1\ncheckpoint_s = 1\n'
 
 
 def list_purged(venue: RunningVenue) -> set[str]:
-    return {event["partition"] for event in venue.events() if event["event"] == "history removed"}
+    return {event["partition"] for event in venue.events("history removed")}
 
 
 async def trade_until_purged(venue: RunningVenue) -> FixClient:
     """Leave a bid of 100 BETA at 9.90, and then enter and cancel orders until retention has removed its records."""
-    acme = await logged_on(venue, "ACME-1")
+    acme = await venue.logged_on("ACME-1")
     await acme.order("resting", "buy 100 BETA 9.90")
     await acme.until("|150=0|")
     async with asyncio.timeout(300):
@@ -34,7 +34,7 @@ async def trade_until_purged(venue: RunningVenue) -> FixClient:
 
 
 async def hit_the_bid(venue: RunningVenue, before: FixClient) -> list[str]:
-    acme, bolt = await logged_on_again(venue, before), await logged_on(venue, "BOLT-1")
+    acme, bolt = await venue.logged_on_again(before), await venue.logged_on("BOLT-1")
     await bolt.order("sell", "sell 40 BETA 9.90")
     fills = await acme.until("|150=F|")
     await bolt.until("|150=F|")
@@ -47,11 +47,11 @@ async def hit_the_bid(venue: RunningVenue, before: FixClient) -> list[str]:
 @pytest.mark.soak
 def test_purged_cluster_restarts_and_trades(tmp_path: Path) -> None:
     config, data = write_cluster(tmp_path, append=SETTINGS), tmp_path / "data"
-    with running_demo(data, config) as venue:
-        wait_until_healthy(venue.port_base + 80)
+    with running_venue(data, config) as venue:
+        venue.wait_until_healthy()
         acme = asyncio.run(trade_until_purged(venue))
-    with running_demo(data, config) as venue:
-        wait_until_healthy(venue.port_base + 80)
+    with running_venue(data, config) as venue:
+        venue.wait_until_healthy()
         fill = asyncio.run(hit_the_bid(venue, acme))
         assert [values(fill, tag) for tag in (11, 32, 151)] == [["resting"], ["40"], ["60"]]
         audit = ("audit", str(config), "--data", str(data), "--port-base", str(venue.port_base))

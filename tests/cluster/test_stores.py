@@ -1,11 +1,9 @@
 """The runbooks for a full disk and for a damaged store, followed on a running cluster (docs/operators/cluster.md)."""
 
 import asyncio
-import json
 import os
 import re
 import signal
-import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -13,10 +11,12 @@ from pathlib import Path
 import pytest
 
 from tests.kit.configs import write_cluster
+from tests.kit.disks import small_file_system
 from tests.kit.fix_client import values
-from tests.kit.logons import logged_on
 from tests.kit.nats_cluster import flip_bit
-from tests.kit.running_demo import RunningVenue, http, ordinal, running_demo, wait_for, wait_until_healthy
+from tests.kit.program import ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import wait_for
 
 NODES = ("n1", "n2", "n3")
 MIB = 1024 * 1024
@@ -28,32 +28,27 @@ def data(tmp_path: Path) -> Iterator[Path]:
     """A data directory in which each node has a small disk."""
     with ExitStack() as mounts:
         for node in NODES:
-            (disk := tmp_path / "data" / node).mkdir(parents=True)
-            mounting = ["mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "tmpfs", str(disk)]
-            mounted = subprocess.run(mounting, capture_output=True, text=True, check=False)
-            if mounted.returncode:
-                pytest.skip(f"no file system can be mounted here: {mounted.stderr.strip()}")
-            mounts.callback(subprocess.run, ["umount", "--lazy", str(disk)], check=True)
+            mounts.enter_context(small_file_system(tmp_path / "data" / node, DISK_MIB))
         yield tmp_path / "data"
 
 
 def read_health(venue: RunningVenue, *names: str) -> tuple[str, ...]:
     """Return the status and the reasons of some checks, with N for each number that stands alone."""
-    health = json.loads(http(venue.port_base + 80, "/health/ready")[1])
+    health = venue.health()
     reasons = {check["name"]: re.sub(r"\b\d+\b", "N", check["reason"]) for check in health["checks"]}
     return health["status"], *(reasons.get(name, "") for name in names)
 
 
 def list_other_faults(venue: RunningVenue) -> list[str]:
     """Return the reasons in health, except that a server lacks a message, which a failed write can cause."""
-    checks = json.loads(http(venue.port_base + 80, "/health/ready")[1])["checks"]
+    checks = venue.health()["checks"]
     return [
         check["reason"] for check in checks if check["reason"] and "which another server has" not in check["reason"]
     ]
 
 
 async def enter_order(venue: RunningVenue, session: str, order: str, last_report: str) -> list[str]:
-    member = await logged_on(venue, session)
+    member = await venue.logged_on(session)
     await member.order(f"order-of-{session}", order)
     reports = await member.until(last_report)
     await member.log_off()
@@ -74,7 +69,7 @@ def run_out_of_space(venue: RunningVenue) -> None:
     )
     wait_for(lambda: read_health(venue, "server n2"), ("failed", stopped))
     wait_for(lambda: read_health(venue, "sym-1")[1].startswith("has no leader: the store is full on n"), True)
-    assert 'ordinal_server_store_fault{fault="stopped",server="n2"} 1.0' in http(venue.port_base + 80, "/metrics")[1]
+    assert 'ordinal_server_store_fault{fault="stopped",server="n2"} 1.0' in venue.http("/metrics")[1]
     for file in ballast:
         file.unlink()
     wait_for(lambda: list_other_faults(venue), [])
@@ -96,13 +91,13 @@ def replace_damaged_store(venue: RunningVenue) -> None:
     os.kill(pid, signal.SIGTERM)
     wait_for(Path(f"/proc/{pid}").exists, False)
     store.rename(store.with_name("nats.damaged"))
-    wait_until_healthy(venue.port_base + 80)  # the trial restarts the server
+    venue.wait_until_healthy()  # the trial restarts the server
 
 
 def check_no_loss(data: Path, config: Path, recover: Callable[[RunningVenue], None]) -> None:
     """Check that a bid from before a fault trades after it."""
-    with running_demo(data, config) as venue:
-        wait_until_healthy(venue.port_base + 80)
+    with running_venue(data, config) as venue:
+        venue.wait_until_healthy()
         asyncio.run(enter_order(venue, "ACME-1", "buy 100 BETA 9.90", "|150=0|"))
         recover(venue)
         fill = asyncio.run(enter_order(venue, "BOLT-1", "sell 40 BETA 9.90", "|150=F|"))

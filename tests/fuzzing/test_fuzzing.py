@@ -9,7 +9,7 @@ from ordinal.gateway.fix.dictionary.tags import Version
 from tests.fuzzing.frames import Member
 from tests.fuzzing.trial import run_trial, shrink
 from tests.kit.fix_client import numbers, utc_now, values
-from tests.kit.in_process_venue import on_uvloop, venue
+from tests.kit.in_process_venue import venue
 
 
 def test_every_fuzzed_frame_has_a_defined_result() -> None:
@@ -25,7 +25,6 @@ def test_seed_determines_frames() -> None:
     assert run_trial(7).frames == run_trial(7).frames
 
 
-@on_uvloop
 async def test_fuzzed_connection_does_not_affect_another_session() -> None:
     random, member = Random(0), Member(Version.FIX_4_4, "ACME-1", "ORDINAL", "ALFA")
     reports = []

@@ -1,4 +1,6 @@
-"""QuickFIX data dictionaries: the stock ones, installed by another package, and the venue's own."""
+"""An in-process venue, and QuickFIX data dictionaries."""
+
+from collections.abc import AsyncIterator
 
 import pytest
 import quickfix
@@ -6,6 +8,7 @@ import quickfix
 from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from tests.kit.dictionaries import own_dictionaries, stock_dictionaries
+from tests.kit.in_process_venue import Venue, venue
 
 
 @pytest.fixture(scope="session", params=["stock", "own"])
@@ -23,3 +26,10 @@ def later_dictionaries(
     """Provide the stock FIXT 1.1 and FIX 5.0 SP2 dictionaries, and the venue's for the extended dialect."""
     own, _ = own_dictionaries(Version.FIX_4_4, Dialect.EXTENDED, tmp_path_factory.mktemp("extended"))
     return *stock_dictionaries(Version.FIX_5_0_SP2), own
+
+
+@pytest.fixture
+async def running() -> AsyncIterator[Venue]:
+    """Run an in-process venue with the default limits."""
+    async with venue() as started:
+        yield started

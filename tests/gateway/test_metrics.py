@@ -2,7 +2,8 @@
 
 from ordinal.exchange.telemetry.histogram import BOUNDS_NS, Histogram
 from ordinal.gateway.sessions.order_latency import LatencyTracker
-from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import Venue, venue
+from tests.kit.waiting import until
 
 
 def test_a_bucket_includes_its_upper_bound() -> None:
@@ -44,25 +45,22 @@ def count_timed(running: Venue) -> int:
     return sum(running.gateway.status().order_latency.counts)
 
 
-@on_uvloop
-async def test_only_the_first_report_of_a_new_order_is_timed() -> None:
-    async with venue() as running:
-        acme = await running.logged_on()
-        orders = ("buy 10 ALFA 9.90", "sell 4 ALFA 9.90", "buy 1 GAMA 1.00", "buy 1 ALFA 9.905")
-        await acme.send(b"".join(acme.order_frame(f"A{number}", terms) for number, terms in enumerate(orders)))
-        await acme.frames(6)
-        assert count_timed(running) == 4
-        await acme.cancel("C1", "A0")
-        await acme.send(acme.frame("2", "7=2|16=7|"))
-        await acme.frames(7)
-        assert count_timed(running) == 4
+async def test_only_the_first_report_of_a_new_order_is_timed(running: Venue) -> None:
+    acme = await running.logged_on()
+    orders = ("buy 10 ALFA 9.90", "sell 4 ALFA 9.90", "buy 1 GAMA 1.00", "buy 1 ALFA 9.905")
+    await acme.send(b"".join(acme.order_frame(f"A{number}", terms) for number, terms in enumerate(orders)))
+    await acme.frames(6)
+    assert count_timed(running) == 4
+    await acme.cancel("C1", "A0")
+    await acme.send(acme.frame("2", "7=2|16=7|"))
+    await acme.frames(7)
+    assert count_timed(running) == 4
 
 
 def list_lags(running: Venue) -> dict[str, int]:
     return {row.name: row.drop_copy_lag for row in running.gateway.status().sessions if row.drop_copy_lag is not None}
 
 
-@on_uvloop
 async def test_drop_copy_lag_grows_while_the_client_does_not_read() -> None:
     async with venue(outbound_bytes=65_536) as running:
         await running.set_scopes()

@@ -17,7 +17,9 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionRemoved,
 )
 from tests.kit.fix_client import values
-from tests.kit.in_process_venue import CENTS, PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, venue
+from tests.kit.records import UNITS
+from tests.kit.waiting import until
 
 RESET = "35=5|49=ORDINAL|56=ACME-1|34={}|52=T|58=SESSION_RESET: log on again with MsgSeqNum(34)=1|"
 REMOVED = "35=5|49=ORDINAL|56=DUNE-1|34={}|52=T|58=SESSION_REMOVED: the operator revoked the session or its password|"
@@ -36,7 +38,7 @@ async def add_dune(running: Venue) -> None:
     for partition in SYMBOL_PARTITIONS:
         await running.command(partition, "refdata", [encode(ParticipantAdded("DUNE", "user-2", "ana"))])
     added = [
-        encode(InstrumentAdded("EPSI", CENTS, 1000, who="ana")),
+        encode(InstrumentAdded("EPSI", UNITS, 1000, who="ana")),
         encode(SessionAdded("DUNE-1", "DUNE", "order_entry", PASSWORD_HASH, "ana", "")),
         encode(SessionAdded("DUNE-DC", "DUNE", "drop_copy", PASSWORD_HASH, "ana", "")),
     ]
@@ -44,36 +46,29 @@ async def add_dune(running: Venue) -> None:
     await until(lambda: "DUNE-1" in running.fix_port().registry.sessions)
 
 
-@on_uvloop
-async def test_invalid_reference_data_is_ignored() -> None:
-    async with venue() as running:
-        await running.command("sym-1", "refdata", [encode(InstrumentAdded("", CENTS, 1000)), encode((99,)), b"\xc1"])
-        await add_dune(running)
+async def test_invalid_reference_data_is_ignored(running: Venue) -> None:
+    await running.command("sym-1", "refdata", [encode(InstrumentAdded("", UNITS, 1000)), encode((99,)), b"\xc1"])
+    await add_dune(running)
 
 
-@on_uvloop
-async def test_a_session_added_at_run_time_trades_an_instrument_added_at_run_time() -> None:
-    async with venue() as running:
-        acme = await running.logged_on()
-        await add_dune(running)
-        assert "DUNE-DC" not in running.fix_port().registry.sessions  # it enters no orders
-        dune = await running.logged_on("DUNE-1")
-        await dune.order("D1", "sell 10 EPSI 1.05")
-        assert [frame.split("|37=")[0] for frame in await dune.frames(1)] == ["35=8|49=ORDINAL|56=DUNE-1|34=2|52=T"]
-        await acme.order("A1", "buy 10 EPSI 1.05")
-        assert "|150=F|39=2|" in (await dune.frames(1))[0]
-        await dune.order("D2", "sell 10 GAMA 1.05")
-        assert "|37=sym-2-" in (await dune.frames(1))[0]
+async def test_a_session_added_at_run_time_trades_an_instrument_added_at_run_time(running: Venue) -> None:
+    acme = await running.logged_on()
+    await add_dune(running)
+    assert "DUNE-DC" not in running.fix_port().registry.sessions  # it enters no orders
+    dune = await running.logged_on("DUNE-1")
+    await dune.order("D1", "sell 10 EPSI 1.05")
+    assert [frame.split("|37=")[0] for frame in await dune.frames(1)] == ["35=8|49=ORDINAL|56=DUNE-1|34=2|52=T"]
+    await acme.order("A1", "buy 10 EPSI 1.05")
+    assert "|150=F|39=2|" in (await dune.frames(1))[0]
+    await dune.order("D2", "sell 10 GAMA 1.05")
+    assert "|37=sym-2-" in (await dune.frames(1))[0]
 
 
-@on_uvloop
-async def test_restarted_gateway_loads_added_sessions_before_listening() -> None:
-    async with venue() as running:
-        await add_dune(running)
-        await running.stop_gateway()
-        await running.start_gateway()
-        assert "DUNE-1" in running.fix_port().registry.sessions
-        await running.logged_on("DUNE-1")
+async def test_restarted_gateway_loads_added_sessions_before_listening(running: Venue) -> None:
+    await add_dune(running)
+    await running.restart_gateway()
+    assert "DUNE-1" in running.fix_port().registry.sessions
+    await running.logged_on("DUNE-1")
 
 
 def dune_1(password: str) -> bytes:
@@ -85,246 +80,202 @@ def dune_1(password: str) -> bytes:
 REMOVAL = encode(SessionRemoved("DUNE-1", "ana", "password lost"))
 
 
-@on_uvloop
-async def test_removed_session_is_logged_out_and_keeps_its_seq_nums_when_added_again() -> None:
-    async with venue() as running:
-        await add_dune(running)
-        dune = await running.logged_on("DUNE-1")
-        await dune.order("D1", "sell 10 ALFA 1.05")
-        await dune.frames(1)
+async def test_removed_session_is_logged_out_and_keeps_its_seq_nums_when_added_again(running: Venue) -> None:
+    await add_dune(running)
+    dune = await running.logged_on("DUNE-1")
+    await dune.order("D1", "sell 10 ALFA 1.05")
+    await dune.frames(1)
+    await running.command("sym-1", "refdata", [REMOVAL])
+    assert await dune.frames(1) == [REMOVED.format(3)]
+    await dune.send(dune.frame("5"))
+    assert await dune.until_closed() == []
+    stranger = await running.logging_on("DUNE-1", dune.number)
+    assert await stranger.until_closed() == []
+    assert [rejected.reason for rejected in running.gateway.status().rejected_logons] == [
+        "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (DUNE-1)"
+    ]
+    await running.command("sym-1", "refdata", [dune_1("new")])
+    await until(lambda: "DUNE-1" in running.fix_port().registry.sessions)
+    old = await running.logging_on("DUNE-1", dune.number)
+    assert await old.until_closed() == []
+    dune = await running.logging_on("DUNE-1", dune.number, body="98=0|108=30|554=new|")
+    assert await dune.frames(1) == ["35=A|49=ORDINAL|56=DUNE-1|34=4|52=T|98=0|108=30|"]
+
+
+async def test_restarted_gateway_applies_removals_and_the_latest_password(running: Venue) -> None:
+    await add_dune(running)
+    await running.command("sym-1", "refdata", [REMOVAL])
+    assert "DUNE-1" not in running.fix_port().registry.sessions
+    await running.restart_gateway()
+    assert "DUNE-1" not in running.fix_port().registry.sessions
+    # The session moves to another home partition. The gateway may read the two partitions in either order.
+    await running.command("sym-2", "refdata", [dune_1("new"), REMOVAL, dune_1("newer")])
+    await running.restart_gateway()
+    dune = await running.logging_on("DUNE-1", body="98=0|108=30|141=Y|554=newer|")
+    assert await dune.frames(1) == ["35=A|49=ORDINAL|56=DUNE-1|34=1|52=T|98=0|108=30|141=Y|"]
+
+
+async def test_logon_fails_if_the_session_is_removed_during_authentication(running: Venue) -> None:
+    await add_dune(running)
+    authenticator = running.fix_port().authenticator
+    original = authenticator.verify
+
+    async def verify_and_remove(*logon: Any) -> str:
+        fault = await original(*logon)
         await running.command("sym-1", "refdata", [REMOVAL])
-        assert await dune.frames(1) == [REMOVED.format(3)]
-        await dune.send(dune.frame("5"))
-        assert await dune.until_closed() == []
-        stranger = await running.connect("DUNE-1", dune.number)
-        await stranger.log_on()
-        assert await stranger.until_closed() == []
-        assert [rejected.reason for rejected in running.gateway.status().rejected_logons] == [
-            "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (DUNE-1)"
-        ]
-        await running.command("sym-1", "refdata", [dune_1("new")])
-        await until(lambda: "DUNE-1" in running.fix_port().registry.sessions)
-        old = await running.connect("DUNE-1", dune.number)
-        await old.log_on()
-        assert await old.until_closed() == []
-        dune = await running.connect("DUNE-1", dune.number)
-        await dune.log_on("98=0|108=30|554=new|")
-        assert await dune.frames(1) == ["35=A|49=ORDINAL|56=DUNE-1|34=4|52=T|98=0|108=30|"]
+        await until(lambda: "DUNE-1" not in running.fix_port().registry.sessions)
+        return fault
+
+    authenticator.verify = verify_and_remove  # type: ignore[method-assign]
+    dune = await running.logging_on("DUNE-1", body="98=0|108=30|141=Y|554=demo|")
+    assert await dune.until_closed() == []
 
 
-@on_uvloop
-async def test_restarted_gateway_applies_removals_and_the_latest_password() -> None:
-    async with venue() as running:
-        await add_dune(running)
-        await running.command("sym-1", "refdata", [REMOVAL])
-        assert "DUNE-1" not in running.fix_port().registry.sessions
-        await running.stop_gateway()
-        await running.start_gateway()
-        assert "DUNE-1" not in running.fix_port().registry.sessions
-        # The session moves to another home partition. The gateway may read the two partitions in either order.
-        await running.command("sym-2", "refdata", [dune_1("new"), REMOVAL, dune_1("newer")])
-        await running.stop_gateway()
-        await running.start_gateway()
-        dune = await running.connect("DUNE-1")
-        await dune.log_on("98=0|108=30|141=Y|554=newer|")
-        assert await dune.frames(1) == ["35=A|49=ORDINAL|56=DUNE-1|34=1|52=T|98=0|108=30|141=Y|"]
+async def test_configured_session_cannot_be_removed_by_reference_data(running: Venue) -> None:
+    client = await running.logged_on()
+    end = await running.command("sym-1", "refdata", [encode(SessionRemoved("ACME-1", "config", ""))])
+    await until(lambda: running.gateway.status().refdata["sym-1"] == end)
+    await client.order("A1", "buy 10 ALFA 9.90")
+    assert "|150=0|39=0|" in (await client.frames(1))[0]
 
 
-@on_uvloop
-async def test_logon_fails_if_the_session_is_removed_during_authentication() -> None:
-    async with venue() as running:
-        await add_dune(running)
-        authenticator = running.fix_port().authenticator
-        original = authenticator.verify
-
-        async def verify_and_remove(*logon: Any) -> str:
-            fault = await original(*logon)
-            await running.command("sym-1", "refdata", [REMOVAL])
-            await until(lambda: "DUNE-1" not in running.fix_port().registry.sessions)
-            return fault
-
-        authenticator.verify = verify_and_remove  # type: ignore[method-assign]
-        dune = await running.connect("DUNE-1")
-        await dune.log_on("98=0|108=30|141=Y|554=demo|")
-        assert await dune.until_closed() == []
-
-
-@on_uvloop
-async def test_configured_session_cannot_be_removed_by_reference_data() -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        end = await running.command("sym-1", "refdata", [encode(SessionRemoved("ACME-1", "config", ""))])
-        await until(lambda: running.gateway.status().refdata["sym-1"] == end)
-        await client.order("A1", "buy 10 ALFA 9.90")
-        assert "|150=0|39=0|" in (await client.frames(1))[0]
+async def test_reset_logs_out_the_client_and_restarts_both_seq_nums(running: Venue) -> None:
+    client = await running.logged_on()
+    await client.order("A1", "buy 10 ALFA 9.90")
+    await client.frames(1)
+    await reset(running)
+    assert await client.frames(1) == [RESET.format(3)]
+    # An order sent before the Logout reply is processed, and its report joins the backlog.
+    await client.order("A2", "buy 10 ALFA 9.91")
+    await client.send(client.frame("5"))
+    assert await client.until_closed() == []
+    await running.released()
+    client = await running.logging_on(number=1)
+    answer, again, report = await client.frames(3)
+    assert answer == LOGON_REPLY
+    assert "|34=2|52=T|97=Y|" in again and "|150=0|39=0|11=A1|" in again
+    assert "|34=3|52=T|37=" in report and "|150=0|39=0|11=A2|" in report
 
 
-@on_uvloop
-async def test_reset_logs_out_the_client_and_restarts_both_seq_nums() -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        await client.order("A1", "buy 10 ALFA 9.90")
-        await client.frames(1)
+async def test_reset_during_a_logon_applies_immediately(running: Venue) -> None:
+    client = await running.logged_on()
+    assert await client.log_off() == []
+    await running.released()
+    original = running.gateway._acquirer.acquire
+
+    async def reset_and_acquire(*session: Any) -> Any:
+        running.gateway._acquirer.acquire = original  # type: ignore[method-assign]
         await reset(running)
-        assert await client.frames(1) == [RESET.format(3)]
-        # An order sent before the Logout reply is processed, and its report joins the backlog.
-        await client.order("A2", "buy 10 ALFA 9.91")
-        await client.send(client.frame("5"))
-        assert await client.until_closed() == []
+        return await original(*session)
+
+    running.gateway._acquirer.acquire = reset_and_acquire  # type: ignore[method-assign]
+    client = await running.logging_on(number=client.number)
+    assert await client.frames(1) == [RESET_REPLY]
+
+
+async def test_logon_with_old_seq_nums_gets_the_reset_flag_and_the_backlog(running: Venue) -> None:
+    client = await running.logged_on()
+    await client.order("A1", "buy 10 ALFA 9.90")
+    await client.frames(1)
+    assert await client.log_off() == []
+    await running.released()
+    await reset(running)
+    stranger = await running.logging_on(number=client.number, body="98=0|108=30|554=wrong|")
+    assert await stranger.until_closed() == []  # credentials come first
+    for _ in range(2):  # the first time, the client disconnects without confirming the reset
+        client.close()
         await running.released()
-        client = await running.connect(number=1)
-        await client.log_on()
-        answer, again, report = await client.frames(3)
-        assert answer == LOGON_REPLY
+        client = await running.logging_on(number=client.number)
+        answer, again = await client.frames(2)
+        assert answer == RESET_REPLY
         assert "|34=2|52=T|97=Y|" in again and "|150=0|39=0|11=A1|" in again
-        assert "|34=3|52=T|37=" in report and "|150=0|39=0|11=A2|" in report
+    client.number = 1
+    await client.log_on("98=0|108=30|141=Y|")
+    await client.order("A2", "buy 10 ALFA 9.91")
+    (report,) = await client.frames(1)
+    assert "|34=3|52=T|37=" in report and "|150=0|39=0|11=A2|" in report
+    assert await client.log_off() == []
+    await running.restart_gateway()
+    await running.reconnect(client, expected=5)
 
 
-@on_uvloop
-async def test_reset_during_a_logon_applies_immediately() -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        assert await client.log_off() == []
-        await running.released()
-        original = running.gateway._acquirer.acquire
-
-        async def reset_and_acquire(*session: Any) -> Any:
-            running.gateway._acquirer.acquire = original  # type: ignore[method-assign]
-            await reset(running)
-            return await original(*session)
-
-        running.gateway._acquirer.acquire = reset_and_acquire  # type: ignore[method-assign]
-        client = await running.connect(number=client.number)
-        await client.log_on()
-        assert await client.frames(1) == [RESET_REPLY]
-
-
-@on_uvloop
-async def test_logon_with_old_seq_nums_gets_the_reset_flag_and_the_backlog() -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        await client.order("A1", "buy 10 ALFA 9.90")
-        await client.frames(1)
-        assert await client.log_off() == []
-        await running.released()
-        await reset(running)
-        stranger = await running.connect(number=client.number)
-        await stranger.log_on("98=0|108=30|554=wrong|")
-        assert await stranger.until_closed() == []  # credentials come first
-        for _ in range(2):  # the first time, the client disconnects without confirming the reset
-            client.close()
-            await running.released()
-            client = await running.connect(number=client.number)
-            await client.log_on()
-            answer, again = await client.frames(2)
-            assert answer == RESET_REPLY
-            assert "|34=2|52=T|97=Y|" in again and "|150=0|39=0|11=A1|" in again
-        client.number = 1
-        await client.log_on("98=0|108=30|141=Y|")
-        await client.order("A2", "buy 10 ALFA 9.91")
-        (report,) = await client.frames(1)
-        assert "|34=3|52=T|37=" in report and "|150=0|39=0|11=A2|" in report
-        assert await client.log_off() == []
-        await running.stop_gateway()
-        await running.start_gateway()
-        await running.reconnect(client, expected=5)
-
-
-@on_uvloop
-async def test_confirmed_reset_is_not_announced_again_after_failover() -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        assert await client.log_off() == []
-        await running.released()
-        await reset(running)
-        client = await running.connect(number=client.number)
-        await client.log_on()
-        assert await client.frames(1) == [RESET_REPLY]
-        client.number = 1
-        await client.log_on("98=0|108=30|141=Y|")
-        owned = running.session().owned
-        assert owned is not None
-        await until(
-            lambda: (
-                owned.journal.state.settled_inbound_seq_num == 1
-                and owned.store.writer.settled == owned.journal.position
-            )
+async def test_confirmed_reset_is_not_announced_again_after_failover(running: Venue) -> None:
+    client = await running.logged_on()
+    assert await client.log_off() == []
+    await running.released()
+    await reset(running)
+    client = await running.logging_on(number=client.number)
+    assert await client.frames(1) == [RESET_REPLY]
+    client.number = 1
+    await client.log_on("98=0|108=30|141=Y|")
+    owned = running.session().owned
+    assert owned is not None
+    await until(
+        lambda: (
+            owned.journal.state.settled_inbound_seq_num == 1 and owned.store.writer.settled == owned.journal.position
         )
-        await running.kill_gateway()
+    )
+    await running.fail_over()
+    client = await running.connect(number=3)  # message 2 was lost
+    await client.log_on()
+    assert await client.frames(2) == [
+        LOGON_REPLY.replace("|34=1|", "|34=2|"), "35=2|49=ORDINAL|56=ACME-1|34=3|52=T|7=2|16=0|",
+    ]  # fmt: skip
+
+
+async def test_backlog_survives_an_operator_reset(running: Venue) -> None:
+    acme = await running.logged_on()
+    await acme.order("A1", "buy 10 ALFA 9.90")
+    await acme.frames(1)
+    assert await acme.log_off() == []
+    await running.released()
+    bolt = await running.logged_on("BOLT-1")
+    await bolt.order("B1", "sell 4 ALFA 9.90")
+    await bolt.frames(2)
+    await reset(running)
+    acme = await running.logging_on(number=1)
+    answer, again, report = await acme.frames(3)
+    assert answer == LOGON_REPLY
+    assert "|34=2|52=T|97=Y|" in again and "|150=0|39=0|11=A1|" in again
+    assert "|34=3|52=T|37=" in report and "|150=F|39=1|11=A1|" in report
+
+
+async def test_reset_is_applied_once_across_gateways(running: Venue) -> None:
+    client = await running.logged_on()
+    assert await client.log_off() == []
+    await running.released()
+    await reset(running)
+    client = await running.logging_on(number=1)
+    assert await client.frames(1) == [LOGON_REPLY]
+    assert await client.log_off() == []
+    await running.restart_gateway()
+    await running.reconnect(client, expected=3)
+
+
+async def test_logon_with_the_new_password_evicts_a_client_that_ignores_its_logout(running: Venue) -> None:
+    await add_dune(running)
+    old = await running.logged_on("DUNE-1")
+    await old.order("D1", "sell 10 ALFA 1.05")
+    await old.frames(1)
+    await running.command("sym-1", "refdata", [REMOVAL, dune_1("new")])
+    await until(lambda: "DUNE-1" in running.fix_port().registry.sessions)
+    dune = await running.logging_on("DUNE-1", old.number, body="98=0|108=30|554=new|")
+    assert await dune.frames(1) == ["35=A|49=ORDINAL|56=DUNE-1|34=4|52=T|98=0|108=30|"]
+    assert len(running.fix_port().acceptor.connections) == 1  # two would write the same journal
+    assert await old.until_closed() == [REMOVED.format(3)]
+    await dune.order("D2", "sell 10 ALFA 1.07")
+    assert "|34=5|" in (await dune.frames(1))[0]
+
+
+async def test_reset_issued_while_no_gateway_runs_applies_once_at_the_next_logon(running: Venue) -> None:
+    await (await running.logged_on()).heartbeat("A")
+    await running.stop_gateway()
+    await running.command("sym-1", "operator", [encode(SessionReset("ACME-1", "ana", "store lost"))])
+    for number in (1, 2):
         await running.start_gateway()
-        client = await running.connect(number=3)  # message 2 was lost
-        await client.log_on()
-        assert await client.frames(2) == [
-            LOGON_REPLY.replace("|34=1|", "|34=2|"), "35=2|49=ORDINAL|56=ACME-1|34=3|52=T|7=2|16=0|",
-        ]  # fmt: skip
-
-
-@on_uvloop
-async def test_backlog_survives_an_operator_reset() -> None:
-    async with venue() as running:
-        acme = await running.logged_on()
-        await acme.order("A1", "buy 10 ALFA 9.90")
-        await acme.frames(1)
-        assert await acme.log_off() == []
-        await running.released()
-        bolt = await running.logged_on("BOLT-1")
-        await bolt.order("B1", "sell 4 ALFA 9.90")
-        await bolt.frames(2)
-        await reset(running)
-        acme = await running.connect(number=1)
-        await acme.log_on()
-        answer, again, report = await acme.frames(3)
-        assert answer == LOGON_REPLY
-        assert "|34=2|52=T|97=Y|" in again and "|150=0|39=0|11=A1|" in again
-        assert "|34=3|52=T|37=" in report and "|150=F|39=1|11=A1|" in report
-
-
-@on_uvloop
-async def test_reset_is_applied_once_across_gateways() -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        assert await client.log_off() == []
-        await running.released()
-        await reset(running)
-        client = await running.connect(number=1)
-        await client.log_on()
-        assert await client.frames(1) == [LOGON_REPLY]
-        assert await client.log_off() == []
+        client = await running.logging_on("ACME-1", number)
+        assert await client.frames(1) == [LOGON_REPLY.replace("|34=1|", f"|34={number}|")]
         await running.stop_gateway()
-        await running.start_gateway()
-        await running.reconnect(client, expected=3)
-
-
-@on_uvloop
-async def test_logon_with_the_new_password_evicts_a_client_that_ignores_its_logout() -> None:
-    async with venue() as running:
-        await add_dune(running)
-        old = await running.logged_on("DUNE-1")
-        await old.order("D1", "sell 10 ALFA 1.05")
-        await old.frames(1)
-        await running.command("sym-1", "refdata", [REMOVAL, dune_1("new")])
-        await until(lambda: "DUNE-1" in running.fix_port().registry.sessions)
-        dune = await running.connect("DUNE-1", old.number)
-        await dune.log_on("98=0|108=30|554=new|")
-        assert await dune.frames(1) == ["35=A|49=ORDINAL|56=DUNE-1|34=4|52=T|98=0|108=30|"]
-        assert len(running.fix_port().acceptor.connections) == 1  # two would write the same journal
-        assert await old.until_closed() == [REMOVED.format(3)]
-        await dune.order("D2", "sell 10 ALFA 1.07")
-        assert "|34=5|" in (await dune.frames(1))[0]
-
-
-@on_uvloop
-async def test_reset_issued_while_no_gateway_runs_applies_once_at_the_next_logon() -> None:
-    async with venue() as running:
-        await (await running.logged_on()).heartbeat("A")
-        await running.stop_gateway()
-        await running.command("sym-1", "operator", [encode(SessionReset("ACME-1", "ana", "store lost"))])
-        for number in (1, 2):
-            await running.start_gateway()
-            client = await running.connect("ACME-1", number)
-            await client.log_on()
-            assert await client.frames(1) == [LOGON_REPLY.replace("|34=1|", f"|34={number}|")]
-            await running.stop_gateway()
 
 
 async def publish(running: Venue, *records: Payload) -> None:
@@ -333,53 +284,45 @@ async def publish(running: Venue, *records: Payload) -> None:
     await until(lambda: running.gateway.status().refdata["sym-1"] == end)
 
 
-@on_uvloop
-async def test_changed_settings_apply_from_the_next_logon() -> None:
-    async with venue() as running:
-        acme = await running.logged_on()
-        options = SessionOptions(default_account="HOUSE", throttle=True)
-        await publish(running, SessionConfigured("ACME-1", "ACME", "order_entry", options=options))
-        await acme.order("A1", "buy 1 ALFA 1.00")
-        assert "|1=HOUSE|" not in (await acme.frames(1))[0]
-        await acme.log_off()
-        acme = await running.reconnect(acme, 4)
-        await acme.order("A2", "buy 1 ALFA 1.00")
-        assert values(await acme.frames(1), 1) == ["HOUSE"]
-        assert running.session() in running.gateway.order_entry.throttles
-        await publish(running, SessionConfigured("ACME-1", "ACME", "order_entry"))
-        await acme.log_off()
-        await running.reconnect(acme, 7)
-        assert running.session() not in running.gateway.order_entry.throttles
+async def test_changed_settings_apply_from_the_next_logon(running: Venue) -> None:
+    acme = await running.logged_on()
+    options = SessionOptions(default_account="HOUSE", throttle=True)
+    await publish(running, SessionConfigured("ACME-1", "ACME", "order_entry", options=options))
+    await acme.order("A1", "buy 1 ALFA 1.00")
+    assert "|1=HOUSE|" not in (await acme.frames(1))[0]
+    await acme.log_off()
+    acme = await running.reconnect(acme, 4)
+    await acme.order("A2", "buy 1 ALFA 1.00")
+    assert values(await acme.frames(1), 1) == ["HOUSE"]
+    assert running.session() in running.gateway.order_entry.throttles
+    await publish(running, SessionConfigured("ACME-1", "ACME", "order_entry"))
+    await acme.log_off()
+    await running.reconnect(acme, 7)
+    assert running.session() not in running.gateway.order_entry.throttles
 
 
-@on_uvloop
-async def test_default_self_trade_prevention_applies_to_orders_without_their_own() -> None:
-    async with venue() as running:
-        options = SessionOptions(self_trade_prevention="cancel_oldest")
-        await publish(running, SessionConfigured("ACME-1", "ACME", "order_entry", options=options))
-        acme = await running.logged_on()
-        await acme.order("A1", "buy 1 ALFA 1.00")
-        await acme.order("A2", "sell 1 ALFA 1.00")
-        await acme.send(acme.frame("D", "11=A3|55=ALFA|54=1|60=20260105-09:00:00|38=1|40=1|2964=1|"))
-        reports = await acme.frames(5)
-        assert (values(reports, 11), values(reports, 150)) == (["A1", "A2", "A1", "A3", "A3"], [*"00404"])
+async def test_default_self_trade_prevention_applies_to_orders_without_their_own(running: Venue) -> None:
+    options = SessionOptions(self_trade_prevention="cancel_oldest")
+    await publish(running, SessionConfigured("ACME-1", "ACME", "order_entry", options=options))
+    acme = await running.logged_on()
+    await acme.order("A1", "buy 1 ALFA 1.00")
+    await acme.order("A2", "sell 1 ALFA 1.00")
+    await acme.send(acme.frame("D", "11=A3|55=ALFA|54=1|60=20260105-09:00:00|38=1|40=1|2964=1|"))
+    reports = await acme.frames(5)
+    assert (values(reports, 11), values(reports, 150)) == (["A1", "A2", "A1", "A3", "A3"], [*"00404"])
 
 
-@on_uvloop
-async def test_removed_session_stays_removed_although_the_config_of_a_gateway_has_it() -> None:
-    async with venue() as running:
-        configured = SessionConfigured("ACME-1", "ACME", "order_entry")
-        acme = await running.logged_on()
-        await publish(running, configured, SessionRemoved("ACME-1", "ana"))
-        assert await acme.frames(1) == [REMOVED.format(2).replace("DUNE", "ACME")]
-        await running.stop_gateway()
-        await running.start_gateway()
-        assert "ACME-1" not in running.fix_port().registry.sessions
-        await publish(running, configured)
-        await until(lambda: "ACME-1" in running.fix_port().registry.sessions)
+async def test_removed_session_stays_removed_although_the_config_of_a_gateway_has_it(running: Venue) -> None:
+    configured = SessionConfigured("ACME-1", "ACME", "order_entry")
+    acme = await running.logged_on()
+    await publish(running, configured, SessionRemoved("ACME-1", "ana"))
+    assert await acme.frames(1) == [REMOVED.format(2).replace("DUNE", "ACME")]
+    await running.restart_gateway()
+    assert "ACME-1" not in running.fix_port().registry.sessions
+    await publish(running, configured)
+    await until(lambda: "ACME-1" in running.fix_port().registry.sessions)
 
 
-@on_uvloop
 async def test_disabled_session_is_logged_out_and_rejected_across_a_restart() -> None:
     disabled = "SESSION_DISABLED: the operator disabled the session"
     async with venue() as running:
@@ -388,11 +331,9 @@ async def test_disabled_session_is_logged_out_and_rejected_across_a_restart() ->
         assert values(await acme.frames(1), 58) == [disabled]
         await acme.send(acme.frame("5"))
         assert await acme.until_closed() == []
-        await running.stop_gateway()
-        await running.start_gateway()
+        await running.restart_gateway()
         assert [session.name for session in running.gateway.status().sessions if session.disabled] == ["ACME-1"]
-        acme = await running.connect()
-        await acme.log_on("98=0|108=30|141=Y|554=demo|")
+        acme = await running.logging_on(body="98=0|108=30|141=Y|554=demo|")
         assert values(await acme.until_closed(), 58) == [disabled]
         await publish(running, SessionEnabled("ACME-1", "ana", ""))
         await running.logged_on()

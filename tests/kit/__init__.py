@@ -1,1 +1,28 @@
-"""The harnesses and FIX clients that tests and benchmarks share."""
+"""The harnesses and FIX clients that tests and benchmarks share.
+
+Use the first harness that can show the behaviour. Each is slower than the one before it.
+
+    symbol_partition, clearing_partition   One decoder in memory: records in, records out.
+    wire                                   One FIX session in memory, on a manual clock.
+    sans_io_venue                          Order entry, matchers and partitioners in memory: FIX text in and out.
+    local_streams, nats_cluster            A stream engine alone. `logs` writes a log for the history tools.
+    in_process_venue                       A sequencer, decoders and a gateway in the test's event loop. The test can
+                                           stop each of them, hold the disk and inspect the gateway.
+    running_venue                          `ordinal run` or `run-cluster`: commands, HTTP, kills and restarts.
+    cluster                                Three nodes in network namespaces, for node faults. Needs root.
+
+FIX clients:
+
+    fix_client                             Raw bytes. The test controls every field, sequence number and read.
+    members                                A session that reconnects and resends by itself, for long runs with faults.
+    load.client                            Thousands of prepared orders a second.
+    stock_quickfix                         QuickFIX with the documented settings, as a member would run it.
+    engines                                Three third-party engines behind one interface.
+
+A running venue gets its instruments and sessions from `configs` or `load.layout`. Later changes and operator commands
+go through `operations`. An in-process venue has its own methods for both, chiefly `command`.
+
+`records` and `reports` have sample data, `dictionaries` validates FIX messages, `disks` injects storage faults,
+`program` runs commands, and `waiting` polls. Benchmarks import `running_venue`, `load` and `postgres`, so these must
+not import pytest.
+"""

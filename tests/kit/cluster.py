@@ -19,18 +19,18 @@ from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.telemetry.status_socket import read_status
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.nats_server import find_server, write_server_config
-from tests.kit.configs import CONFIGS
+from tests.kit.configs import CLUSTER, CONFIGS, replace_once
 from tests.kit.hosts import Host, bridged_hosts
-from tests.kit.running_demo import ORDINAL
+from tests.kit.program import ORDINAL
 
-DEADLINE_S = 90
+RECOVERY_S = 90
 NODES = ("n1", "n2", "n3")
 
 
-async def wait_for(find_obstacle: Callable[[], Awaitable[object]]) -> None:
+async def until_clear(find_obstacle: Callable[[], Awaitable[object]]) -> None:
     """Poll until `find_obstacle` returns a false value. Fail with its last value at the deadline."""
     loop = asyncio.get_running_loop()
-    deadline = loop.time() + DEADLINE_S
+    deadline = loop.time() + RECOVERY_S
     while obstacle := await find_obstacle():
         assert loop.time() < deadline, obstacle
         await asyncio.sleep(0.1)
@@ -94,7 +94,7 @@ class Node:
             reasons = [(check["name"], check["reason"]) for check in health["checks"] if check["reason"]]
             return health["status"] not in statuses and f"{self.name} is {health['status']}: {reasons}"
 
-        await wait_for(find_obstacle)
+        await until_clear(find_obstacle)
 
     def url(self, purpose: str) -> str:
         """Return the URL of one of the node's HTTP ports."""
@@ -126,7 +126,7 @@ class Cluster:
         connection = Connection(address, self.observer.name)
         connection.start()
         try:
-            async with asyncio.timeout(DEADLINE_S):
+            async with asyncio.timeout(RECOVERY_S):
                 while True:
                     with suppress(ConnectionError):  # an election is in progress
                         group = (await NatsLogReader(connection, partition).fetch_info()).cluster
@@ -141,14 +141,10 @@ class Cluster:
 def running_cluster(directory: Path, *replacements: tuple[str, str]) -> Iterator[Cluster]:
     """Start the nodes, after applying each (old, new) replacement to the config. Kill them on exit."""
     with bridged_hosts(NODES) as hosts:
-        text = (CONFIGS / "cluster.toml").read_text()
         addresses = [('host = "127.0.0.1"', f'host = "{host.address}"') for host in hosts.values()]
         credentials = ('"cluster.credentials.toml"', f'"{CONFIGS / "cluster.credentials.toml"}"\nplain_tcp = true')
-        for old, new in (*addresses, credentials, *replacements):
-            assert old in text, f"the cluster config no longer says {old!r}"
-            text = text.replace(old, new, 1)
         config = directory / "venue.toml"
-        config.write_text(text)
+        config.write_text(replace_once(CLUSTER.read_text(), *addresses, credentials, *replacements))
         cluster = Cluster(config, hosts)
         try:
             yield cluster

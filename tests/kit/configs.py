@@ -19,7 +19,6 @@ CLEARING_DEMO = CONFIGS / "demo.toml"
 """The demo as shipped."""
 LEDGER = CONFIGS / "ledger.toml"
 CLUSTER = CONFIGS / "cluster.toml"
-CLUSTER_PORT_OFFSETS = (1, 2, 3, 11, 12, 13, 41, 42, 43, 51, 52, 53, 70, 71, 80, 81, 82)
 NO_FEED_HEARTBEATS = ("feed_heartbeat_s = 1", "feed_heartbeat_s = 0")
 """A replacement for tests that assert every message that ACME-DC receives."""
 DISTANT_DAY_END = ('day_end = "00:00"', f'day_end = "{(time.gmtime().tm_hour + 12) % 24:02}:00"')
@@ -87,6 +86,14 @@ SPREAD = tuple(
 """Places the partitions so that one side of every trade is matched on one sequencer and reported on the other."""
 
 
+def replace_once(text: str, *replacements: tuple[str, str]) -> str:
+    """Apply each (old, new) replacement to its first occurrence, which must exist."""
+    for old, new in replacements:
+        assert old in text, f"the config no longer says {old!r}"
+        text = text.replace(old, new, 1)
+    return text
+
+
 def write_demo(
     directory: Path,
     *replacements: tuple[str, str],
@@ -98,10 +105,7 @@ def write_demo(
     """Write the demo config and its credentials to `directory`, applying each (old, new) replacement once."""
     wanted = {"Market data": market_data, "Bots": bots, "Clearing": clearing}
     text, credentials = (_select_sections(file, wanted) for file in (CLEARING_DEMO, CONFIGS / _CREDENTIALS))
-    for old, new in replacements:
-        assert old in text, f"the demo config no longer says {old!r}"
-        text = text.replace(old, new, 1)
-    text += append
+    text = replace_once(text, *replacements) + append
     if "tick_interval_ms" not in text:
         text = text.replace("[limits]\n", _FAST_CLOCK) if "[limits]\n" in text else f"{text}\n{_FAST_CLOCK}"
     directory.mkdir(parents=True, exist_ok=True)
@@ -111,10 +115,7 @@ def write_demo(
 
 def write_cluster(directory: Path, *replacements: tuple[str, str], append: str = "") -> Path:
     """Write the cluster's config and its credentials to `directory`, applying each (old, new) replacement once."""
-    text = CLUSTER.read_text()
-    for old, new in replacements:
-        assert old in text, f"the cluster's config no longer says {old!r}"
-        text = text.replace(old, new, 1)
+    text = replace_once(CLUSTER.read_text(), *replacements)
     directory.mkdir(parents=True, exist_ok=True)
     shutil.copy(CLUSTER.with_suffix(".credentials.toml"), directory)
     return _write_atomically(directory / "venue.toml", text + append)

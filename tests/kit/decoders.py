@@ -1,4 +1,4 @@
-"""Replays a decoder one record at a time, to compute the output that tests expect."""
+"""Replays a decoder to compute the output that tests expect, and encodes its snapshots for comparison."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple

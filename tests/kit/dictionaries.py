@@ -1,8 +1,8 @@
 """QuickFIX data dictionaries, both stock and the venue's own, and validation against them."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import cache
-from importlib.resources import as_file, files
+from importlib.resources import files
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -15,6 +15,7 @@ from ordinal.gateway.messages.dictionary.message_table import Port
 from ordinal.gateway.messages.dictionary.translation import translation_to
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from tests.kit.reports import TIME
+from tests.kit.wire import framed, stamp
 
 Dictionaries = tuple[quickfix.DataDictionary, quickfix.DataDictionary]
 """(transport, application). They are the same dictionary before FIX 5.0."""
@@ -28,7 +29,7 @@ Members = dict[int, tuple[bool, "Members"]]
 @cache
 def stock_dictionaries(version: Version) -> Dictionaries:
     """Return the dictionaries that an engine uses by default."""
-    return _read(lambda name: files("fixcore") / "specs" / f"{name}.xml", version)
+    return _load(SPECS, version)
 
 
 def own_dictionaries(
@@ -39,34 +40,44 @@ def own_dictionaries(
         for name, text in quickfix_dictionaries(version, dialect, port).items():
             (directory / port).mkdir(exist_ok=True)
             (directory / port / name).write_text(text)
-    return _read(lambda name: directory / loaded / f"{name}.xml", version)
+    return _load(directory / loaded, version)
 
 
-def _read(path_of: Callable[[str], object], version: Version) -> Dictionaries:
-    read = []
-    for name in FILES[version]:
-        with as_file(path_of(name)) as path:  # type: ignore[arg-type]
-            read.append(quickfix.DataDictionary(str(path)))
-    return read[0], read[-1]
+def _load(directory: Path, version: Version) -> Dictionaries:
+    loaded = [quickfix.DataDictionary(str(directory / f"{name}.xml")) for name in FILES[version]]
+    return loaded[0], loaded[-1]
 
 
-def validate_stock(dictionary: quickfix.DataDictionary, msg_type: bytes, body: bytes) -> quickfix.Message:
-    """Parse and validate a message with QuickFIX. Fails if it is invalid or if a field is dropped."""
-    frame = FrameEncoder(b"FIX.4.4", b"XCHG", b"ACME-DC").frame(msg_type, 2, TIME, body)
-    message = quickfix.Message(frame.decode("latin-1"), dictionary, True)
-    dictionary.validate(message)
+def validate_frame(frame: bytes, *dictionaries: quickfix.DataDictionary) -> quickfix.Message:
+    """Parse and validate a frame with one dictionary or with `Dictionaries`. Fail if QuickFIX drops a field."""
+    message = quickfix.Message(frame.decode("latin-1"), *dictionaries, True)
+    quickfix.DataDictionary.validate(message, dictionaries[0], dictionaries[-1])
     assert message.toString().count("\x01") == frame.count(b"\x01")
     return message
 
 
+def validate_report(report: str, version: Version) -> None:
+    """Validate a message from `SansIoVenue`, which has no header, against the stock dictionaries."""
+    text = report.replace("|", f"|49=XCHG|56=CL1|34=2|52={stamp(0)}|", 1)
+    validate_frame(framed(text, version.begin_string), *stock_dictionaries(version))
+
+
+def validate_stock(dictionary: quickfix.DataDictionary, msg_type: bytes, body: bytes) -> quickfix.Message:
+    """Validate the body of a FIX 4.4 message."""
+    return validate_frame(FrameEncoder(b"FIX.4.4", b"XCHG", b"ACME-DC").frame(msg_type, 2, TIME, body), dictionary)
+
+
 def validate_extended(dictionaries: ExtendedDictionaries, msg_type: bytes, body: bytes) -> None:
-    """Validate a message against the stock FIX 5.0 SP2 dictionaries and our extended-dialect dictionary."""
-    *dictionaries, own = dictionaries
+    """Validate a body against the stock FIX 5.0 SP2 dictionaries and our extended-dialect dictionary."""
+    *stock, own = dictionaries
     validate_stock(own, msg_type, body)
-    frame = FrameEncoder(b"FIXT.1.1", b"XCHG", b"ACME-DC").frame(msg_type, 2, TIME, body)
-    message = quickfix.Message(frame.decode("latin-1"), *dictionaries, True)
-    quickfix.DataDictionary.validate(message, *dictionaries)
-    assert message.toString().count("\x01") == frame.count(b"\x01")
+    validate_frame(FrameEncoder(b"FIXT.1.1", b"XCHG", b"ACME-DC").frame(msg_type, 2, TIME, body), *stock)
+
+
+def validate_in(version: Version, msg_type: bytes, body: bytes) -> None:
+    """Validate a body against the stock dictionaries of a version."""
+    frame = FrameEncoder(version.begin_string.encode(), b"XCHG", b"CL1").frame(msg_type, 2, TIME, body)
+    validate_frame(frame, *stock_dictionaries(version)[: len(FILES[version])])
 
 
 def translate(version: Version, msg_type: bytes, body: bytes, dialect: Dialect = Dialect.STRICT) -> tuple[bytes, bytes]:
@@ -75,24 +86,11 @@ def translate(version: Version, msg_type: bytes, body: bytes, dialect: Dialect =
     return translation.translate(msg_type, body)
 
 
-def validate_in(version: Version, msg_type: bytes, body: bytes) -> None:
-    """Assert that QuickFIX accepts the message in this version and drops no field."""
-    dictionaries = stock_dictionaries(version)
-    frame = FrameEncoder(version.begin_string.encode(), b"XCHG", b"CL1").frame(msg_type, 2, TIME, body)
-    if version is Version.FIX_5_0_SP2:
-        message = quickfix.Message(frame.decode("latin-1"), *dictionaries, True)
-        quickfix.DataDictionary.validate(message, *dictionaries)
-    else:
-        message = quickfix.Message(frame.decode("latin-1"), dictionaries[0], True)
-        dictionaries[0].validate(message)
-    assert message.toString().count("\x01") == frame.count(b"\x01")
-
-
 class Stock:
     """The stock dictionary of a version, loaded from one or two XML files."""
 
     def __init__(self, version: Version) -> None:
-        texts = [(files("fixcore") / "specs" / f"{name}.xml").read_bytes() for name in FILES[version]]
+        texts = [(SPECS / f"{name}.xml").read_bytes() for name in FILES[version]]
         self._roots = [ElementTree.fromstring(text) for text in texts]
         self.fields = {field.attrib["name"]: field for field in self._all("fields/field")}
         self._components = {component.get("name"): component for component in self._all("components/component")}

@@ -1,20 +1,36 @@
 """Disks that stall or fail when a test tells them to."""
 
+import subprocess
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
 
 from ordinal.exchange.streams.local.storage.disk import Disk, Worker
+from tests.kit.waiting import DEADLINE_S
 
 
 class HeldDisk(Disk):
-    """A disk whose syncs block until `may_sync` is set."""
+    """A disk whose syncs block between `hold` and `release`."""
 
     def __init__(self) -> None:
-        self.may_sync = threading.Event()
-        self.may_sync.set()
+        self.is_held: Callable[[], object] = lambda: False
+        self._released = threading.Event()
+
+    def hold(self, when: Callable[[], object] = lambda: True) -> None:
+        """Block each sync that starts while `when` is true."""
+        self._released.clear()
+        self.is_held = when
+
+    def release(self) -> None:
+        self.is_held = lambda: False
+        self._released.set()
 
     def sync(self, descriptor: int) -> None:
-        assert self.may_sync.wait(10)
+        if self.is_held():
+            assert self._released.wait(DEADLINE_S)
         super().sync(descriptor)
 
 
@@ -48,3 +64,17 @@ class FullDisk(Disk):
         if self.full:
             raise OSError(28, "No space left on device")
         super().sync(descriptor)
+
+
+@contextmanager
+def small_file_system(mount_point: Path, size_mib: int) -> Iterator[Path]:
+    """Mount a tmpfs on a new directory. Skip the test if that is not permitted."""
+    mount_point.mkdir(parents=True)
+    mounting = ["mount", "-t", "tmpfs", "-o", f"size={size_mib}m", "tmpfs", str(mount_point)]
+    mounted = subprocess.run(mounting, capture_output=True, text=True, check=False)
+    if mounted.returncode:
+        pytest.skip(f"no file system can be mounted here: {mounted.stderr.strip()}")
+    try:
+        yield mount_point
+    finally:
+        subprocess.run(["umount", "--lazy", str(mount_point)], check=True)

@@ -4,7 +4,6 @@ import asyncio
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from importlib.resources import files
 from pathlib import Path
 
 import quickfix
@@ -20,6 +19,7 @@ from fixcore.session.session_settings import SessionSettings
 from fixcore.transport.initiator import SocketInitiator
 
 from ordinal.gateway.fix.dictionary.tags import Version
+from tests.kit.dictionaries import SPECS
 
 Report = dict[int, str]
 
@@ -65,7 +65,7 @@ class Engine(ABC):
 
     def settings(self, comp_id: str, port: int, log: Path) -> str:
         """Return the text of a settings file."""
-        dictionaries = DICTIONARIES[self.version].format(specs=files("fixcore") / "specs")
+        dictionaries = DICTIONARIES[self.version].format(specs=SPECS)
         begin_string = self.version.begin_string
         return SETTINGS.format(
             log=log, port=port, begin_string=begin_string, comp_id=comp_id, dictionaries=dictionaries

@@ -7,7 +7,9 @@ import socket
 import struct
 import time
 
-DEADLINE_S = 60
+from tests.kit.waiting import DEADLINE_S
+
+LOGON = "98=0|108=30|554=demo|"
 _FRAME = re.compile(rb"8=(?:FIX\.4\.2|FIX\.4\.4|FIXT\.1\.1)\x019=(\d+)\x01(35=.*?\x01)10=(\d{3})\x01", re.DOTALL)
 _VARYING = re.compile(r"\|(52|60|122)=\d{8}-\d\d:\d\d:\d\d\.\d{3}(?:\d{3})?(?=\|)")
 _UTC_TRADE_DATE = re.compile(r"\|75=(\d{8})(?=\|60=\1)")
@@ -85,7 +87,7 @@ class FixClient:
         async with asyncio.timeout(DEADLINE_S):
             await asyncio.get_running_loop().sock_sendall(self.socket, data)
 
-    async def log_on(self, body: str = "98=0|108=30|554=demo|") -> None:
+    async def log_on(self, body: str = LOGON) -> None:
         await self.send(self.frame("A", body))
 
     async def order(self, cl_ord_id: str, terms: str) -> None:
@@ -212,3 +214,16 @@ async def trade_once(seller: FixClient, buyer: FixClient, number: int, symbol: s
     await buyer.order(f"B{number}", f"buy 1 {symbol} 9.90")
     assert summarize_reports(await buyer.frames(2)) == [("0", ""), ("F", "")]
     assert summarize_reports(await seller.frames(1)) == [("F", "")]
+
+
+async def until_open(port: int, comp_id: str, number: int, logon: str) -> tuple[FixClient, list[str]]:
+    """Retry until a gateway answers the Logon. Return the client and the reply."""
+    while True:
+        with contextlib.suppress(OSError):
+            client = await FixClient.connect(port, comp_id, number)
+            with contextlib.suppress(OSError):  # the kernel took the connection for a gateway that was killed just then
+                await client.log_on(logon)
+                if await client.first_frame():
+                    return client, await client.frames(1)
+            client.close()
+        await asyncio.sleep(0.05)

@@ -11,18 +11,18 @@ import socket
 import tempfile
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from functools import wraps
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import argon2
 import trustme
-import uvloop
 
 from ordinal.config.limits import DEFAULTS
+from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.exchange.hosting.process_config import GatewayEntry, LimitTable, PartitionHome, ProcessConfig, SessionEntry
@@ -50,7 +50,6 @@ from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.replication.repair import open_own_log
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.sequencer_peer import Peer
-from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.log_reader import log_directory
 from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, list_segments
 from ordinal.exchange.streams.tls import TlsEntry
@@ -61,7 +60,11 @@ from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.credentials import CREDENTIAL_CHECKS
 from ordinal.gateway.sessions.ports.port import FixPort
 from ordinal.gateway.transport.fix_connection import FixConnection
-from tests.kit.fix_client import FixClient
+from tests.kit.disks import HeldDisk
+from tests.kit.fix_client import LOGON, FixClient
+from tests.kit.local_streams import append
+from tests.kit.records import UNITS
+from tests.kit.waiting import until
 
 SYMBOL_PARTITIONS = ("sym-1", "sym-2")
 PARTITIONS = (*SYMBOL_PARTITIONS, "user-1", "user-2", "user-3", *VENUE_PARTITIONS)
@@ -70,7 +73,6 @@ SYMBOLS = {"sym-1": "ALFA", "sym-2": "GAMA"}
 USER_PARTITIONS = {"ACME": "user-1", "BOLT": "user-2", "CRUX": "user-1"}
 COPIES = {"ACME-DC": ("ACME",), "ALL-DC": ("ACME", "BOLT")}
 """The drop copy sessions, all owned by ACME, and the participants in their scopes."""
-CENTS = (1, 2, 1, 0)
 PASSWORD_HASH = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash("demo")
 NEVER_STALE_MS = 2**52
 """This venue has no clock ticks, so its market data would always be stale."""
@@ -113,19 +115,6 @@ class RecordedAccess(AccessTable):
     def may_read(self, process: str, partition: str, streams: Iterable[str] | None) -> bool:
         self.asked.append((process, "read", partition, None if streams is None else tuple(streams)))
         return super().may_read(process, partition, streams)
-
-
-class HeldDisk(Disk):
-    """A disk whose syncs block while `held()` is true. Data is lost only if the test then simulates a crash."""
-
-    def __init__(self) -> None:
-        self.held: Callable[[], bool] = lambda: False
-        self.released = threading.Event()
-
-    def sync(self, descriptor: int) -> None:
-        if self.held():
-            self.released.wait(30)
-        super().sync(descriptor)
 
 
 class Venue:
@@ -181,8 +170,7 @@ class Venue:
         """Block disk syncs from the partition's next record on, so that nothing settles."""
         appender = self.sequencer.appenders[partition]
         end = appender.end
-        self.disk.released.clear()
-        self.disk.held = lambda: appender.end > end
+        self.disk.hold(lambda: appender.end > end)
 
     async def crash(self) -> None:
         """Simulate a crash of the sequencer's machine. Unsettled data is lost, except for part of a torn block."""
@@ -191,8 +179,7 @@ class Venue:
         for peer in list(self.sequencer.peers):
             peer.close()
         await self._until_lost()
-        self.disk.held = lambda: False
-        self.disk.released.set()
+        self.disk.release()
         self.sequencer.log.close()
         (segment,) = list_segments(self.disk, log_directory(self.directory))
         kept = SEGMENT_HEADER_SIZE + synced + 20
@@ -207,26 +194,19 @@ class Venue:
         return client
 
     def start_matcher(self, symbol_partitions: Iterable[str] = SYMBOL_PARTITIONS) -> None:
-        clients = dict.fromkeys(PARTITIONS, self._client("matcher"))
-        for name in symbol_partitions:
-            self._start(
-                DecoderDriver(lambda name=name: Matcher(name), name, "a", SEQUENCED, clients, CheckpointLimits())
-            )
+        self._start_decoders("matcher", Matcher, symbol_partitions, SEQUENCED)
 
     def start_partitioner(self) -> None:
-        clients = dict.fromkeys(PARTITIONS, self._client("partitioner"))
-        for name in SYMBOL_PARTITIONS:
-            make = lambda name=name: UserPartitioner(name)  # noqa: E731
-            self._start(DecoderDriver(make, name, "a", COMMITTED_1, clients, CheckpointLimits()))
+        self._start_decoders("partitioner", UserPartitioner, SYMBOL_PARTITIONS, COMMITTED_1)
 
     def start_market_data(self) -> None:
-        clients = dict.fromkeys(PARTITIONS, self._client("marketdata"))
-        for name in SYMBOL_PARTITIONS:
-            make = lambda name=name: MarketDataDecoder(name)  # noqa: E731
-            self._start(DecoderDriver(make, name, "a", COMMITTED_1, clients, CheckpointLimits()))
+        self._start_decoders("marketdata", MarketDataDecoder, SYMBOL_PARTITIONS, COMMITTED_1)
 
-    def _start(self, driver: DecoderDriver) -> None:
-        self._starting.append(asyncio.ensure_future(driver.start()))
+    def _start_decoders(self, process: str, make: Callable[[str], Decoder], names: Iterable[str], level: int) -> None:
+        clients = dict.fromkeys(PARTITIONS, self._client(process))
+        for name in names:
+            driver = DecoderDriver(partial(make, name), name, "a", level, clients, CheckpointLimits())
+            self._starting.append(asyncio.ensure_future(driver.start()))
 
     async def stop_client(self, process: str) -> None:
         client = self._clients.pop(process)
@@ -237,7 +217,7 @@ class Venue:
     async def publish_reference_data(self) -> None:
         self._client("operator")
         for name in SYMBOL_PARTITIONS:
-            records = [encode(InstrumentAdded(SYMBOLS[name], CENTS, 1_000_000))]
+            records = [encode(InstrumentAdded(SYMBOLS[name], UNITS, 1_000_000))]
             records += [encode(ParticipantAdded(*entry)) for entry in USER_PARTITIONS.items()]
             await self.command(name, reference_data.STREAM, records)
 
@@ -248,12 +228,7 @@ class Venue:
 
     async def command(self, partition: str, stream: str, records: list[bytes]) -> int:
         """Publish records as the operator, wait for them to settle, and return the stream's end."""
-        operator = self._clients["operator"]
-        writer = operator.publication(partition, stream, None, from_end=True)
-        await writer.wait_open()
-        writer.stage(records)
-        await until(lambda: writer.settled == writer.next)
-        return writer.next
+        return (await append(self._clients["operator"], partition, stream, records)).next
 
     # --- the gateway
 
@@ -309,6 +284,12 @@ class Venue:
         self._members.append(member)
         return member
 
+    async def logging_on(self, comp_id: str = "ACME-1", number: int = 1, body: str = LOGON) -> FixClient:
+        """Connect and send a Logon, leaving the reply unread."""
+        member = await self.connect(comp_id, number)
+        await member.log_on(body)
+        return member
+
     async def logged_on(
         self, comp_id: str = "ACME-1", heart_bt_int: int = 30, receive_buffer: int | None = None
     ) -> FixClient:
@@ -325,8 +306,7 @@ class Venue:
     async def reconnect(self, before: FixClient, expected: int) -> FixClient:
         """Log on without a reset, once the previous connection is gone. `expected` is the reply's MsgSeqNum."""
         await self.released(before.comp_id)
-        member = await self.connect(before.comp_id, before.number)
-        await member.log_on()
+        member = await self.logging_on(before.comp_id, before.number)
         answer = f"35=A|49=ORDINAL|56={before.comp_id}|34={expected}|52=T|98=0|108=30|"
         assert await member.frames(1) == [answer]
         return member
@@ -386,9 +366,17 @@ class Venue:
             await client.close()
         await self.stop_gateway()
 
+    async def restart_gateway(self) -> None:
+        await self.stop_gateway()
+        await self.start_gateway()
+
+    async def fail_over(self) -> None:
+        """Kill the gateway and start its successor."""
+        await self.kill_gateway()
+        await self.start_gateway()
+
     async def close(self) -> None:
-        self.disk.held = lambda: False
-        self.disk.released.set()
+        self.disk.release()
         for member in self._members:
             member.close()
         await self.stop_gateway()
@@ -417,23 +405,6 @@ async def venue(market_data: bool = False, /, **limits: int) -> AsyncIterator[Ve
     finally:
         await running.close()
         shutil.rmtree(directory, ignore_errors=True)
-
-
-async def until(condition: Callable[[], object]) -> None:
-    """Poll until the condition is true, for at most a minute."""
-    async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110 - conditions are plain attributes, with no event to wait on
-            await asyncio.sleep(0.001)
-
-
-def on_uvloop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """Run a test on uvloop, the event loop used in production."""
-
-    @wraps(test)
-    def run(*arguments: Any, **named: Any) -> None:
-        uvloop.run(test(*arguments, **named))
-
-    return run
 
 
 def session_with(running: Venue, **options: object) -> None:
@@ -477,6 +448,5 @@ async def enable_mutual_tls(running: Venue) -> Path:
     certificate = running.directory / "venue.pem"
     authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(certificate)
     running.tls = TlsEntry(str(certificate), str(certificate), str(path))
-    await running.stop_gateway()
-    await running.start_gateway()
+    await running.restart_gateway()
     return path

@@ -2,9 +2,10 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
+from typing import TypeVar
 
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.streams.access import Access, AccessTable
@@ -20,7 +21,9 @@ from ordinal.exchange.streams.local.sequencer_peer import Peer
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
 from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
+from tests.kit.waiting import DEADLINE_S, until
 
+Client = TypeVar("Client", bound=StreamClient)
 ACCESS = (
     Access("writer", "sym-1", ("*",), ("tape", "orders/*")),
     Access("replica", "sym-1", ("*",), ("tape",)),
@@ -170,32 +173,35 @@ class Recorder:
 
 
 @asynccontextmanager
-async def client(data_dir: Path, process: str) -> AsyncIterator[StreamClient]:
-    """Run a client that connects to the sequencer of `data_dir`."""
-    connected = LocalClient(address(data_dir), process, StreamLimits())
-    connected.start()
+async def started(connection: Client) -> AsyncIterator[Client]:
+    """Run a stream client of either engine. Its failure, if any, is left to the test."""
+    connection.start()
     try:
-        yield connected
+        yield connection
     finally:
-        await connected.close()
-        if connected.failed.done():
-            connected.failed.exception()
+        await connection.close()
+        if connection.failed.done():
+            connection.failed.exception()
 
 
-async def until(condition: Callable[[], object]) -> None:
-    """Poll until the condition is true, for at most 30 seconds."""
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110 - conditions are plain attributes with no event to await
-            await asyncio.sleep(0.001)
+def client(data_dir: Path, process: str) -> AbstractAsyncContextManager[StreamClient]:
+    """Run a client that connects to the sequencer of `data_dir`."""
+    return started(LocalClient(address(data_dir), process, StreamLimits()))
+
+
+async def append(connection: StreamClient, partition: str, stream: str, payloads: Iterable[bytes]) -> Publication:
+    """Publish at the end of a stream, and wait until the records are settled."""
+    writer = connection.publication(partition, stream, None, from_end=True)
+    async with asyncio.timeout(DEADLINE_S):
+        await writer.wait_open()
+        writer.stage(list(payloads))
+        await writer.wait_settled()
+    return writer
 
 
 async def publish(writer: StreamClient, *payloads: bytes) -> Publication:
     """Publish on the tape and wait until it is settled."""
-    tape = writer.publication("sym-1", "tape", None, from_end=True)
-    await tape.wait_open()
-    tape.stage(list(payloads))
-    await until(lambda: tape.settled == tape.next)
-    return tape
+    return await append(writer, "sym-1", "tape", payloads)
 
 
 def tape_of(data_dir: Path) -> list[bytes]:

@@ -133,3 +133,13 @@ class NatsCluster:
                     cluster = (await NatsLogReader(connection, partition).fetch_info()).cluster
                     return (cluster and cluster.leader) or self.names[0]
                 await asyncio.sleep(0.05)
+
+
+@contextmanager
+def running_server(config: Path) -> Iterator[subprocess.Popen[bytes]]:
+    """Run one NATS server on a config file, with its log beside it."""
+    with subprocess.Popen([find_server().path, "-c", config, "-l", config.with_suffix(".log")]) as server:
+        try:
+            yield server
+        finally:
+            server.kill()

@@ -9,6 +9,9 @@ HOST = "127.0.0.1"
 FIRST_BASE, LAST_BASE, STEP = 20_000, 32_000, 100
 _MAX_RESERVED = 10
 _reserved: deque[int] = deque()
+CLUSTER_PORT_OFFSETS = (1, 2, 3, 11, 12, 13, 41, 42, 43, 51, 52, 53, 70, 71, 80, 81, 82)
+ORDER_ENTRY_OFFSET, DROP_COPY_OFFSET, MARKET_DATA_OFFSET, LEDGER_OFFSET, HTTP_OFFSET = 1, 2, 3, 70, 80
+PORT_OFFSETS = (1, 2, 3, 70, 80)
 
 
 def is_free(port: int) -> bool:
@@ -50,3 +53,8 @@ def _reserve(port: int) -> bool:
     if len(_reserved) > _MAX_RESERVED:
         os.close(_reserved.popleft())
     return True
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return probe.getsockname()[1]

@@ -1,4 +1,4 @@
-"""Builders of trading records for tests."""
+"""Builders and samples of trading records."""
 
 from typing import Any
 

@@ -3,15 +3,15 @@
 import queue
 import re
 from collections.abc import Mapping
-from importlib.resources import as_file, files
 from pathlib import Path
 from time import monotonic
 
 import quickfix
 
 from ordinal.gateway.fix.dictionary.tags import Version
+from tests.kit.dictionaries import SPECS
 
-DEADLINE_S = 20.0
+_DEADLINE_S = 20.0
 PAGE = (Path(__file__).parents[2] / "docs" / "members" / "engines.md").read_text().partition("\n## QuickFIX for")[2]
 FOR_4_4, *OTHERS, TLS = re.findall(r"```\n(.*?)```", PAGE.partition("\n## ")[0], re.DOTALL)
 """The documented QuickFIX settings: a complete FIX 4.4 file, sessions for FIX 4.2 and 5.0 SP2, and TLS."""
@@ -28,12 +28,6 @@ def settings(version: Version, tls: Path | None, dictionaries: Path, overrides: 
         text, count = re.subn(f"(?m)^{key}=.*", f"{key}={value}", text)
         assert count == 1, key
     return text
-
-
-def stock_dictionaries() -> Path:
-    """Return the directory of the standard data dictionaries, which fixcore-engine ships."""
-    with as_file(files("fixcore") / "specs") as directory:
-        return directory
 
 
 class _Application(quickfix.Application):  # type: ignore[misc]
@@ -106,7 +100,7 @@ class StockClient:
         self.password = password
         path = scratch / f"{comp_id}.cfg"
         overrides = {"SocketConnectPort": port, "SenderCompID": comp_id, "FileStorePath": scratch / "store"}
-        text = settings(version, tls, dictionaries or stock_dictionaries(), overrides)
+        text = settings(version, tls, dictionaries or SPECS, overrides)
         path.write_text(text + "".join(f"{key}={value}\n" for key, value in {"ResetOnLogon": reset, **extra}.items()))
         self._application = _Application(self)
         self._settings = quickfix.SessionSettings(str(path))
@@ -126,7 +120,7 @@ class StockClient:
         # QuickFIX registers sessions by their id for the whole process, until the initiator is gone.
         del self._initiator
 
-    def wait_for(self, event: str, within_s: float = DEADLINE_S) -> None:
+    def wait_for(self, event: str, within_s: float = _DEADLINE_S) -> None:
         """Wait for the next `logon` or `logout` event."""
         end = monotonic() + within_s
         while self.events.get(timeout=max(0.0, end - monotonic())) != event:
@@ -144,6 +138,6 @@ class StockClient:
 
     def report(self) -> dict[int, str]:
         """Return the fields of the next application message, without header and trailer."""
-        text = self.reports.get(timeout=DEADLINE_S)
+        text = self.reports.get(timeout=_DEADLINE_S)
         pairs = (field.split("=", 1) for field in text.split("\x01") if field)
         return {int(tag): value for tag, value in pairs if int(tag) not in (8, 9, 10, 34, 49, 52, 56)}

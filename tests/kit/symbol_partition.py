@@ -31,11 +31,11 @@ from ordinal.exchange.records.trading.reference_data import (
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
 from tests.kit.decoders import decode_snapshot, encode_snapshot
+from tests.kit.records import UNITS
 
 BUY, SELL = 1, 2
 MARKET, LIMIT = 1, 2
 DAY, GTC, IOC, FOK = 0, 1, 3, 4
-UNITS = (1, 2, 1, 0)
 SEQ_INDEX = 7
 CHECKED = ParticipantOptions(credit_check=True)
 TARGETS = ("sym-1", "sym-2")

@@ -72,6 +72,11 @@ def frames(data: bytes) -> list[str]:
     return found
 
 
+def split_tags(message: str) -> dict[str, str]:
+    """Return the values of a message's text by tag. A repeated tag has its last value."""
+    return dict(field.split("=", 1) for field in message.split("|")[:-1])
+
+
 def with_text(words: str) -> Reason:
     """Return an application's reason with the given Text(58)."""
     return Reason(GatewayRejectReason.VENUE_STOPS, words)

@@ -1,25 +1,14 @@
 """New decoders and a new partition kind need only the declarations that CONTRIBUTING.md lists."""
 
-import json
-import os
 import shutil
-import signal
-import time
 from pathlib import Path
 
 import pytest
 
 from tests.kit.configs import write_demo
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import (
-    DEADLINE_S,
-    RunningVenue,
-    checkout,
-    http,
-    ordinal,
-    running_demo,
-    wait_until_healthy,
-)
+from tests.kit.program import checkout, ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import wait_for
 from tests.ordinal import relay_decoder
 
 SPECS = """
@@ -66,10 +55,7 @@ def sources(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def wait_for_metrics(venue: RunningVenue, *samples: str) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while missing := set(samples) - set(http(venue.port_base + 80, "/metrics")[1].splitlines()):
-        assert time.monotonic() < deadline, missing
-        time.sleep(0.1)
+    wait_for(lambda: set(samples) - set(venue.http("/metrics")[1].splitlines()), set())
 
 
 @pytest.mark.parametrize(
@@ -95,8 +81,8 @@ def test_config_checks_follow_from_the_specs(tmp_path: Path, sources: Path, tabl
 @pytest.mark.long
 async def test_added_decoders_are_hosted_monitored_and_audited(tmp_path: Path, sources: Path) -> None:
     config, data = write_demo(tmp_path, append=PARTITION + PROCESSES), tmp_path / "data"
-    with running_demo(data, config, sources) as venue:
-        client = await logged_on(venue, "ACME-1")
+    with running_venue(data, config, sources) as venue:
+        client = await venue.logged_on("ACME-1")
         await client.order("A1", "buy 10 ALFA 9.90")
         await client.frames(1)
         client.close()
@@ -106,17 +92,17 @@ async def test_added_decoders_are_hosted_monitored_and_audited(tmp_path: Path, s
             'ordinal_records_appended_total{partition="vault",tag="a",writer="indexer"} 1.0',
             'ordinal_records_appended_total{partition="sym-1",tag="a",writer="mirror"} 1.0',
         )
-        wait_until_healthy(venue.port_base + 80)
-        status = json.loads(ordinal("status", str(config), "--data", str(data), "--json", sources=sources).stdout)
+        venue.wait_until_healthy()
+        status = venue.report("status", sources=sources)
         assert [(row["name"], row["partition"]) for row in status["decoders"][-5:]] == [
             ("exporter", "sym-1"), ("exporter", "sym-2"), ("indexer", "vault"), ("mirror", "sym-1"),
             ("auditor", "vault"),
         ]  # fmt: skip
         for process, health in (("mirror", "degraded"), ("vault", "failed")):
-            os.kill(venue.pids()[process], signal.SIGKILL)
+            venue.kill(process)
             down = f'ordinal_process_up{{process="{process}"}} 0.0'
             wait_for_metrics(venue, down, f'ordinal_health{{status="{health}"}} 1.0')
-    audit = ordinal("audit", str(config), "--data", str(data), sources=sources)
+    audit = venue.run("audit", sources=sources)
     assert audit.returncode == 0, audit.stderr
     assert [line for line in audit.stdout.splitlines() if line.startswith("vault") or " mirror:" in line] == [
         "sym-1 mirror: 1 records match the replay of sym-1",

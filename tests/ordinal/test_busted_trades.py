@@ -8,8 +8,9 @@ import pytest
 
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.fix_client import values
-from tests.kit.logons import logged_on, wait_for
-from tests.kit.running_demo import admin, read_totals, run_tool, running_demo
+from tests.kit.operations import admin
+from tests.kit.running_venue import read_totals, running_venue
+from tests.kit.waiting import until_equal
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
 
@@ -18,10 +19,10 @@ from tests.ordinal.dropcopy.system.deployment import Deployment
 async def test_every_component_follows_a_correction_and_a_bust(tmp_path: Path) -> None:
     config = write_demo(tmp_path, DISTANT_DAY_END, append="[limits]\nstall_timeout_ms = 120_000\n", clearing=True)
     with (
-        running_demo(tmp_path / "data", config) as venue,
-        Deployment(tmp_path, CONFIG.read_text(), None, venue.port_base + 2) as back_office,
+        running_venue(tmp_path / "data", config) as venue,
+        Deployment(tmp_path, CONFIG.read_text(), None, venue.drop_copy_port) as back_office,
     ):
-        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+        acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
         await acme.order("S", "sell 100 ALFA 10.50")
         await acme.until("|150=0|")
         await bolt.order("B1", "buy 40 ALFA 10.50")
@@ -42,7 +43,7 @@ async def test_every_component_follows_a_correction_and_a_bust(tmp_path: Path) -
         resent = select_reports(await acme.until("|150=H|"))
         assert [read_body(frame) for frame in resent] == [read_body(frame) for frame in reports]
 
-        await wait_for(read_totals, venue, {"ALFA": -30, "USD": 30_750})
+        await until_equal(lambda: read_totals(venue), {"ALFA": -30, "USD": 30_750})
         position = {
             "quantity": "-30",
             "average_price": "10.25",
@@ -61,8 +62,8 @@ async def test_every_component_follows_a_correction_and_a_bust(tmp_path: Path) -
         acme.close()
         bolt.close()
 
-    run_tool(venue, "audit")
-    traced = [json.loads(line) for line in run_tool(venue, "trace", order_id, "--json").splitlines()]
+    venue.output("audit")
+    traced = [json.loads(line) for line in venue.output("trace", order_id, "--json").splitlines()]
     kinds = [entry["kind"] for entry in traced]
     assert [kinds.count(kind) for kind in ("amend_trade", "trade_amended", "fill_amended", "transaction")] == [
         3,
@@ -70,7 +71,7 @@ async def test_every_component_follows_a_correction_and_a_bust(tmp_path: Path) -
         2,
         4,
     ]
-    run_tool(venue, "export", "--out", str(tmp_path / "export"))
+    venue.output("export", "--out", str(tmp_path / "export"))
     (trades,) = (tmp_path / "export").glob("trades-*.csv")
     rows = csv.DictReader(trades.read_text().splitlines())
     assert [(row["event"], row["trade_id"], row["quantity"], row["price"]) for row in rows] == [
@@ -79,7 +80,7 @@ async def test_every_component_follows_a_correction_and_a_bust(tmp_path: Path) -
         ("CORRECTION", first, "30", "10.25"),
         ("BUST", second, "10", "10.50"),
     ]
-    ratios = json.loads(run_tool(venue, "surveillance", "--json"))["order_to_trade_ratios"]
+    ratios = json.loads(venue.output("surveillance", "--json"))["order_to_trade_ratios"]
     assert [(it["participant"], it["transactions"], it["traded_volume"]) for it in ratios] == [
         ("ACME", 1, "30"),
         ("BOLT", 1, "30"),

@@ -1,11 +1,6 @@
 """Clearing in a running venue: earlier trades, outages, operator commands and the inspection tools."""
 
 import asyncio
-import json
-import os
-import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -20,19 +15,10 @@ from tests.exchange.ledger.functions.modules import OK, build_module, call
 from tests.exchange.streams.local.storage import sealed_log
 from tests.kit.configs import CLEARING_DEMO, LEDGER, demo_venue, write_demo
 from tests.kit.fix_client import trade_once
-from tests.kit.logons import logged_on, wait_for
-from tests.kit.running_demo import (
-    RunningVenue,
-    admin,
-    checkout,
-    http,
-    ordinal,
-    read_totals,
-    read_transactions,
-    run_tool,
-    running_demo,
-    wait_until_healthy,
-)
+from tests.kit.operations import admin, run_admin
+from tests.kit.program import checkout
+from tests.kit.running_venue import RunningVenue, read_totals, read_transactions, running_venue
+from tests.kit.waiting import until_equal
 
 SECOND_SEQUENCER = """
 [process.sequencer-2]
@@ -43,25 +29,9 @@ runs = ["auditor:sym-1", "auditor:clearing"]
 """
 
 
-def read_health(venue: RunningVenue) -> str:
-    return json.loads(http(venue.port_base + 80, "/health/ready")[1])["status"]
-
-
-@contextmanager
-def clearing_suspended(venue: RunningVenue) -> Iterator[None]:
-    pids = [venue.pids()[name] for name in ("clearing-a", "clearing-b")]
-    for pid in pids:
-        os.kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        for pid in pids:
-            os.kill(pid, signal.SIGCONT)
-
-
 async def test_ledger_added_by_reload_clears_earlier_and_later_trades(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data", write_demo(tmp_path)) as venue:
-        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+    with running_venue(tmp_path / "data", write_demo(tmp_path)) as venue:
+        acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
         await trade_once(acme, bolt, 1, "ALFA")
         write_demo(tmp_path, ("scale = 2", "scale = 4"), clearing=True)
         code, printed = admin(venue, "reload")
@@ -73,11 +43,11 @@ async def test_ledger_added_by_reload_clears_earlier_and_later_trades(tmp_path: 
         )  # fmt: skip
         assert admin(venue, *add, "--lot", "0.001", "--base", "X", "--quote", "EUR")[0] == 0
         await trade_once(bolt, acme, 2, "X/EUR")
-        await wait_for(read_totals, venue, {"ALFA": -1, "USD": 99_000, "X": 1_000, "EUR": -990})
+        await until_equal(lambda: read_totals(venue), {"ALFA": -1, "USD": 99_000, "X": 1_000, "EUR": -990})
         for member in (acme, bolt):
             await member.log_off()
     booked = [transaction for transaction in read_transactions(venue) if transaction.entries][-1]
-    trace = run_tool(venue, "trace", f"sym-2-{booked.operation.cause}")
+    trace = venue.output("trace", f"sym-2-{booked.operation.cause}")
     assert [row.split()[-2:] for row in trace.splitlines() if row.startswith("clearing")] == [
         [f"id={booked.id}", "status=OK"]
     ]
@@ -86,52 +56,52 @@ async def test_ledger_added_by_reload_clears_earlier_and_later_trades(tmp_path: 
 @pytest.mark.long
 async def test_trading_continues_while_clearing_is_down(tmp_path: Path) -> None:
     moved = ('[partition.clearing]\nhome = "sequencer"', '[partition.clearing]\nhome = "sequencer-2"')
-    with running_demo(tmp_path / "data", write_demo(tmp_path, moved, append=SECOND_SEQUENCER, clearing=True)) as venue:
-        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
-        wait_until_healthy(venue.port_base + 80)
-        with clearing_suspended(venue):
+    with running_venue(tmp_path / "data", write_demo(tmp_path, moved, append=SECOND_SEQUENCER, clearing=True)) as venue:
+        acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
+        venue.wait_until_healthy()
+        with venue.paused("clearing-a", "clearing-b"):
             await trade_once(acme, bolt, 1, "ALFA")
-            await wait_for(count_disconnected_transactors, venue, 2)
-            assert (read_health(venue), read_totals(venue)) == ("degraded", {})
-        os.kill(venue.pids()["sequencer-2"], signal.SIGKILL)
+            await until_equal(lambda: count_disconnected_transactors(venue), 2)
+            assert (venue.health()["status"], read_totals(venue)) == ("degraded", {})
+        venue.kill("sequencer-2")
         await trade_once(acme, bolt, 2, "GAMA")
-        await wait_for(read_totals, venue, {"ALFA": -1, "GAMA": -1, "USD": 1_980})
-        assert "clearing trades/sym-2: 6 records match the replay of sym-2\n" in run_tool(venue, "audit")
-        wait_until_healthy(venue.port_base + 80)  # the auditor has found no difference
-        metrics = http(venue.port_base + 80, "/metrics")[1]
+        await until_equal(lambda: read_totals(venue), {"ALFA": -1, "GAMA": -1, "USD": 1_980})
+        assert "clearing trades/sym-2: 6 records match the replay of sym-2\n" in venue.output("audit")
+        venue.wait_until_healthy()  # the auditor has found no difference
+        metrics = venue.http("/metrics")[1]
         assert 'ordinal_decoder_position{decoder="transactor",partition="clearing",tag="b"}' in metrics
         for member in (acme, bolt):
             await member.log_off()
 
 
 def count_disconnected_transactors(venue: RunningVenue) -> int:
-    checks = json.loads(http(venue.port_base + 80, "/health/ready")[1])["checks"]
+    checks = venue.health()["checks"]
     return sum(check["name"].startswith("transactor") and not check["connected"] for check in checks)
 
 
 @pytest.mark.long
 async def test_ledger_runs_without_a_market(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data", LEDGER) as venue:
-        wait_until_healthy(venue.port_base + 80)
-        assert "transactor" in run_tool(venue, "status")
-        assert "asset=BTC scale=8" in run_tool(venue, "tail", "clearing", "--stream", "transactions")
-        assert f"clearing transactions: {len(read_transactions(venue))} records match" in run_tool(venue, "audit")
+    with running_venue(tmp_path / "data", LEDGER) as venue:
+        venue.wait_until_healthy()
+        assert "transactor" in venue.output("status")
+        assert "asset=BTC scale=8" in venue.output("tail", "clearing", "--stream", "transactions")
+        assert f"clearing transactions: {len(read_transactions(venue))} records match" in venue.output("audit")
         assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
-        with clearing_suspended(venue):
-            await wait_for(read_health, venue, "failed")
+        with venue.paused("clearing-a", "clearing-b"):
+            await until_equal(lambda: venue.health()["status"], "failed")
 
 
 @pytest.mark.soak
 async def test_long_batch_does_not_get_the_transactors_killed(tmp_path: Path) -> None:
     limits = "\n[limits]\nhang_timeout_s = 3\nledger_timeout_ms = 60000\n"
     slow = build_module(f"(drop {call('get_state', -1, -1, 0)})" * 128 + OK)
-    with running_demo(tmp_path / "data", write_demo(tmp_path, append=limits, clearing=True)) as venue:
-        async with connect(f"http://127.0.0.1:{venue.port_base + 70}", "demo", timeout_s=60) as ledger:
+    with running_venue(tmp_path / "data", write_demo(tmp_path, append=limits, clearing=True)) as venue:
+        async with connect(venue.ledger_url, "demo", timeout_s=60) as ledger:
             await ledger.submit(RegisterFunction("f", slow))
             batch = [Chain((CallFunction("f"),) * 30)] * 333  # just below ledger_batch_operations
             results = await asyncio.gather(*(ledger.submit_batch(batch) for _ in range(3)))
         assert {outcome.status for outcomes in results for outcome in outcomes} == {"ok"}
-        assert [event for event in venue.events() if event["event"] == "process killed"] == []
+        assert venue.events("process killed") == []
 
 
 @pytest.mark.soak
@@ -144,8 +114,8 @@ async def test_long_batch_does_not_get_the_transactors_killed(tmp_path: Path) ->
 )
 async def test_quarantined_trade_raises_an_alert(tmp_path: Path, decoder: str, file: str) -> None:
     """The trades precede the ledger, and the BETA trade crashes the decoder. A new version then takes over."""
-    with running_demo(tmp_path / "data") as venue:
-        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+    with running_venue(tmp_path / "data") as venue:
+        acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
         await trade_once(acme, bolt, 1, "BETA")
         await trade_once(acme, bolt, 2, "ALFA")
     crashing = """    def apply(self, *record):
@@ -154,21 +124,21 @@ async def test_quarantined_trade_raises_an_alert(tmp_path: Path, decoder: str, f
 
     def apply_unchecked("""
     sources = checkout(tmp_path / "crashing", (file, "    def apply(", crashing))
-    with running_demo(tmp_path / "data", CLEARING_DEMO, sources) as venue:
-        await wait_for(lambda venue: sum(event["event"] == "decoder crashed" for event in venue.events()), venue, 2)
-        crash = next(event for event in venue.events() if event["event"] == "decoder crashed")
+    with running_venue(tmp_path / "data", CLEARING_DEMO, sources) as venue:
+        await until_equal(lambda: sum(event["event"] == "decoder crashed" for event in venue.events()), 2)
+        crash = venue.events("decoder crashed")[0]
         target = (crash["partition"], str(crash["position"]), "--decoder", decoder)
         code, printed = admin(venue, "quarantine", *target, "--why", "crashes")
         assert code == 0, printed
-        await wait_for(read_totals, venue, {"ALFA": -1, "USD": 990})
+        await until_equal(lambda: read_totals(venue), {"ALFA": -1, "USD": 990})
         source = sources / file
         source.write_text(source.read_text().replace("\nVERSION = ", "\nVERSION = 99 or "))
         activate = ("activate", decoder, crash["partition"], "--version", "99", "--why", "release")
-        done = ordinal("admin", str(venue.config), *activate, "--data", str(venue.data), sources=sources)
+        done = run_admin(venue, *activate, sources=sources)
         assert done.returncode == 0, done.stderr
     reasons = [alert.reason for transaction in read_transactions(venue) for alert in transaction.details.alerts]
     assert reasons.count(AlertReason.NOT_BOOKED) == 1
-    run_tool(venue, "audit")
+    venue.output("audit")
 
 
 async def test_new_decoder_is_not_activated_if_its_input_was_removed(tmp_path: Path) -> None:

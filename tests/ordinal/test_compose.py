@@ -4,7 +4,7 @@ import json
 import re
 import shutil
 import subprocess
-import time
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -13,9 +13,10 @@ from ordinal.cli import health_command
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR
 from tests.kit.configs import CLEARING_DEMO, CLUSTER
-from tests.kit.load.config import PORT_OFFSETS
-from tests.kit.ports import free_port_base
-from tests.kit.running_demo import DEADLINE_S, ORDINAL, ordinal, wait_until_healthy
+from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.kit.program import ORDINAL, ordinal
+from tests.kit.running_venue import wait_until_healthy
+from tests.kit.waiting import DEADLINE_S, wait_for
 
 COMPOSE = Path(__file__).parents[2] / "docker-compose.yml"
 CLUSTER_COMPOSE = COMPOSE.with_name("docker-compose.cluster.yml")
@@ -116,11 +117,8 @@ def test_service_commands_start_a_venue_outside_containers(tmp_path: Path) -> No
     try:
         assert running.pop(OPERATOR).wait(DEADLINE_S) == 0
         wait_until_healthy(base + 80)
-        deadline = time.monotonic() + DEADLINE_S
         for name in running:
-            while health_command.run_command(["health", str(tmp_path / "data"), name]):
-                assert time.monotonic() < deadline, name
-                time.sleep(0.05)
+            wait_for(partial(health_command.run_command, ["health", str(tmp_path / "data"), name]), 0)
     finally:
         for process in running.values():
             process.terminate()

@@ -7,8 +7,11 @@ from pathlib import Path
 
 from ordinal.gateway.fix.dictionary.tags import Version
 from tests.kit.configs import CONFIGS
-from tests.kit.running_demo import DEADLINE_S, ordinal, running_demo
+from tests.kit.operations import run_admin
+from tests.kit.program import ordinal
+from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
+from tests.kit.waiting import DEADLINE_S
 
 ROOT = CONFIGS.parent
 
@@ -16,8 +19,8 @@ ROOT = CONFIGS.parent
 def test_documented_quickfix_program_logs_on_and_prints_its_report(tmp_path: Path) -> None:
     (settings,) = re.findall(r"```\n(\[DEFAULT\]\n.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
     (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / "members" / "fix.md").read_text(), re.DOTALL)
-    with running_demo(tmp_path / "data") as venue:
-        (tmp_path / "ordinal.cfg").write_text(settings.replace("=9001\n", f"={venue.port_base + 1}\n"))
+    with running_venue(tmp_path / "data") as venue:
+        (tmp_path / "ordinal.cfg").write_text(settings.replace("=9001\n", f"={venue.order_entry_port}\n"))
         done = subprocess.run(
             [sys.executable, "-c", program],
             cwd=tmp_path,
@@ -39,13 +42,13 @@ def test_documented_settings_trade_in_every_version_and_survive_a_reset(tmp_path
         r"^ordinal (dictionary .*) \.$", (ROOT / "docs" / "members" / "engines.md").read_text(), re.MULTILINE
     )
     assert [ordinal(*command.split(), str(tmp_path)).returncode for command in printed] == [0, 0, 0]
-    with running_demo(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data") as venue:
         for version, session in zip(Version, ("ACME-1", "ACME-2", "BOLT-1"), strict=True):
-            connection = tmp_path, venue.port_base + 1, session
+            connection = tmp_path, venue.order_entry_port, session
             with StockClient(*connection, reset="N", stored=True, version=version, dictionaries=tmp_path) as client:
                 client.send("D", {11: session, 21: "1", 55: "ALFA", 54: "1", 38: "10", 40: "2", 44: "9.90"})
                 reports = [client.report()]
-                reset = ordinal("admin", str(venue.config), "session", "reset", session, "--data", str(venue.data))
+                reset = run_admin(venue, "session", "reset", session)
                 assert (reset.returncode, reset.stderr) == (0, "")
                 client.wait_for("logout")
                 client.wait_for("logon")
@@ -62,8 +65,8 @@ def test_documented_order_transcript_passes_repeatedly(tmp_path: Path) -> None:
         r"### With orders\n.*?```\n(.*?)```", (ROOT / "docs" / "members" / "certification.md").read_text(), re.DOTALL
     )
     (tmp_path / "order.fix").write_text(transcript)
-    with running_demo(tmp_path / "data") as venue:
-        address, script = f"127.0.0.1:{venue.port_base + 1}", str(tmp_path / "order.fix")
+    with running_venue(tmp_path / "data") as venue:
+        address, script = f"127.0.0.1:{venue.order_entry_port}", str(tmp_path / "order.fix")
         who = ("--session", "ACME-1", "--password", "demo")
         played = [ordinal("certify", address, "--script", script, *who) for _ in range(2)]
     assert [(done.returncode, done.stdout, done.stderr) for done in played] == [(0, "order.fix: PASS\n", "")] * 2

@@ -5,18 +5,18 @@ from pathlib import Path
 
 from tests.kit.configs import PROJECTIONS, write_demo
 from tests.kit.fix_client import trade_once
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import ordinal, running_demo, wait_until_healthy
+from tests.kit.program import ordinal
+from tests.kit.running_venue import running_venue
 from tests.ordinal.config.errors import config_errors
 
 
 async def test_projections_filter_records_and_pass_the_audit(tmp_path: Path) -> None:
     config, data = write_demo(tmp_path, append=PROJECTIONS), tmp_path / "data"
-    with running_demo(data, config) as venue:
-        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+    with running_venue(data, config) as venue:
+        acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
         for number, symbol in enumerate(("ALFA", "BETA", "GAMA", "ALFA")):
             await trade_once(acme, bolt, number, symbol)
-        wait_until_healthy(venue.port_base + 80)
+        venue.wait_until_healthy()
         for member in (acme, bolt):
             await member.log_off()
         venue.stop()
@@ -32,7 +32,7 @@ async def test_projections_filter_records_and_pass_the_audit(tmp_path: Path) -> 
     assert read_projection("user-2", "projection/sym-2/trades") == [("tape", 0)]
     sources = [stream for stream, _ in read_projection("sym-1", "projection/sym-1/alfa")]
     assert sources == ["orders/ACME/ACME-1", "tape", "orders/BOLT/BOLT-1", "tape", "tape"] * 2
-    audit = ordinal("audit", str(config), "--data", str(data))
+    audit = venue.run("audit")
     assert audit.returncode == 0, audit.stdout + audit.stderr
     assert {
         "sym-1 projection/sym-1/alfa: 10 records match the replay of sym-1",

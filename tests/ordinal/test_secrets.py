@@ -8,7 +8,8 @@ import pytest
 from ordinal.gateway.sessions.credentials import hashed_password
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient, framed, utc_now
-from tests.kit.running_demo import RunningVenue, http, ordinal, running_demo
+from tests.kit.program import ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
 
 MARK = "S3CRET"
 """The prefix of every secret in these tests."""
@@ -32,7 +33,7 @@ def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     credentials.write_text(
         credentials.read_text().replace('\nACME-1 = "', f'\nACME-1 = "{hashed_password(f"{MARK}-right")}" # ')
     )
-    with running_demo(directory / "data", config) as running:
+    with running_venue(directory / "data", config) as running:
         yield running
 
 
@@ -85,16 +86,16 @@ def collect_output(venue: RunningVenue) -> list[str]:
         printed += [ordinal("tail", str(venue.config), partition, *data, *form).stdout for form in ((), ("--json",))]
     for session in ("ACME-1", "_unidentified"):
         printed += [ordinal("messages", str(venue.config), session, *data, "--json").stdout]
-    printed += [http(venue.port_base + 80, path)[1] for path in ("/", "/metrics")]
+    printed += [venue.http(path)[1] for path in ("/", "/metrics")]
     assert all(printed)
     return [*printed, venue.log.read_text()]
 
 
 async def test_passwords_and_raw_data_reach_no_file_and_no_output(venue: RunningVenue) -> None:
-    responses = await provoke_rejected_logons(venue.port_base + 1)
-    responses += await provoke_rejected_logons(venue.port_base + 2)
+    responses = await provoke_rejected_logons(venue.order_entry_port)
+    responses += await provoke_rejected_logons(venue.drop_copy_port)
     assert [answer for answer in responses if answer.startswith("35=A|")] == []
-    responses.append(await provoke_rejects(venue.port_base + 1))
+    responses.append(await provoke_rejects(venue.order_entry_port))
     assert responses[-1].startswith("35=A|") and "|373=" in responses[-1]
     printed = collect_output(venue)
     assert any("password_set" in text for text in printed)
@@ -104,7 +105,7 @@ async def test_passwords_and_raw_data_reach_no_file_and_no_output(venue: Running
 
 
 def test_fix_commands_print_no_secrets(venue: RunningVenue, tmp_path: Path) -> None:
-    address = f"127.0.0.1:{venue.port_base + 1}"
+    address = f"127.0.0.1:{venue.order_entry_port}"
     (tmp_path / "a.fix").write_text(f"iCONNECT\nI35=A|98=0|108=30|{SECRETS}\nE35=A|554={MARK}|\n")
     (tmp_path / "b.fix").write_text(f"iCONNECT\nE35=A|{SECRETS}\n")
     record = tmp_path / "record.json"
@@ -119,7 +120,7 @@ def test_fix_commands_print_no_secrets(venue: RunningVenue, tmp_path: Path) -> N
 
 async def test_messages_command_shows_a_message_exchanged_a_moment_ago(venue: RunningVenue) -> None:
     logon = message("A", 1, "98=0|108=30|141=Y|554=demo|", "BOLT-1")
-    client = await FixClient.connect(venue.port_base + 1, "BOLT-1", 2)
+    client = await FixClient.connect(venue.order_entry_port, "BOLT-1", 2)
     await client.send(logon)
     await client.order("late-1", "buy ten ALFA 9.90")
     await client.until("35=3|")

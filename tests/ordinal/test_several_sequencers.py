@@ -1,8 +1,6 @@
 """A venue with two sequencers behaves as one venue, for members and for every tool."""
 
 import json
-import os
-import signal
 from pathlib import Path
 
 import pytest
@@ -10,50 +8,48 @@ import pytest
 from ordinal.config.loader import load_venue
 from tests.kit.configs import SEQUENCER_2, SPREAD, write_demo
 from tests.kit.fix_client import summarize_reports, trade_once
-from tests.kit.load.config import PORT_OFFSETS
-from tests.kit.logons import logged_on
-from tests.kit.ports import free_port_base
-from tests.kit.running_demo import admin, ordinal, running_demo, wait_until_healthy
+from tests.kit.operations import admin, run_admin
+from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.kit.program import ordinal
+from tests.kit.running_venue import running_venue
 from tests.ordinal.config.errors import config_errors
 
 
 async def test_trading_and_tools_work_across_two_sequencers(tmp_path: Path) -> None:
     config = write_demo(tmp_path, *SPREAD, append=SEQUENCER_2)
     data = tmp_path / "data"
-    with running_demo(data, config) as venue:
-        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+    with running_venue(data, config) as venue:
+        acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
         for number, symbol in enumerate(["ALFA", "GAMA"] * 3):
             await trade_once(acme, bolt, number, symbol)
-        wait_until_healthy(venue.port_base + 80)
-        os.kill(venue.pids()["sequencer-2"], signal.SIGKILL)
+        venue.wait_until_healthy()
+        venue.kill("sequencer-2")
         for number, symbol in enumerate(["GAMA", "ALFA"] * 3, 10):
             await trade_once(bolt, acme, number, symbol)
         await acme.order("A1", "buy 7 GAMA 1.05")
         assert summarize_reports(await acme.frames(1)) == [("0", "")]
         assert admin(venue, "instrument", "halt", "GAMA") == (0, "GAMA halted: sym-2 position N\n")
-        status = json.loads(ordinal("status", str(config), "--data", str(data), "--json").stdout)
+        status = venue.report("status")
         assert {entry["name"]: entry["epoch"] for entry in status["partitions"]} == {
             "sym-1": 1, "user-2": 1, "command": 1, "state": 1, "session": 1, "sym-2": 2, "user-1": 2,
         }  # fmt: skip
-        tail = ordinal(
-            "tail", str(config), "sym-2", "--stream", "orders/ACME/ACME-1", "--last", "1", "--data", str(data)
-        )
+        tail = venue.run("tail", "sym-2", "--stream", "orders/ACME/ACME-1", "--last", "1")
         assert "cl_ord_id=A1" in tail.stdout
         for member in (acme, bolt):
             await member.log_off()
-        running = ordinal("audit", str(config), "--data", str(data))
+        running = venue.run("audit")
         assert (running.returncode, running.stderr) == (0, "")
-        wait_until_healthy(venue.port_base + 80)  # the auditor has found no difference
+        venue.wait_until_healthy()  # the auditor has found no difference
         venue.stop()
-    audit = ordinal("audit", str(config), "--data", str(data))
+    audit = venue.run("audit")
     assert audit.returncode == 0, audit.stdout + audit.stderr
     assert {"sym-1 tape", "sym-2 tape", "user-1 sym-1/ACME", "user-1 sym-2/ACME", "user-2 sym-2/BOLT"} <= {
         line.split(":")[0] for line in audit.stdout.splitlines()
     }
-    book = ordinal("book", str(config), "GAMA", "--data", str(data), "--json")
+    book = venue.run("book", "GAMA", "--json")
     assert json.loads(book.stdout)["bids"] == [{"price": "1.05", "quantity": "7", "orders": 1}]
     order_id = json.loads(tail_of(config, data, "sym-1", "tape"))["payload"]["taker"]["order_position"]
-    trace = ordinal("trace", str(config), f"sym-1-{order_id}", "--data", str(data), "--json")
+    trace = venue.run("trace", f"sym-1-{order_id}", "--json")
     kinds = [(line["partition"], line["kind"]) for line in map(json.loads, trace.stdout.splitlines())]
     assert kinds == [
         ("sym-1", "new_order"), ("sym-1", "order_accepted"), ("sym-1", "trade"), ("user-1", "order_accepted"),
@@ -68,7 +64,7 @@ def tail_of(config: Path, data: Path, partition: str, stream: str) -> str:
 
 
 def test_partition_cannot_move_to_another_sequencer(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data", write_demo(tmp_path)):
+    with running_venue(tmp_path / "data", write_demo(tmp_path)):
         pass
     moved = write_demo(tmp_path, *SPREAD, append=SEQUENCER_2)
     port_base = str(free_port_base(PORT_OFFSETS))
@@ -83,7 +79,7 @@ def test_partition_cannot_move_to_another_sequencer(tmp_path: Path) -> None:
 
 def test_loss_of_only_one_log_cannot_be_accepted(tmp_path: Path) -> None:
     config, data = write_demo(tmp_path, *SPREAD, append=SEQUENCER_2), tmp_path / "data"
-    with running_demo(data, config):
+    with running_venue(data, config) as venue:
         pass
     lost, left = data / "sequencers" / "sequencer-2" / "log", data / "log"
     lost.rename(tmp_path / "lost")
@@ -91,15 +87,15 @@ def test_loss_of_only_one_log_cannot_be_accepted(tmp_path: Path) -> None:
     rejected = ordinal("run", str(config), "--data", str(data), "--port-base", port_base)
     accept = f"restore the log, or accept the loss: ordinal admin CONFIG accept-loss --data {data} --why TEXT"
     assert (rejected.returncode, rejected.stderr.splitlines()[-1].endswith(accept)) == (1, True)
-    command = ("admin", str(config), "accept-loss", "--why", "it burnt", "--data", str(data), "--by", "ana")
-    alone = ordinal(*command)
+    command = ("accept-loss", "--why", "it burnt")
+    alone = run_admin(venue, *command)
     assert (alone.returncode, alone.stderr) == (
         2, f"{lost}: lost, but {left} has records derived from it; move that log away too\n",
     )  # fmt: skip
     left.rename(tmp_path / "left")
-    assert ordinal(*command).returncode == 0
-    with running_demo(data, config) as venue:
-        wait_until_healthy(venue.port_base + 80)
+    assert run_admin(venue, *command).returncode == 0
+    with running_venue(data, config) as venue:
+        venue.wait_until_healthy()
 
 
 @pytest.mark.parametrize("replicates", ["", 'replicates = "sequencer-2"\n'])

@@ -16,8 +16,11 @@ from ordinal.config.loader import load_venue
 from ordinal.errors import ConfigError
 from ordinal.exchange.streams.tls import client_context
 from tests.kit.configs import SCENARIOS, write_demo
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
+from tests.kit.operations import add_credentials
+from tests.kit.program import ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.stock_quickfix import StockClient
+from tests.kit.waiting import DEADLINE_S
 
 TLS = """
 [tls]
@@ -58,19 +61,18 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def write_venue(directory: Path, *replacements: tuple[str, str]) -> Path:
     config = write_demo(directory, *STREAMS, *replacements, append=TLS)
-    with (directory / "demo.credentials.toml").open("a") as credentials:
-        credentials.write(f'\n[secrets]\nsequencer = "{"s" * 32}"\n')
+    add_credentials(directory, f'\n[secrets]\nsequencer = "{"s" * 32}"\n')
     return config
 
 
 @pytest.fixture(scope="module")
 def venue(files: Path) -> Iterator[RunningVenue]:
-    with running_demo(files / "data", write_venue(files)) as running:
+    with running_venue(files / "data", write_venue(files)) as running:
         yield running
 
 
 def certify(venue: RunningVenue, *options: str, script: str = "session/logon.fix") -> tuple[int, str, str]:
-    address = f"127.0.0.1:{venue.port_base + 1}"
+    address = f"127.0.0.1:{venue.order_entry_port}"
     who = ("--session", "ACME-1", "--password", "demo", "--script", str(SCENARIOS / script))
     result = ordinal("certify", address, *who, *options)
     return result.returncode, result.stdout, result.stderr
@@ -95,7 +97,7 @@ def test_client_without_a_trusted_certificate_is_rejected(
 def console(venue: RunningVenue, files: Path, certificate: str) -> int:
     """Return the monitor's HTTP status for a client with this certificate."""
     with urllib.request.urlopen(
-        f"https://127.0.0.1:{venue.port_base + 80}/health/live",
+        f"https://127.0.0.1:{venue.http_port}/health/live",
         timeout=DEADLINE_S,
         context=client_context(files / "authority.pem", files / certificate),
     ) as answer:
@@ -103,7 +105,7 @@ def console(venue: RunningVenue, files: Path, certificate: str) -> int:
 
 
 def test_monitor_accepts_operator_but_not_member_certificates(venue: RunningVenue, files: Path) -> None:
-    assert f"  health           https://127.0.0.1:{venue.port_base + 80}/health/ready\n" in venue.printed
+    assert f"  health           https://127.0.0.1:{venue.http_port}/health/ready\n" in venue.printed
     assert console(venue, files, "operator.pem") == 200
     with pytest.raises((ssl.SSLError, urllib.error.URLError, ConnectionError)):
         console(venue, files, "member.pem")
@@ -124,18 +126,18 @@ def greeted(venue: RunningVenue, context: ssl.SSLContext) -> bool:
 def test_sequencer_port_accepts_only_the_venue_certificate(venue: RunningVenue, files: Path) -> None:
     shown = {name: client_context(files / "authority.pem", files / f"{name}.pem") for name in ("venue", "member")}
     assert {name: greeted(venue, context) for name, context in shown.items()} == {"venue": True, "member": False}
-    rejected = [event["reason"] for event in venue.events() if event["event"] == "peer rejected"]
+    rejected = [event["reason"] for event in venue.events("peer rejected")]
     assert rejected == ["TLS handshake failed: CERTIFICATE_VERIFY_FAILED"]
 
 
 def test_plain_text_gets_no_fix_response(venue: RunningVenue) -> None:
-    with socket.create_connection(("127.0.0.1", venue.port_base + 1), DEADLINE_S) as plain:
+    with socket.create_connection(("127.0.0.1", venue.order_entry_port), DEADLINE_S) as plain:
         plain.sendall(b"8=FIX.4.4\x019=5\x0135=A\x0110=000\x01")
         assert b"8=FIX" not in plain.recv(1_000)
 
 
 def test_terminal_trades_over_tls(venue: RunningVenue, files: Path) -> None:
-    address = f"127.0.0.1:{venue.port_base + 1}"
+    address = f"127.0.0.1:{venue.order_entry_port}"
     ours = ("--tls", str(files / "authority.pem"), "--certificate", str(files / "member.pem"))
     result = ordinal("client", address, "--session", "BOLT-1", "--password", "demo", *ours, stdin="buy 1 ALFA 9.90\n")
     assert (result.returncode, result.stderr) == (0, "")
@@ -143,7 +145,7 @@ def test_terminal_trades_over_tls(venue: RunningVenue, files: Path) -> None:
 
 
 def test_stock_quickfix_trades_over_tls(venue: RunningVenue, files: Path, tmp_path: Path) -> None:
-    with StockClient(tmp_path, venue.port_base + 1, "CRUX-2", tls=files) as member:
+    with StockClient(tmp_path, venue.order_entry_port, "CRUX-2", tls=files) as member:
         member.send("D", {11: "A1", 55: "ALFA", 54: "1", 38: "10", 40: "2", 44: "9.90"})
         assert (member.report()[150], member.rejected) == ("0", [])
 

@@ -2,21 +2,23 @@
 
 import asyncio
 import contextlib
+import os
 import random
 import re
+import signal
 from pathlib import Path
 
 from tests.kit.load.client import LoadClient, LoadSession
 from tests.kit.load.config import COMP_IDS, config_with
 from tests.kit.load.order_program import OrderProgram, seeded_program
 from tests.kit.load.report_check import check_run
-from tests.kit.venue_process import VenueProcess, running_venue
-from tests.processes.audits import assert_audit_passes
+from tests.kit.program import assert_audit_passes
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S
 
 RATE = 5_000
 SECONDS = 5
 KILLS = 4
-DEADLINE_S = 60
 CHECKPOINT_RECORDS = 3_000
 MSG_SEQ_NUM = re.compile(rb"\x0134=(\d+)\x01")
 EXEC_ID = re.compile(rb"\x0117=([^\x01]+)\x01")
@@ -27,8 +29,7 @@ async def load_with_kills(processes: tuple[str, ...], seed: int, scratch: Path, 
     rng = random.Random(f"{'+'.join(processes)} {seed}")
     moments = sorted(rng.uniform(0.2, SECONDS - 0.2) for _ in range(KILLS))
     config = config or config_with(scratch, checkpoint_records=CHECKPOINT_RECORDS)
-    with running_venue(scratch, config) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", config) as venue:
         client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
         client.load(program, window=0)
         killing = asyncio.create_task(kill_at(venue, processes, moments))
@@ -42,25 +43,25 @@ async def load_with_kills(processes: tuple[str, ...], seed: int, scratch: Path, 
         assert_audit_passes(config, venue.data)
 
 
-async def rewinds(venue: VenueProcess) -> int:
+async def rewinds(venue: RunningVenue) -> int:
     """Return how many times decoder replicas have rewound to a checkpoint."""
     processes = ("matcher-a", "matcher-b", "partitioner-a", "partitioner-b")
     return sum([replica.rewinds for name in processes for replica in (await venue.status(name)).decoders])
 
 
-async def kill_at(venue: VenueProcess, processes: tuple[str, ...], moments: list[float]) -> int:
+async def kill_at(venue: RunningVenue, processes: tuple[str, ...], moments: list[float]) -> int:
     start = asyncio.get_running_loop().time()
     killed: set[int] = set()
     for moment in moments:
         await asyncio.sleep(start + moment - asyncio.get_running_loop().time())
         pids = [await running_pid(venue, process, killed) for process in processes]
         for pid in pids:
-            venue.kill(pid)
+            os.kill(pid, signal.SIGKILL)
         killed.update(pids)
     return len(killed)
 
 
-async def running_pid(venue: VenueProcess, process: str, killed: set[int]) -> int:
+async def running_pid(venue: RunningVenue, process: str, killed: set[int]) -> int:
     """Wait until the process has been restarted since its last kill, and return its pid."""
     async with asyncio.timeout(DEADLINE_S):
         while True:

@@ -15,8 +15,8 @@ import pytest
 from tests.kit.load.client import LoadClient, LoadError
 from tests.kit.load.config import COMP_IDS, config_with
 from tests.kit.load.order_program import OrderProgram, seeded_program
-from tests.kit.venue_process import VenueProcess, venue_on
-from tests.processes.audits import assert_audit_passes
+from tests.kit.program import assert_audit_passes
+from tests.kit.running_venue import RunningVenue, running_venue
 from tests.processes.resends import accepted_ids, order_ids, unanswered_requests
 from tests.soak import soak_after
 
@@ -25,24 +25,23 @@ BREAKS_AFTER_S = 1.5
 WINDOW, DEADLINE_S = 100, 60
 
 
-async def kill_everything(venue: VenueProcess) -> None:
+async def kill_everything(venue: RunningVenue) -> None:
     """Simulate a power failure, except that unsynced data survives."""
     processes = await venue.processes()
     os.kill(processes.pop("node"), signal.SIGSTOP)  # keeps the supervisor from restarting processes
     for pid in processes.values():
-        venue.kill(pid)
-    venue.kill(venue.supervisor_pid)
+        os.kill(pid, signal.SIGKILL)
+    os.kill(venue.process.pid, signal.SIGKILL)
 
 
-async def terminate(venue: VenueProcess) -> None:
-    os.kill(venue.supervisor_pid, signal.SIGTERM)
+async def terminate(venue: RunningVenue) -> None:
+    os.kill(venue.process.pid, signal.SIGTERM)
 
 
 async def burst(
-    venue: VenueProcess, program: OrderProgram, disrupt: Callable[[VenueProcess], Awaitable[None]]
+    venue: RunningVenue, program: OrderProgram, disrupt: Callable[[RunningVenue], Awaitable[None]]
 ) -> OrderProgram:
     """Send a program until the connections break, and return the unanswered requests."""
-    await venue.wait_until_open()
     client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
     client.load(program, window=0)
 
@@ -58,7 +57,7 @@ async def burst(
     return unanswered_requests(client, program)
 
 
-async def resubmit(venue: VenueProcess, rest: OrderProgram) -> None:
+async def resubmit(venue: RunningVenue, rest: OrderProgram) -> None:
     """Log on again, resubmit the requests and wait for all responses."""
     await venue.wait_until_open()
     client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
@@ -73,10 +72,10 @@ async def test_orders_are_accepted_once_after_gateway_kill(seed: int, scratch: P
     config = config_with(scratch, checkpoint_records=3_000)
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), seed)
 
-    async def kill_the_gateway(venue: VenueProcess) -> None:
-        venue.kill((await venue.processes())["gateway-1"])
+    async def kill_the_gateway(venue: RunningVenue) -> None:
+        venue.kill("gateway-1")
 
-    with venue_on(scratch / "data", scratch / "log", config) as venue:
+    with running_venue(scratch / "data", config) as venue:
         rest = await burst(venue, program, kill_the_gateway)
         assert 0 < len(rest) < len(program)
         await resubmit(venue, rest)
@@ -88,15 +87,15 @@ async def test_orders_are_accepted_once_after_gateway_kill(seed: int, scratch: P
 @pytest.mark.parametrize("seed", soak_after(1, range(2)))
 @pytest.mark.parametrize("disrupt", [terminate, kill_everything])
 async def test_orders_are_accepted_once_after_venue_restart(
-    disrupt: Callable[[VenueProcess], Awaitable[None]], seed: int, scratch: Path
+    disrupt: Callable[[RunningVenue], Awaitable[None]], seed: int, scratch: Path
 ) -> None:
     config = config_with(scratch, checkpoint_records=3_000)
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), seed)
-    with venue_on(scratch / "data", scratch / "log", config) as venue:
+    with running_venue(scratch / "data", config) as venue:
         rest = await burst(venue, program, disrupt)
         assert 0 < len(rest) < len(program)
     assert_audit_passes(config, scratch / "data")
-    with venue_on(scratch / "data", scratch / "log", config) as venue:
+    with running_venue(scratch / "data", config) as venue:
         await resubmit(venue, rest)
     assert_audit_passes(config, scratch / "data")
     assert accepted_ids(scratch / "data") == order_ids(program)

@@ -22,11 +22,11 @@ from ordinal.gateway.ledger_api import operations as op
 from ordinal.gateway.ledger_api.responses import Outcome
 from tests.exchange.ledger.functions.modules import load_example
 from tests.kit.configs import write_demo
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, is_ready, running_demo
+from tests.kit.program import assert_audit_passes
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
-from tests.processes.audits import assert_audit_passes
 
 VICTIMS = (("clearing-a",), ("clearing-b",), ("clearing-a", "clearing-b"), ("ledger",), ("sequencer",))
 LIMITS = "\n[limits]\ncheckpoint_records = 500\ncrashes_per_minute = 1000\nstall_timeout_ms = 120000\n"
@@ -47,7 +47,7 @@ class Load:
 
     async def trade(self, venue: RunningVenue) -> None:
         rng = random.Random(0)
-        clients = {name: await logged_on(venue, f"{name}-1") for name in ("ACME", "BOLT")}
+        clients = {name: await venue.logged_on(f"{name}-1") for name in ("ACME", "BOLT")}
         for number in itertools.takewhile(lambda _: not self.is_stopped, itertools.count()):
             symbol, quantity, price = rng.choice(SYMBOLS), rng.randint(1, 99), Decimal(rng.randint(1000, 1099)) / 100
             buyer, seller = rng.sample([*clients], 2)
@@ -87,12 +87,12 @@ class Load:
 async def test_ledger_equals_drop_copy_positions_after_kills(scratch: Path, rounds: int) -> None:
     config = write_demo(scratch, append=LIMITS, clearing=True)
     with (
-        running_demo(scratch / "venue", config) as venue,
-        Deployment(scratch, CONFIG.read_text(), None, venue.port_base + 2) as member,
+        running_venue(scratch / "venue", config) as venue,
+        Deployment(scratch, CONFIG.read_text(), None, venue.drop_copy_port) as member,
     ):
         member.start()
         member.wait_until_healthy()
-        async with connect(f"http://127.0.0.1:{venue.port_base + 70}", "demo", timeout_s=DEADLINE_S) as ledger:
+        async with connect(venue.ledger_url, "demo", timeout_s=DEADLINE_S) as ledger:
             await ledger.submit(op.RegisterFunction("split", load_example("split_payment")))
             load = Load(ledger)
             async with asyncio.TaskGroup() as tasks:
@@ -105,7 +105,7 @@ async def test_ledger_equals_drop_copy_positions_after_kills(scratch: Path, roun
         member.wait_for(lambda: len(member.fills()), load.progress["trades"])
         positions = {(row["account"], row["symbol"]): Decimal(row["quantity"]) for row in member.positions()}
         assert positions == {("ACME", symbol): totals["ACME", symbol] for symbol in SYMBOLS}
-        deaths = {name: process["deaths"] for name, process in venue.processes().items() if process["deaths"]}
+        deaths = {name: process.deaths for name, process in venue.children().items() if process.deaths}
         assert deaths == Counter(itertools.chain(*VICTIMS * rounds))
     assert "clearing transactions: " in assert_audit_passes(config, venue.data)
 
@@ -126,7 +126,7 @@ async def wait_for_recovery(venue: RunningVenue, load: Load, names: Collection[s
     before, deadline = dict(load.progress), time.monotonic() + DEADLINE_S
     while True:
         waiting = [client for client, count in before.items() if load.progress[client] < count + 5]
-        waiting += [name for name in names if not await is_ready(venue, name)]
+        waiting += [name for name in names if not await venue.is_ready(name)]
         if not waiting:
             return
         assert time.monotonic() < deadline, f"not recovered: {waiting}"

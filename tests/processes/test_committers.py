@@ -3,8 +3,7 @@
 import os
 import shutil
 import signal
-import subprocess
-import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -17,9 +16,11 @@ from tests.kit.load.config import COMP_IDS, CONFIG
 from tests.kit.load.fix_text import PASSWORD
 from tests.kit.load.order_program import seeded_program
 from tests.kit.local_streams import open_log
-from tests.kit.venue_process import VenueError, VenueProcess, venue_on
-from tests.processes.audits import assert_audit_passes
-from tests.processes.kills import DEADLINE_S, RATE, load_with_kills
+from tests.kit.operations import administer, run_admin
+from tests.kit.program import assert_audit_passes
+from tests.kit.running_venue import RunningVenue, VenueError, running_venue
+from tests.kit.waiting import DEADLINE_S
+from tests.processes.kills import RATE, load_with_kills
 
 SECONDS = 1
 OTHER_DISK = "other-disk"
@@ -37,14 +38,8 @@ def config_with_committer(directory: Path, settle_level: int) -> Path:
     return file
 
 
-def ordinal(*arguments: str) -> subprocess.CompletedProcess[str]:
-    command = [str(Path(sys.executable).with_name("ordinal")), *arguments]
-    return subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
-
-
-async def trade(venue: VenueProcess) -> None:
+async def trade(venue: RunningVenue) -> None:
     """Send a few thousand orders and wait for the responses."""
-    await venue.wait_until_open()
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), 1)
     client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
     client.load(program, window=0)
@@ -52,7 +47,7 @@ async def trade(venue: VenueProcess) -> None:
     await client.close()
 
 
-async def ends(venue: VenueProcess, level: str) -> dict[str, int]:
+async def ends(venue: RunningVenue, level: str) -> dict[str, int]:
     return {entry.name: entry.levels[level] for entry in (await venue.status("sequencer")).partitions}
 
 
@@ -62,7 +57,7 @@ def records(data: Path, upto: dict[str, int]) -> dict[str, list[Record]]:
     return {name: list(log.records(name))[:end] for name, end in upto.items()}
 
 
-async def crash(venue: VenueProcess) -> None:
+async def crash(venue: RunningVenue) -> None:
     """Kill all of the venue's processes."""
     for pid in (await venue.processes()).values():
         os.kill(pid, signal.SIGKILL)
@@ -74,13 +69,13 @@ async def test_kills_of_a_committer_under_load_lose_nothing_and_it_catches_up(sc
 
 async def test_lost_log_is_restored_at_settle_level_2(scratch: Path) -> None:
     config, data = config_with_committer(scratch, settle_level=2), scratch / "data"
-    with venue_on(data, scratch / "venue.log", config) as venue:
+    with running_venue(data, config) as venue:
         await trade(venue)
         settled = await ends(venue, "committed:2")
         await crash(venue)
     before = records(data, settled)
     (data / "log").rename(scratch / "burnt")
-    with venue_on(data, scratch / "venue.log", config) as venue:
+    with running_venue(data, config) as venue:
         await trade(venue)
     assert records(data, settled) == before
     assert sum(map(len, before.values())) > RATE
@@ -89,11 +84,11 @@ async def test_lost_log_is_restored_at_settle_level_2(scratch: Path) -> None:
 
 async def test_venue_opens_without_an_optional_committer(scratch: Path) -> None:
     config, data = config_with_committer(scratch, settle_level=1), scratch / "data"
-    with venue_on(data, scratch / "venue.log", config) as venue:
-        await venue.wait_until_open()
+    with running_venue(data, config) as venue:
+        venue.stop()
     shutil.rmtree(data / OTHER_DISK)
     (data / OTHER_DISK).write_text("no directory")
-    with venue_on(data, scratch / "venue.log", config) as venue:
+    with RunningVenue(data, config) as venue:
         await venue.wait_until_open(without="committer-2")
         states = {entry.name: entry.state for entry in (await venue.status("node")).processes}
         assert states["committer-2"] != "running"
@@ -103,10 +98,10 @@ async def test_venue_opens_without_an_optional_committer(scratch: Path) -> None:
 
 async def test_lost_log_at_settle_level_1_requires_accept_loss(scratch: Path) -> None:
     config, data = config_with_committer(scratch, settle_level=1), scratch / "data"
-    with venue_on(data, scratch / "venue.log", config) as venue:
+    with running_venue(data, config) as venue:
         await trade(venue)
-    accept = ("admin", str(config), "accept-loss", "--data", str(data), "--by", "ada", "--why", "it burnt")
-    with_log = ordinal(*accept)
+    accept = partial(run_admin, venue, "accept-loss", "--why", "it burnt", by="ada")
+    with_log = accept()
     assert (with_log.returncode, with_log.stderr) == (
         2,
         f"{data}/log: the log exists; accept-loss applies only to a lost log\n",
@@ -118,14 +113,13 @@ async def test_lost_log_at_settle_level_1_requires_accept_loss(scratch: Path) ->
             pytest.raises(
                 VenueError, match=f"accept the loss: ordinal admin CONFIG accept-loss --data {data} --why TEXT"
             ),
-            venue_on(data, scratch / "venue.log", config) as venue,
+            running_venue(data, config),
         ):
-            await venue.wait_until_open()
+            pass
     config = config_with_committer(scratch, settle_level=1)
-    assert ordinal(*accept).stdout == (f"loss accepted: the next start on {data} will use the longest remaining log\n")
-    with venue_on(data, scratch / "venue.log", config) as venue:
-        await venue.wait_until_open()
-        assert ordinal("admin", str(config), "instrument", "resume", "ALFA", "--data", str(data)).returncode == 0
+    assert accept().stdout == (f"loss accepted: the next start on {data} will use the longest remaining log\n")
+    with running_venue(data, config) as venue:
+        administer(venue, "instrument", "resume", "ALFA")
         member = await FixClient.connect(venue.order_entry_port, "CRUX-2")
         await member.log_on(f"98=0|108=30|141=Y|554={PASSWORD}|")
         await member.until("|148=DATA_LOST|")

@@ -1,8 +1,6 @@
 """A credit-checked participant in a running venue, from its deposit to its withdrawal."""
 
 import asyncio
-import os
-import signal
 from pathlib import Path
 
 import pytest
@@ -10,8 +8,9 @@ import pytest
 from ordinal.client.ledger import connect
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient, utc_now, values
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, admin, ordinal, running_demo
+from tests.kit.operations import admin, administer
+from tests.kit.running_venue import running_venue
+from tests.kit.waiting import DEADLINE_S
 
 CHECK_CRUX = ('name = "CRUX"\n', 'name = "CRUX"\ncredit_check = true\n')
 INSUFFICIENT = "INSUFFICIENT_CREDIT: the order exceeds the unused budget of the instrument's partition"
@@ -29,12 +28,6 @@ tick = "0.01"
 lot = "1"
 largest_order = 1000
 """
-
-
-def run(venue: RunningVenue, command: str, words: str = "", code: int = 0) -> str:
-    done = ordinal(command, str(venue.config), *words.split(), "--data", str(venue.data))
-    assert done.returncode == code, done.stdout + done.stderr
-    return done.stdout + done.stderr
 
 
 async def order(member: FixClient, terms: str) -> str:
@@ -67,28 +60,30 @@ async def check_rejects(crux: FixClient) -> None:
 
 @pytest.mark.long
 async def test_participant_trades_within_its_funds_and_withdraws_the_rest(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data", write_demo(tmp_path, CHECK_CRUX, clearing=True)) as venue:
-        crux, bolt = await logged_on(venue, "CRUX-1"), await logged_on(venue, "BOLT-1")
+    with running_venue(tmp_path / "data", write_demo(tmp_path, CHECK_CRUX, clearing=True)) as venue:
+        crux, bolt = await venue.logged_on("CRUX-1"), await venue.logged_on("BOLT-1")
         assert "(required 10.00 USD, available 0.00 USD)" in await order(crux, "buy 1 ALFA 10.00")
-        run(venue, "ledger", "deposit CRUX 1000 USD")
+        venue.output("ledger", "deposit", "CRUX", "1000", "USD")
         await check_rejects(crux)
 
         await order(bolt, "sell 80 ALFA 10.00")
         assert INSUFFICIENT in await order(crux, "buy 80 ALFA 10.00")
         for name in ("clearing-a", "clearing-b", "matcher-a"):  # while the budget moves
-            os.kill(venue.pids()[name], signal.SIGKILL)
+            venue.kill(name)
         await order_until(crux, "buy 80 ALFA 10.00")
         await order(bolt, "buy 80 ALFA 11.00")
         await order_until(crux, "sell 80 ALFA 11.00")
 
         write_demo(tmp_path, CHECK_CRUX, append=SYM_3, clearing=True)
-        run(venue, "admin", "reload")
+        administer(venue, "reload")
         await order_until(crux, "buy 105 HOTL 10.00")  # needs the profit
 
-        assert "set them aside first" in run(venue, "ledger", "withdraw CRUX 31 USD", code=1)
-        assert "only 30.00 USD is available so far" in run(venue, "ledger", "set-aside CRUX 31 USD")
-        run(venue, "ledger", "withdraw CRUX 30 USD")
-        assert run(venue, "ledger", "budgets CRUX").splitlines()[-1].split() == [
+        refused = venue.run("ledger", "withdraw", "CRUX", "31", "USD")
+        assert (refused.returncode, "set them aside first" in refused.stdout + refused.stderr) == (1, True)
+        short = venue.run("ledger", "set-aside", "CRUX", "31", "USD")
+        assert (short.returncode, "only 30.00 USD is available so far" in short.stdout + short.stderr) == (0, True)
+        venue.output("ledger", "withdraw", "CRUX", "30", "USD")
+        assert venue.output("ledger", "budgets", "CRUX").splitlines()[-1].split() == [
             "USD", "0.00", "1.00", "sym-1=0.00", "sym-2=0.00", "sym-3=1050.00",
         ]  # fmt: skip
 
@@ -101,4 +96,4 @@ async def test_participant_trades_within_its_funds_and_withdraws_the_rest(tmp_pa
             assert {alert.account for transaction in alerts for alert in transaction.alerts} == {"BOLT"}
         for member in (crux, bolt):
             await member.log_off()
-    assert "sym-3 credit: " in run(venue, "audit")
+    assert "sym-3 credit: " in venue.output("audit")

@@ -5,17 +5,15 @@ import signal
 from pathlib import Path
 
 from tests.kit.configs import NO_FEED_HEARTBEATS, write_demo
-from tests.kit.fix_client import FixClient, numbers, values
-from tests.kit.logons import until_open
+from tests.kit.fix_client import FixClient, numbers, until_open, values
+from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
-from tests.kit.venue_process import kill_gateway, running_venue, venue_on
 
 ORDERS = 2_000
 
 
 async def test_quickfix_accepts_drop_copies_trade_replay_and_order_reject(scratch: Path) -> None:
-    with running_venue(scratch, write_demo(scratch, NO_FEED_HEARTBEATS)) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", write_demo(scratch, NO_FEED_HEARTBEATS)) as venue:
         port = venue.order_entry_port
         with StockClient(scratch, port, "ACME-1") as acme, StockClient(scratch, port + 1, "ACME-DC") as copy:
             for cl_ord_id, side in (("a1", "1"), ("a2", "2")):
@@ -38,8 +36,7 @@ async def test_quickfix_accepts_drop_copies_trade_replay_and_order_reject(scratc
 
 async def test_quickfix_with_empty_store_receives_every_drop_copy(scratch: Path) -> None:
     """Its first Logons have too low a MsgSeqNum. QuickFIX counts the Logout reply in place of a drop copy."""
-    with running_venue(scratch, write_demo(scratch, NO_FEED_HEARTBEATS)) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", write_demo(scratch, NO_FEED_HEARTBEATS)) as venue:
         port = venue.order_entry_port
         copy = await FixClient.connect(port + 1, "ACME-DC")
         await copy.log_on("98=0|108=30|141=Y|554=demo|")
@@ -59,14 +56,13 @@ async def test_quickfix_with_empty_store_receives_every_drop_copy(scratch: Path)
 
 
 async def test_drop_copy_keeps_seq_nums_after_gateway_kill(scratch: Path) -> None:
-    with running_venue(scratch, write_demo(scratch, NO_FEED_HEARTBEATS)) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", write_demo(scratch, NO_FEED_HEARTBEATS)) as venue:
         port = venue.order_entry_port
         copy, _ = await until_open(port + 1, "ACME-DC", 1, "98=0|108=30|141=Y|554=demo|")
         acme, _ = await until_open(port, "ACME-1", 1, "98=0|108=30|141=Y|554=demo|")
         await acme.send(b"".join(acme.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(ORDERS)))
         copied = await copy.frames(ORDERS // 10)
-        await kill_gateway(venue)
+        venue.kill("gateway-1")
         copied += await copy.until_closed()
         acme.close()
         # Reset sequence numbers, so that the client does not have to serve a ResendRequest.
@@ -88,26 +84,24 @@ async def test_drop_copy_keeps_seq_nums_after_gateway_kill(scratch: Path) -> Non
 async def test_resend_and_replay_survive_dialect_change_and_gateway_kill(
     scratch: Path,
 ) -> None:
-    data, log = scratch / "data", scratch / "log"
+    data = scratch / "data"
     strict = write_demo(scratch, NO_FEED_HEARTBEATS).rename(scratch / "strict.toml")
     extended = write_demo(
         scratch, NO_FEED_HEARTBEATS, ('comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\ndialect = "extended"')
     )
     reset, resume = "98=0|108=30|141=Y|554=demo|", "98=0|108=30|554=demo|"
-    with venue_on(data, log, strict) as venue:
-        await venue.wait_until_open()
+    with running_venue(data, strict) as venue:
         copy, _ = await until_open(venue.drop_copy_port, "ACME-DC", 1, reset)
         acme, _ = await until_open(venue.order_entry_port, "ACME-1", 1, reset)
         await acme.send(b"".join(acme.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(ORDERS)))
         copied = await copy.frames(ORDERS)
         copy.close()
         acme.close()
-    with venue_on(data, log, extended) as venue:
-        await venue.wait_until_open()
+    with running_venue(data, extended) as venue:
         copy, _ = await until_open(venue.drop_copy_port, "ACME-DC", copy.number, resume)
         await copy.send(copy.frame("BW", "1346=R1|1347=0|"))
         answer = await copy.until("|1352=Y|")
-        await kill_gateway(venue)
+        venue.kill("gateway-1")
         answer += await copy.until_closed()
         copy, _ = await until_open(venue.drop_copy_port, "ACME-DC", copy.number, resume)
         await copy.send(copy.frame("2", f"7={numbers(copied)[0]}|16={numbers(answer)[-1]}|"))
@@ -127,8 +121,7 @@ async def test_replay_respects_the_session_commit_level(scratch: Path) -> None:
     waiting = ('comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\ndialect = "extended"\ncommitted = 2')
     committer = '\n[process.committer-2]\nruns = ["committer"]\ndirectory = "other-disk"\n'
     reset = "98=0|108=30|141=Y|554=demo|"
-    with running_venue(scratch, write_demo(scratch, NO_FEED_HEARTBEATS, waiting, append=committer)) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", write_demo(scratch, NO_FEED_HEARTBEATS, waiting, append=committer)) as venue:
         copy, _ = await until_open(venue.drop_copy_port, "ACME-DC", 1, reset)
         acme, _ = await until_open(venue.order_entry_port, "ACME-1", 1, reset)
         await acme.order("A1", "buy 1 ALFA 9.90")

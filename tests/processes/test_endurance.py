@@ -5,7 +5,9 @@ and a killed gateway's files are deleted.
 """
 
 import asyncio
+import os
 import random
+import signal
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -13,13 +15,13 @@ import pytest
 
 from tests.kit.load.layout import VenueLayout
 from tests.kit.members import DropCopyMember, Member, ReportBody, Trader
-from tests.kit.venue_process import VenueProcess, venue_on
-from tests.processes.audits import assert_audit_passes
+from tests.kit.program import assert_audit_passes
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S
 from tests.processes.kills import running_pid
 from tests.processes.logged_reports import MASS_SUMMARIES, expected_drop_copies, expected_reports, reports_in
 from tests.soak import soak_after
 
-DEADLINE_S = 60
 LIMITS = {"crashes_per_minute": 1_000, "checkpoint_records": 3_000}
 USER_PARTITIONS = ("user-1", "user-2")
 GATEWAYS = ("gateway-1", "gateway-2", "copies-1", "copies-2")
@@ -68,7 +70,7 @@ async def break_connections(members: Sequence[Member], seed: int, pause_s: float
             member.lose_store()
 
 
-async def kill_processes(venue: VenueProcess, processes: Sequence[str], seed: int) -> None:
+async def kill_processes(venue: RunningVenue, processes: Sequence[str], seed: int) -> None:
     """Kill random venue processes, one at a time."""
     rng = random.Random(f"processes {seed}")
     killed: set[int] = set()
@@ -80,7 +82,7 @@ async def kill_processes(venue: VenueProcess, processes: Sequence[str], seed: in
             for file in (venue.data / "run").glob(f"{process}.*"):
                 if file.suffix != ".json":  # the supervisor needs this file for the restart
                     file.unlink()
-        venue.kill(pid)
+        os.kill(pid, signal.SIGKILL)
         killed.add(pid)
 
 
@@ -138,8 +140,7 @@ async def run_endurance(
 ) -> None:
     """Trade for a while, with `rate` requests a second and a connection broken every `pause_s` on average."""
     config = layout.write(scratch)
-    with venue_on(scratch / "data", scratch / "venue.log", config) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", config) as venue:
         symbols, host = list(layout.symbols), venue.host
         traders = [Trader(name, host, venue.order_entry_port, seed, symbols) for name in layout.order_entry]
         drop_copy_members = [DropCopyMember(name, host, venue.drop_copy_port, seed) for name in layout.drop_copies]

@@ -20,12 +20,12 @@ from tests.kit.engines import AsyncFix, Engine, FixCore, QuickFix, Report
 from tests.kit.load.fix_text import PASSWORD
 from tests.kit.load.layout import VenueLayout
 from tests.kit.members import ReportBody
-from tests.kit.running_demo import ordinal
-from tests.kit.venue_process import VenueProcess, venue_on
+from tests.kit.program import ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S
 from tests.processes.cut_line import Proxy
 from tests.processes.logged_reports import expected_reports, reports_in
 
-DEADLINE_S = 60
 CUTS = 20
 REQUESTS_BETWEEN = 260
 """Requests between disconnects. With responses and fills, a run exceeds 10,000 messages excluding resends."""
@@ -145,7 +145,7 @@ def book_from_venue(config: Path, data: Path, symbol: str) -> dict[str, dict[str
 
 @asynccontextmanager
 async def members_of(
-    venue: VenueProcess, layout: VenueLayout, engines: Sequence[Engine], scratch: Path
+    venue: RunningVenue, layout: VenueLayout, engines: Sequence[Engine], scratch: Path
 ) -> AsyncIterator[list[Member]]:
     """Yield a started member for each engine, and stop them on exit."""
     members = []
@@ -195,8 +195,7 @@ async def test_third_party_engines_stay_in_sync_across_disconnects(scratch: Path
     ]
     layout = VenueLayout(participants=len(engines), sessions_each=1, gateways=1)
     config = layout.write(scratch)
-    with venue_on(scratch / "data", scratch / "venue.log", config) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", config) as venue:
         async with members_of(venue, layout, engines, scratch) as members:
             async with asyncio.TaskGroup() as group:
                 for member in members:

@@ -14,7 +14,9 @@ from typing import Any
 import pytest
 
 from tests.kit.configs import write_demo
-from tests.kit.running_demo import DEADLINE_S, ROOT, ordinal, running_demo
+from tests.kit.running_venue import running_venue
+from tests.kit.waiting import DEADLINE_S
+from tests.tidy.sources import ROOT
 
 Json = dict[str, Any]
 INSTALLED = ROOT / "build" / "jspurefix"
@@ -111,10 +113,10 @@ async def test_jspurefix_trades_and_rebuilds_the_book(tmp_path: Path) -> None:
     config = write_demo(
         tmp_path, append="\n[limits]\nstall_timeout_ms = 120_000\nmarket_data_stale_ms = 120_000\n", market_data=True
     )
-    with running_demo(tmp_path / "data", config) as venue:
+    with running_venue(tmp_path / "data", config) as venue:
         async with (
-            log_on(tmp_path, venue.port_base + 1, "ACME-2") as trader,
-            log_on(tmp_path, venue.port_base + 3, "ACME-MD") as subscriber,
+            log_on(tmp_path, venue.order_entry_port, "ACME-2") as trader,
+            log_on(tmp_path, venue.market_data_port, "ACME-MD") as subscriber,
         ):
             (accepted,) = await trader.request("D", "first", "1", 10, OrdType="2", Price=2.5)
             assert (accepted["ExecType"], accepted["Price"], accepted["LeavesQty"]) == ("0", 2.5, 10)
@@ -128,6 +130,6 @@ async def test_jspurefix_trades_and_rebuilds_the_book(tmp_path: Path) -> None:
             book, traded = await rebuild_book(subscriber, snapshot, last_price=1)
         assert {report.get("ExecType") for report in reports} == {"0", "4", "5", "F", None}
         assert 2 * traded == sum(report["LastQty"] for report in reports if report.get("ExecType") == "F")
-        printed = json.loads(ordinal("book", str(config), "ALFA", "--data", str(venue.data), "--json").stdout)
+        printed = venue.report("book", "ALFA")
         assert book == {"bids": printed["bids"], "asks": printed["asks"]}
         assert min(len(book["bids"]), len(book["asks"])) > 5

@@ -9,9 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes.kills import (
-    load_with_kills,
-)
+from tests.processes.kills import load_with_kills
 from tests.soak import soak_after
 
 PROCESSES = ("partitioner-a", "clock-a", "monitor", "matcher-a", "matcher-b", "partitioner-b", "clock-b", "sequencer")

@@ -6,7 +6,6 @@ import json
 import os
 import random
 import signal
-import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
@@ -18,10 +17,12 @@ from ordinal.gateway.fix.dictionary.tags import Version
 from tests.gateway.market_data.books import BID, OFFER, RebuiltBook, parse_refresh
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient
-from tests.kit.logons import logged_on
 from tests.kit.members import Trader
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, checkout, http, is_ready, ordinal, running_demo
+from tests.kit.operations import administer
+from tests.kit.program import checkout
+from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.stock_quickfix import StockClient
+from tests.kit.waiting import DEADLINE_S, until_equal
 
 pytestmark = pytest.mark.long
 
@@ -102,7 +103,7 @@ class Market:
     def __init__(self, venue: RunningVenue, subscribers: list[StockSubscriber], rng: random.Random) -> None:
         self.venue = venue
         self.subscribers = subscribers
-        self.traders = [Trader(name, "127.0.0.1", venue.port_base + 1, 0, SYMBOLS) for name in ("ACME-1", "BOLT-1")]
+        self.traders = [Trader(name, "127.0.0.1", venue.order_entry_port, 0, SYMBOLS) for name in ("ACME-1", "BOLT-1")]
         for trader in self.traders:
             trader.password = "demo"
         self.is_busy = True
@@ -132,7 +133,7 @@ class Market:
         async with asyncio.timeout(DEADLINE_S):
             for name in names:
                 has_restarted = False
-                while not (has_restarted and await is_ready(self.venue, name)):
+                while not (has_restarted and await self.venue.is_ready(name)):
                     await asyncio.sleep(0.05)
                     has_restarted = (await asyncio.to_thread(self.venue.pids))[name] != pids[name]
 
@@ -148,20 +149,11 @@ class Market:
 
 
 async def wait_until(find_problems: Callable[[], list]) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while problems := find_problems():
-        assert time.monotonic() < deadline, problems
-        await asyncio.sleep(0.02)
-
-
-def run_command(venue: RunningVenue, command: str, *arguments: str, stdin: str | None = None) -> str:
-    done = ordinal(command, str(venue.config), *arguments, "--data", str(venue.data), stdin=stdin)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    await until_equal(find_problems, [])
 
 
 def read_book(venue: RunningVenue, symbol: str) -> Levels:
-    book = json.loads(run_command(venue, "book", symbol, "--json"))
+    book = json.loads(venue.output("book", symbol, "--json"))
     return {
         side: [(level["price"], str(level["quantity"]), level["orders"]) for level in book[key]]
         for side, key in ((BID, "bids"), (OFFER, "asks"))
@@ -172,9 +164,9 @@ def read_book(venue: RunningVenue, symbol: str) -> Levels:
 async def test_quickfix_books_equal_ordinal_book_after_kills(scratch: Path, rounds: int) -> None:
     rng = random.Random(rounds)
     config = write_demo(scratch, append=LIMITS, market_data=True)
-    with running_demo(scratch / "venue", config) as venue, ExitStack() as stack:
+    with running_venue(scratch / "venue", config) as venue, ExitStack() as stack:
         clients = (
-            StockClient(scratch, venue.port_base + 3, name, reset="Y" if name == "ACME-MD" else "N", version=version)
+            StockClient(scratch, venue.market_data_port, name, reset="Y" if name == "ACME-MD" else "N", version=version)
             for name, version in SESSIONS.items()
         )
         market = Market(venue, [StockSubscriber(stack.enter_context(client), rng) for client in clients], rng)
@@ -200,10 +192,8 @@ async def test_quickfix_books_equal_ordinal_book_after_kills(scratch: Path, roun
 
 @asynccontextmanager
 async def subscribed(venue: RunningVenue, comp_id: str, symbol: str) -> AsyncIterator[FixClient]:
-    client = await FixClient.connect(venue.port_base + 3, comp_id)
+    client = await venue.logged_on(comp_id, port=venue.market_data_port)
     try:
-        await client.log_on("98=0|108=30|141=Y|554=demo|")
-        await client.until("35=A|")
         await client.send(client.frame("V", f"262=M1|263=1|264=0|267=1|269=0|146=1|55={symbol}|"))
         yield client
     finally:
@@ -212,22 +202,17 @@ async def subscribed(venue: RunningVenue, comp_id: str, symbol: str) -> AsyncIte
 
 async def test_venue_trades_and_subscribers_are_told_while_the_decoders_are_down(scratch: Path) -> None:
     config = write_demo(scratch, append="\n[limits]\nmarket_data_stale_ms = 2000\n", market_data=True)
-    with running_demo(scratch / "venue", config) as venue:
-        pids, trader = venue.pids(), await logged_on(venue, "ACME-1")
+    with running_venue(scratch / "venue", config) as venue:
+        trader = await venue.logged_on("ACME-1")
         async with subscribed(venue, "ACME-MD", "ALFA") as subscriber:
             await subscriber.until("35=W|")
-            try:
-                for tag in "ab":
-                    os.kill(pids[f"marketdata-{tag}"], signal.SIGSTOP)
+            with venue.paused("marketdata-a", "marketdata-b"):
                 await subscriber.until("|148=MARKET_DATA_STALE|33=1|58=ALFA BETA|")
                 await trader.order("A1", "buy 10 ALFA 9.90")
                 await trader.until("|150=0|")
                 reason = "sym-1 has stale market data"
-                await wait_until(lambda: [reason] * (reason not in http(venue.port_base + 80, "/health/ready")[1]))
-                assert http(venue.port_base + 80, "/health/ready")[0] == 200
-            finally:
-                for tag in "ab":
-                    os.kill(pids[f"marketdata-{tag}"], signal.SIGCONT)
+                await wait_until(lambda: [reason] * (reason not in venue.http("/health/ready")[1]))
+                assert venue.http("/health/ready")[0] == 200
             await subscriber.until("|279=0|269=0|55=ALFA|270=9.90|271=10|346=1|")
             assert b"MARKET_DATA_CURRENT" in subscriber.received or await subscriber.until("|148=MARKET_DATA_CURRENT|")
         trader.close()
@@ -237,8 +222,8 @@ async def test_venue_opens_although_the_decoders_cannot_start(scratch: Path) -> 
     failing = "    def apply(self, *record):\n        __import__('os')._exit(9)\n\n    def apply_unchecked("
     sources = checkout(scratch / "sources", ("exchange/market_data/decoder.py", "    def apply(", failing))
     config = write_demo(scratch, append="\n[limits]\ncrashes_per_minute = 1\n", market_data=True)
-    with running_demo(scratch / "venue", config, sources) as venue:
-        trader = await logged_on(venue, "ACME-1")
+    with running_venue(scratch / "venue", config, sources) as venue:
+        trader = await venue.logged_on("ACME-1")
         await trader.order("A1", "buy 10 ALFA 9.90")
         await trader.until("|150=0|")
         trader.close()
@@ -263,14 +248,14 @@ largest_order = 1000
 
 
 async def test_partition_and_session_added_at_run_time_are_served(scratch: Path) -> None:
-    with running_demo(scratch / "venue", write_demo(scratch, market_data=True)) as venue:
+    with running_venue(scratch / "venue", write_demo(scratch, market_data=True)) as venue:
         write_demo(scratch, append=SYM_3, market_data=True)
-        run_command(venue, "admin", "reload")
+        administer(venue, "reload")
         options = ("--participant", "BOLT", "--purpose", "market_data", "--home-partition", "sym-3")
-        run_command(venue, "admin", "session", "add", "NEW-MD", *options, stdin="demo\n")
-        sessions = json.loads(run_command(venue, "status", "--json"))["sessions"]
+        administer(venue, "session", "add", "NEW-MD", *options, stdin="demo\n")
+        sessions = json.loads(venue.output("status", "--json"))["sessions"]
         assert [row["name"] for row in sessions if row["gateway"] == "gateway-md"] == [*SESSIONS, "NEW-MD"]
-        trader = await logged_on(venue, "ACME-1")
+        trader = await venue.logged_on("ACME-1")
         async with subscribed(venue, "NEW-MD", "HOTL") as subscriber:
             await subscriber.until("|262=M1|55=HOTL|268=0|")
             await trader.order("A1", "buy 20 HOTL 9.5")

@@ -11,8 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.kit.load.config import PORT_OFFSETS
-from tests.kit.ports import free_port_base
+from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.processes.wheel import build_wheel
 from tests.tidy.sources import ROOT
 

@@ -8,8 +8,8 @@ import socket
 import ssl
 import struct
 import time
-from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
@@ -18,9 +18,12 @@ import pytest
 import trustme
 
 from ordinal.exchange.streams.tls import client_context
+from tests.kit import waiting
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import framed, utc_now
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, running_demo
+from tests.kit.operations import add_credentials
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S
 
 ROUNDS = 30
 MAX_GROWTH, MAX_SAMPLES = 10 * ROUNDS, 20
@@ -51,16 +54,11 @@ def write_venue(directory: Path, has_tls: bool) -> Path:
         ('runs = ["gateway"]', 'runs = ["gateway"]\nsequencer_transport = "tcp"'),
         append=OTHER_ROLES + ('[tls]\ncertificate = "venue.pem"\nkey = "venue.pem"\n' if has_tls else ""),
     )
-    with (directory / "demo.credentials.toml").open("a") as credentials:
-        credentials.write(f'\n[secrets]\nsequencer = "{"s" * 32}"\n')
+    add_credentials(directory, f'\n[secrets]\nsequencer = "{"s" * 32}"\n')
     return config
 
 
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.005)
+wait_until = partial(waiting.wait_until, interval_s=0.005)
 
 
 def measure(venue: RunningVenue) -> dict[str, Any]:
@@ -137,9 +135,9 @@ def wait_for_monitor(venue: RunningVenue, tls: ssl.SSLContext | None) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
 def test_no_process_grows_over_reconnects(tmp_path: Path, has_tls: bool) -> None:
-    with running_demo(tmp_path / "data", write_venue(tmp_path, has_tls), tmp_path) as venue:
+    with running_venue(tmp_path / "data", write_venue(tmp_path, has_tls), tmp_path) as venue:
         tls = client_context(tmp_path / "authority.pem", tmp_path / "venue.pem") if has_tls else None
-        os.kill(venue.pids()["sequencer"], signal.SIGKILL)  # every stream client reconnects
+        venue.kill("sequencer")  # every stream client reconnects
         for _ in range(17):  # fills caches and the list of recent failed Logons
             reconnect(venue, tls)
         wait_for_monitor(venue, tls)

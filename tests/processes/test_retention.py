@@ -7,8 +7,8 @@ import pytest
 
 from ordinal.exchange.matching.cl_ord_ids import PAGE
 from tests.kit.configs import write_demo
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import RunningVenue, ordinal, running_demo, wait_for
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import wait_for
 
 SETTINGS = """
 [partition.user-3]
@@ -37,7 +37,7 @@ history_s = 1
 
 async def fill_a_snapshot_page(venue: RunningVenue) -> None:
     """Give the matcher of sym-1 an immutable snapshot part, from a session that never logs on again."""
-    acme = await logged_on(venue, "ACME-1")
+    acme = await venue.logged_on("ACME-1")
     for number in range(PAGE + 1):
         await acme.order(f"o{number}", "buy 1 BETA 9.80")
         await acme.until("|150=0|")
@@ -48,10 +48,10 @@ async def fill_a_snapshot_page(venue: RunningVenue) -> None:
 def test_idle_partitions_do_not_stop_archiving(tmp_path: Path) -> None:
     archive = ("[durability]\n", '[durability]\nhistory = "archive"\n')
     config, data = write_demo(tmp_path, archive, append=SETTINGS, clearing=True, market_data=True), tmp_path / "data"
-    with running_demo(data, config) as venue:
+    with running_venue(data, config) as venue:
         asyncio.run(fill_a_snapshot_page(venue))
         newest = max((data / "log").glob("segment-*.log"))
         after_next = newest.with_name(f"segment-{int(newest.stem.removeprefix('segment-')) + 5:08}.archive")
         wait_for(after_next.exists, True)
-    audit = ordinal("audit", str(config), "--data", str(data))
+    audit = venue.run("audit")
     assert audit.returncode == 0, audit.stderr

@@ -1,37 +1,32 @@
 """A second `ordinal run` on the same data directory resumes with the same state."""
 
-import os
-import signal
 from pathlib import Path
 
+from tests.kit.program import assert_audit_passes
+from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
-from tests.kit.venue_process import venue_on
-from tests.processes.audits import assert_audit_passes
 
 DEMO = Path(__file__).parents[2] / "config" / "demo.toml"
 RESTING = {11: "rest", 55: "GAMA", 54: "1", 38: "7", 40: "2", 44: "9.99", 59: "1"}
 
 
 async def test_resting_order_survives_restart(scratch: Path) -> None:
-    data, log = scratch / "data", scratch / "log"
-    with venue_on(data, log, DEMO) as venue:
-        await venue.wait_until_open()
-        with StockClient(scratch, venue.order_entry_port, "ACME-1") as acme:
-            acme.send("D", RESTING)
-            accepted = acme.report()
-    with venue_on(data, log, DEMO) as venue:
-        await venue.wait_until_open()
-        with (
-            StockClient(scratch, venue.order_entry_port, "ACME-1") as acme,
-            StockClient(scratch, venue.order_entry_port, "BOLT-1") as bolt,
-        ):
-            repeated = acme.report()  # resent after the reset, because a Logout acknowledges nothing
-            bolt.send("D", {11: "hit", 55: "GAMA", 54: "2", 38: "3", 40: "2", 44: "9.99", 59: "3"})
-            filled = acme.report()
-            acme.send("D", RESTING)
-            duplicate = acme.report()
-            acme.send("F", {11: "cxl", 41: "rest", 55: "GAMA", 54: "1"})
-            canceled = acme.report()
+    data = scratch / "data"
+    with running_venue(data) as venue, StockClient(scratch, venue.order_entry_port, "ACME-1") as acme:
+        acme.send("D", RESTING)
+        accepted = acme.report()
+    with (
+        running_venue(data) as venue,
+        StockClient(scratch, venue.order_entry_port, "ACME-1") as acme,
+        StockClient(scratch, venue.order_entry_port, "BOLT-1") as bolt,
+    ):
+        repeated = acme.report()  # resent after the reset, because a Logout acknowledges nothing
+        bolt.send("D", {11: "hit", 55: "GAMA", 54: "2", 38: "3", 40: "2", 44: "9.99", 59: "3"})
+        filled = acme.report()
+        acme.send("D", RESTING)
+        duplicate = acme.report()
+        acme.send("F", {11: "cxl", 41: "rest", 55: "GAMA", 54: "1"})
+        canceled = acme.report()
     assert_audit_passes(DEMO, data)
     assert (accepted[150], accepted[151], accepted[11]) == ("0", "7", "rest")
     assert (repeated[17], repeated[150]) == (accepted[17], "0")
@@ -48,16 +43,14 @@ async def test_resting_order_survives_restart(scratch: Path) -> None:
 
 async def test_sequencer_kill_in_second_run_restarts_no_other_process(scratch: Path) -> None:
     """A reader's position may be in an epoch of the first run, which must not force a rewind."""
-    data, log = scratch / "data", scratch / "log"
-    with venue_on(data, log, DEMO) as venue:
-        await venue.wait_until_open()
-    with venue_on(data, log, DEMO) as venue:
-        await venue.wait_until_open()
+    data = scratch / "data"
+    with running_venue(data) as venue:
+        venue.stop()
+    with running_venue(data) as venue:
         before = await venue.processes()
         with StockClient(scratch, venue.order_entry_port, "ACME-1") as acme:
             for number in range(3):
-                pid = (await venue.processes())["sequencer"]
-                os.kill(pid, signal.SIGKILL)
+                venue.kill("sequencer")
                 acme.send("D", RESTING | {11: f"rest-{number}"})
                 report = acme.report()
                 assert (report[150], report[11]) == ("0", f"rest-{number}")

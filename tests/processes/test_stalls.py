@@ -1,41 +1,18 @@
 """The demo venue with processes under SIGSTOP: orders that arrive during a stall never trade."""
 
 import asyncio
-import os
-import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from tests.kit.fix_client import FixClient, utc_now, values
-from tests.kit.running_demo import RunningVenue, running_demo, wait_until_healthy
+from tests.kit.running_venue import RunningVenue, running_venue
 
 pytestmark = pytest.mark.long
 
 
-@contextmanager
-def suspended(venue: RunningVenue, *processes: str) -> Iterator[None]:
-    pids = [venue.pids()[name] for name in processes]
-    for pid in pids:
-        os.kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        for pid in pids:
-            os.kill(pid, signal.SIGCONT)
-
-
-async def log_on(venue: RunningVenue, session: str = "ACME-1") -> FixClient:
-    client = await FixClient.connect(venue.port_base + 1, session)
-    await client.log_on("98=0|108=30|141=Y|554=demo|")
-    await client.until("35=A|")
-    return client
-
-
 async def log_on_and_offer(venue: RunningVenue) -> FixClient:
-    client = await log_on(venue)
+    client = await venue.logged_on("ACME-1")
     await client.order("REST", "sell 5 ALFA 10")
     await client.until("|11=REST|")
     return client
@@ -43,16 +20,16 @@ async def log_on_and_offer(venue: RunningVenue) -> FixClient:
 
 @pytest.mark.parametrize("role", ["matcher", "partitioner"])
 async def test_the_gate_closes_when_both_replicas_stop_and_reopens_by_itself(role: str, tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data") as venue:
         client = await log_on_and_offer(venue)
-        with suspended(venue, f"{role}-a", f"{role}-b"):
+        with venue.paused(f"{role}-a", f"{role}-b"):
             await client.order("EARLY", "buy 1 ALFA 10")
             news = await client.until("|148=GATE_CLOSED|33=1|58=sym-1")
             assert values(news, 58)[-1] == (
                 "sym-1 is stalled: new orders and replaces are rejected, cancels are accepted, reports are delayed; "
                 "symbols: ALFA BETA"
             )
-            await (await log_on(venue, "BOLT-1")).until("|148=GATE_CLOSED|")
+            await (await venue.logged_on("BOLT-1")).until("|148=GATE_CLOSED|")
             await client.order("NEW", "buy 2 ALFA 10")
             await client.send(client.frame("G", f"11=AMEND|41=REST|55=ALFA|54=2|60={utc_now()}|38=9|40=2|44=9|"))
             await client.cancel("CANCEL", "REST", "sell")
@@ -66,15 +43,15 @@ async def test_the_gate_closes_when_both_replicas_stop_and_reopens_by_itself(rol
 
 
 async def test_a_stopped_sequencer_disconnects_the_client_and_its_order_is_rejected(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data") as venue:
         client = await log_on_and_offer(venue)
-        with suspended(venue, "sequencer"):
+        with venue.paused("sequencer"):
             await client.order("LATE", "buy 1 ALFA 10")
             during_stall = utc_now()
             assert values(await client.until_closed(), 150) == []
             await asyncio.sleep(1)  # the stall began slightly before the order arrived
-        wait_until_healthy(venue.port_base + 80)
-        client = await log_on(venue)
+        venue.wait_until_healthy()
+        client = await venue.logged_on("ACME-1")
         reject = (await client.until("|11=LATE|"))[-1]
         assert "|150=8|39=8|103=8|" in reject
         assert "|58=LATE_ORDER: " in reject
@@ -83,9 +60,9 @@ async def test_a_stopped_sequencer_disconnects_the_client_and_its_order_is_rejec
 
 
 async def test_an_order_that_waited_in_the_socket_of_a_stopped_gateway_is_rejected(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data") as venue:
         client = await log_on_and_offer(venue)
-        with suspended(venue, "gateway-1"):
+        with venue.paused("gateway-1"):
             await asyncio.sleep(0.5)  # heartbeats reach the gateway's sockets first
             await client.order("LATE", "buy 1 ALFA 10")
             await asyncio.sleep(3)
@@ -93,9 +70,9 @@ async def test_an_order_that_waited_in_the_socket_of_a_stopped_gateway_is_reject
 
 
 async def test_a_client_at_the_in_flight_limit_is_disconnected_during_a_stall(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data") as venue:
-        client = await log_on(venue)
-        with suspended(venue, "matcher-a", "matcher-b"):
+    with running_venue(tmp_path / "data") as venue:
+        client = await venue.logged_on("ACME-1")
+        with venue.paused("matcher-a", "matcher-b"):
             await client.until("|148=GATE_CLOSED|")
             await client.send(b"".join(client.order_frame(f"N{n}", "buy 1 ALFA 10") for n in range(10_000)))
             await client.until_closed()
@@ -103,9 +80,9 @@ async def test_a_client_at_the_in_flight_limit_is_disconnected_during_a_stall(tm
 
 
 async def test_an_order_that_waited_behind_a_sequence_gap_during_a_stall_is_rejected(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data") as venue:
-        observer, client = await log_on_and_offer(venue), await log_on(venue, "ACME-2")
-        with suspended(venue, "matcher-a", "matcher-b"):
+    with running_venue(tmp_path / "data") as venue:
+        observer, client = await log_on_and_offer(venue), await venue.logged_on("ACME-2")
+        with venue.paused("matcher-a", "matcher-b"):
             await observer.until("|148=GATE_CLOSED|33=1|58=sym-1")
             gap_fill = client.frame("4", f"43=Y|122={utc_now()}|123=Y|36=3|")
             await client.order("PARKED", "buy 1 ALFA 10")

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.kit.configs import NO_FEED_HEARTBEATS, write_demo
-from tests.kit.running_demo import ordinal
+from tests.kit.operations import run_admin
+from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.stock_quickfix import StockClient
-from tests.kit.venue_process import VenueProcess, running_venue
 
 SESSIONS = ("ACME-1", "ACME-DC")
 RESET_LOGONS = [("received", 1, True), ("sent", 1, True)]
@@ -20,7 +20,7 @@ MINUTE_S = 60
 class Clients:
     """An order-entry session and its drop copy, each with a file store."""
 
-    def __init__(self, scratch: Path, venue: VenueProcess) -> None:
+    def __init__(self, scratch: Path, venue: RunningVenue) -> None:
         ports = (venue.order_entry_port, venue.drop_copy_port)
         self.both = [
             StockClient(scratch, port, name, reset="N", stored=True) for port, name in zip(ports, SESSIONS, strict=True)
@@ -35,7 +35,7 @@ class Clients:
             assert 97 not in report
 
 
-def check_reset(scratch: Path, venue: VenueProcess, reset: Callable[[], None]) -> None:
+def check_reset(scratch: Path, venue: RunningVenue, reset: Callable[[], None]) -> None:
     """Reset while both clients are logged on, and check that they reconnect from their stored sequence numbers."""
     with ExitStack() as connected:
         clients = Clients(scratch, venue)
@@ -57,12 +57,11 @@ def check_reset(scratch: Path, venue: VenueProcess, reset: Callable[[], None]) -
 
 async def test_quickfix_recovers_from_operator_reset(scratch: Path) -> None:
     config = write_demo(scratch, NO_FEED_HEARTBEATS)
-    with running_venue(scratch, config) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", config) as venue:
 
         def reset() -> None:
             for session in SESSIONS:
-                done = ordinal("admin", str(config), "session", "reset", session, "--data", str(venue.data))
+                done = run_admin(venue, "session", "reset", session)
                 assert done.returncode == 0, done
 
         check_reset(scratch, venue, reset)
@@ -80,6 +79,5 @@ async def test_quickfix_recovers_from_operator_reset(scratch: Path) -> None:
 async def test_quickfix_recovers_from_scheduled_reset(scratch: Path) -> None:
     due = time.strftime("%H:%M", time.gmtime(time.time() + 1.5 * MINUTE_S))
     config = write_demo(scratch, NO_FEED_HEARTBEATS, ("[venue]\n", f'[venue]\nsession_reset = "daily {due} UTC"\n'))
-    with running_venue(scratch, config) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", config) as venue:
         check_reset(scratch, venue, lambda: None)

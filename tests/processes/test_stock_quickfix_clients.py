@@ -3,9 +3,8 @@
 import re
 from pathlib import Path
 
-from tests.kit.configs import DEMO
+from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
-from tests.kit.venue_process import running_venue
 
 BUY, SELL, LIMIT, DAY, GTC = "1", "2", "2", "0", "1"
 
@@ -16,8 +15,7 @@ def stripped(report: dict[int, str]) -> dict[int, str]:
 
 
 async def test_two_stock_clients_cross_an_order_and_cancel_the_rest(scratch: Path) -> None:
-    with running_venue(scratch, DEMO) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data") as venue:
         port = venue.order_entry_port
         with StockClient(scratch, port, "ACME-1") as acme, StockClient(scratch, port, "BOLT-1") as bolt:
             acme.send("D", {11: "a1", 1: "ACC", 55: "ALFA", 54: BUY, 38: "10", 40: LIMIT, 44: "100.50", 59: GTC})
@@ -57,8 +55,7 @@ async def test_two_stock_clients_cross_an_order_and_cancel_the_rest(scratch: Pat
 
 
 async def test_quickfix_replace_status_and_fill_or_kill(scratch: Path) -> None:
-    with running_venue(scratch, DEMO) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data") as venue:
         port = venue.order_entry_port
         with StockClient(scratch, port, "ACME-1") as first, StockClient(scratch, port, "ACME-2") as second:
             first.send("D", {11: "a1", 55: "GAMA", 54: BUY, 38: "10", 40: LIMIT, 44: "100.50", 59: GTC})

@@ -1,8 +1,6 @@
 """Suspending a process for a few seconds (SIGSTOP) causes no restart and no lost or duplicated report."""
 
 import asyncio
-import os
-import signal
 from pathlib import Path
 
 import pytest
@@ -10,20 +8,19 @@ import pytest
 from tests.kit.load.client import LoadClient
 from tests.kit.load.config import COMP_IDS, config_with
 from tests.kit.load.order_program import seeded_program
-from tests.kit.venue_process import VenueProcess, running_venue
-from tests.processes.audits import assert_audit_passes
-from tests.processes.kills import DEADLINE_S, check_reports
+from tests.kit.program import assert_audit_passes
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S
+from tests.processes.kills import check_reports
 
 RATE, SECONDS = 3_000, 6
 HANGS_AFTER_S, HANGS_S = 1.0, 3.0
 
 
-async def hang(venue: VenueProcess, process: str) -> None:
+async def hang(venue: RunningVenue, process: str) -> None:
     await asyncio.sleep(HANGS_AFTER_S)
-    pid = (await venue.processes())[process]
-    os.kill(pid, signal.SIGSTOP)
-    await asyncio.sleep(HANGS_S)
-    os.kill(pid, signal.SIGCONT)
+    with venue.paused(process):
+        await asyncio.sleep(HANGS_S)
 
 
 @pytest.mark.long
@@ -31,8 +28,7 @@ async def hang(venue: VenueProcess, process: str) -> None:
 async def test_brief_hang_causes_no_loss_or_restart(process: str, scratch: Path) -> None:
     config = config_with(scratch, checkpoint_records=3_000)
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), 1)
-    with running_venue(scratch, config) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", config) as venue:
         before = await venue.processes()
         client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
         client.load(program, window=0)

@@ -8,7 +8,8 @@ from pathlib import Path
 from ordinal.exchange.operating_system import open_pidfd
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient, framed, numbers, values
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, running_demo
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S
 
 SECOND_GATEWAY = """
 [process.gateway-2]
@@ -30,7 +31,7 @@ def gateway_of(venue: RunningVenue, session: str) -> str:
 
 async def log_on(venue: RunningVenue, session: str, number: int = 1) -> FixClient:
     """Log on with MsgSeqNum `number`, leaving the reply unread."""
-    client = await FixClient.connect(venue.port_base + 1, session, number)
+    client = await FixClient.connect(venue.order_entry_port, session, number)
     await client.log_on()
     await client.first_frame()
     return client
@@ -57,7 +58,7 @@ def kill(venue: RunningVenue, gateway: str) -> None:
 
 
 async def test_failover_keeps_seq_nums_and_reports(scratch: Path) -> None:
-    with running_demo(scratch / "data", write_demo(scratch, append=SECOND_GATEWAY)) as venue:
+    with running_venue(scratch / "data", write_demo(scratch, append=SECOND_GATEWAY)) as venue:
         acme = await log_on(venue, "ACME-1")
         dying = gateway_of(venue, "ACME-1")
         bolt = await log_on_elsewhere(venue, "BOLT-1", dying)
@@ -99,7 +100,7 @@ async def test_duplicate_logon_is_rejected_before_owner_reconnects_to_sequencer(
     scratch: Path,
 ) -> None:
     limit = "\n[limits]\nowner_grace_ms = 20_000\nstall_timeout_ms = 120_000\n"
-    with running_demo(scratch / "data", write_demo(scratch, append=SEPARATE_PORT_GATEWAY + limit)) as venue:
+    with running_venue(scratch / "data", write_demo(scratch, append=SEPARATE_PORT_GATEWAY + limit)) as venue:
         first = await log_on(venue, "ACME-1")
         await first.frames(1)
         before = venue.pids()
@@ -118,7 +119,7 @@ async def test_duplicate_logon_is_rejected_before_owner_reconnects_to_sequencer(
 
 async def test_sessions_fail_over_from_hung_gateway(scratch: Path) -> None:
     limit = "\n[limits]\nhang_timeout_s = 3\n"
-    with running_demo(scratch / "data", write_demo(scratch, append=SEPARATE_PORT_GATEWAY + limit)) as venue:
+    with running_venue(scratch / "data", write_demo(scratch, append=SEPARATE_PORT_GATEWAY + limit)) as venue:
         first = await log_on(venue, "ACME-1")
         await first.frames(1)
         os.kill(venue.pids()["gateway-1"], signal.SIGSTOP)

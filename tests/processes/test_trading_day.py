@@ -3,8 +3,6 @@
 import json
 import os
 import signal
-import time
-from collections.abc import Callable
 from contextlib import ExitStack
 from decimal import Decimal
 from pathlib import Path
@@ -13,8 +11,10 @@ from typing import Any
 import pytest
 
 from tests.kit.configs import DISTANT_DAY_END, write_demo
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, http, ordinal, run_tool, running_demo, wait_until_healthy
+from tests.kit.operations import administer
+from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.stock_quickfix import StockClient
+from tests.kit.waiting import DEADLINE_S, wait_for
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
 
@@ -23,13 +23,6 @@ pytestmark = pytest.mark.long
 BUY, SELL = "1", "2"
 STANDING_TRADES = [("30", "10.00"), ("120", "10.00"), ("10", "10.20"), ("10", "10.20"), ("25", "10.20"), ("5", "10.20")]
 """The quantity and price of each trade that is not busted. ACME is the seller in all of them."""
-
-
-def wait_for(read: Callable[[], object], expected: object) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while (actual := read()) != expected:
-        assert time.monotonic() < deadline, f"{actual} != {expected}"
-        time.sleep(0.05)
 
 
 class Trader:
@@ -65,7 +58,7 @@ class TradingDay:
         self.acme, self.bolt, self.crux = traders
 
     def admin(self, *arguments: str) -> None:
-        run_tool(self.venue, "admin", *arguments)
+        administer(self.venue, *arguments)
 
     def kill(self, *names: str) -> None:
         """Kill processes, and wait until the supervisor has restarted them."""
@@ -74,24 +67,24 @@ class TradingDay:
             os.kill(pids[name], signal.SIGKILL)
 
         def list_missing() -> list[str]:
-            now = self.venue.processes()
-            return [name for name in names if now[name]["pid"] == pids[name] or now[name]["state"] != "running"]
+            now = self.venue.children()
+            return [name for name in names if now[name].pid == pids[name] or now[name].state != "running"]
 
         wait_for(list_missing, [])
-        wait_until_healthy(self.venue.port_base + 80)
+        self.venue.wait_until_healthy()
 
     def read_feed(self, path: str) -> dict[str, Any]:
-        status, body = http(self.venue.port_base + 80, f"/api/v1/{path}?symbol=ALFA")
+        status, body = self.venue.http(f"/api/v1/{path}?symbol=ALFA")
         return json.loads(body) if status == 200 else {}
 
     def read_instrument(self) -> dict[str, Any]:
-        status, body = http(self.venue.port_base + 80, "/api/v1/instruments")
+        status, body = self.venue.http("/api/v1/instruments")
         instruments = json.loads(body)["instruments"] if status == 200 else []
         return next((each for each in instruments if each["symbol"] == "ALFA"), {})
 
     def read_balances(self, account: str) -> dict[str, str]:
         venue = self.venue
-        done = ordinal("ledger", str(venue.config), "balance", account, "--json", "--data", str(venue.data))
+        done = venue.run("ledger", "balance", account, "--json")
         balances = {} if done.returncode else json.loads(done.stdout)["balances"]
         return {asset: balance["total"] for asset, balance in balances.items()}
 
@@ -139,11 +132,11 @@ class TradingDay:
 def test_all_books_agree_after_a_trading_day(tmp_path: Path) -> None:
     limits = "[limits]\nstall_timeout_ms = 120_000\n"
     config = write_demo(tmp_path, DISTANT_DAY_END, append=limits, clearing=True, market_data=True)
-    with running_demo(tmp_path / "data", config) as venue, ExitStack() as stack:
-        back_office = stack.enter_context(Deployment(tmp_path, CONFIG.read_text(), None, venue.port_base + 2))
+    with running_venue(tmp_path / "data", config) as venue, ExitStack() as stack:
+        back_office = stack.enter_context(Deployment(tmp_path, CONFIG.read_text(), None, venue.drop_copy_port))
         back_office.start()
         clients = [
-            stack.enter_context(StockClient(tmp_path, venue.port_base + 1, name, reset="N", stored=True))
+            stack.enter_context(StockClient(tmp_path, venue.order_entry_port, name, reset="N", stored=True))
             for name in ("ACME-1", "BOLT-1", "CRUX-2")
         ]
         day = TradingDay(venue, *map(Trader, clients))
@@ -178,4 +171,4 @@ def test_all_books_agree_after_a_trading_day(tmp_path: Path) -> None:
         }
         back_office.wait_for(back_office.positions, [{"account": "ACME", "symbol": "ALFA", **position}])
         back_office.wait_until_healthy()
-    assert "no difference in" in run_tool(venue, "audit")
+    assert "no difference in" in venue.output("audit")

@@ -6,17 +6,16 @@ from tests.kit.load.client import LoadClient
 from tests.kit.load.config import COMP_IDS, CONFIG
 from tests.kit.load.order_program import seeded_program
 from tests.kit.load.report_check import check_run
-from tests.kit.venue_process import running_venue
-from tests.processes.audits import assert_audit_passes
+from tests.kit.program import assert_audit_passes
+from tests.kit.running_venue import running_venue
+from tests.kit.waiting import DEADLINE_S
 
-DEADLINE_S = 60
 ORDERS, RATE = 10_000, 2_000
 
 
 async def test_both_replicas_append_to_the_tape_and_audit_passes(scratch: Path) -> None:
     program = seeded_program(ORDERS, len(COMP_IDS), 1)
-    with running_venue(scratch) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", CONFIG) as venue:
         pids = await venue.processes()
         seeds = [hash_seed_of(pids[name]) for name in ("matcher-a", "matcher-b")]
         assert seeds == [None, None], "each process has a hash seed of its own"

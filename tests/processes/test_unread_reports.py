@@ -3,7 +3,7 @@
 import asyncio
 import os
 import signal
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -13,8 +13,8 @@ from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from tests.kit.load.layout import VenueLayout
 from tests.kit.members import Member
-from tests.kit.venue_process import VenueProcess, venue_on
-from tests.processes.kills import DEADLINE_S
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import until
 
 UNREAD = 1_000
 
@@ -26,11 +26,10 @@ def order(cl_ord_id: str, side: int, quantity: int) -> bytes:
 
 
 @asynccontextmanager
-async def buyer_that_does_not_read(scratch: Path) -> AsyncIterator[tuple[VenueProcess, Member, Member]]:
+async def buyer_that_does_not_read(scratch: Path) -> AsyncIterator[tuple[RunningVenue, Member, Member]]:
     """Yield a venue, a buyer and a seller after UNREAD trades whose fills the buyer has not read."""
     layout = VenueLayout(symbol_partitions=1, user_partitions=1, participants=2, sessions_each=1)
-    with venue_on(scratch / "data", scratch / "log", layout.write(scratch)) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", layout.write(scratch)) as venue:
         buyer, seller = (Member(name, venue.host, venue.order_entry_port, 1) for name in layout.order_entry)
         async with asyncio.TaskGroup() as group:
             connected = [group.create_task(member.stay_connected()) for member in (buyer, seller)]
@@ -54,12 +53,6 @@ async def hit(seller: Member, prefix: str) -> None:
         seller.send(b"D", order(f"{prefix}{number}", 2, 1))
     seller.write_out()
     await until(lambda: len(seller.received) == received + 2 * UNREAD)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(DEADLINE_S):
-        while not condition():  # noqa: ASYNC110 - another process cannot set an event
-            await asyncio.sleep(0.01)
 
 
 def filled(member: Member) -> list[int]:

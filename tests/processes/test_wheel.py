@@ -10,8 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.kit.load.config import PORT_OFFSETS
-from tests.kit.ports import free_port_base
+from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.processes.wheel import TIMEOUT_S, build_wheel
 
 pytestmark = pytest.mark.long

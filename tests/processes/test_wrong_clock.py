@@ -11,7 +11,9 @@ import pytest
 
 from tests.kit import fix_client
 from tests.kit.fix_client import FixClient, values
-from tests.kit.running_demo import RunningVenue, http, ordinal, running_demo, wait_for, wait_until_healthy
+from tests.kit.operations import administer
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import wait_for
 
 LIBRARY = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 pytestmark = [pytest.mark.long, pytest.mark.skipif(LIBRARY is None, reason="needs the Debian package libfaketime")]
@@ -47,7 +49,7 @@ class Host:
             patch.setenv("FAKETIME_NO_CACHE", "1")
             patch.setenv("FAKETIME_DONT_FAKE_MONOTONIC", "1")
             patch.setenv("NO_FAKE_STAT", "1")
-            with running_demo(self.data) as venue:
+            with running_venue(self.data) as venue:
                 patch.undo()
                 yield venue
 
@@ -57,26 +59,13 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
     return Host(tmp_path, monkeypatch)
 
 
-def run(venue: RunningVenue, command: str, *arguments: str) -> str:
-    result = ordinal(command, str(venue.config), *arguments, "--data", str(venue.data))
-    assert result.returncode == 0, result.stdout + result.stderr
-    return result.stdout
-
-
 def wait_until_clock_fails(venue: RunningVenue, direction: str) -> None:
     def read() -> tuple[int, list[bool]]:
-        status, body = http(venue.port_base + 80, "/health/ready")
+        status, body = venue.http("/health/ready")
         reasons = [check["reason"] for check in json.loads(body)["checks"] if check["name"] == "venue time"]
         return status, [f" {direction} the system clock" in reason and reason.endswith(REMEDY) for reason in reasons]
 
     wait_for(read, (503, [True]))
-
-
-async def log_on(venue: RunningVenue, session: str, fields: str = "") -> FixClient:
-    client = await FixClient.connect(venue.port_base + 1, session)
-    await client.log_on(f"98=0|108=30|141=Y|554=demo|{fields}")
-    await client.until("35=A|")
-    return client
 
 
 async def send_order(client: FixClient, cl_ord_id: str, terms: str, until: str = "") -> str:
@@ -94,7 +83,7 @@ def read_unmasked(client: FixClient, tag: int) -> list[str]:
 
 async def test_a_clock_that_is_a_year_ahead_leaves_no_trace(host: Host) -> None:
     with host.running() as venue:
-        seller = await log_on(venue, "ACME-1")
+        seller = await venue.logged_on("ACME-1")
         await send_order(seller, "DAY", "54=2|59=0|")
         await send_order(seller, "GTD", f"54=2|59=6|126={host.format_time(3600)}|")
         host.set_error(YEAR)
@@ -106,50 +95,50 @@ async def test_a_clock_that_is_a_year_ahead_leaves_no_trace(host: Host) -> None:
         first, second = read_unmasked(seller, 60)[-2:]
         assert "20310305-12" < first < second < "20310305-13"
         host.set_error(timedelta())
-        wait_until_healthy(venue.port_base + 80)
+        venue.wait_until_healthy()
         host.set_error(YEAR)
     with host.running() as venue:
         wait_until_clock_fails(venue, "behind")
         host.set_error(timedelta())
-        wait_until_healthy(venue.port_base + 80)
-        buyer = await log_on(venue, "BOLT-1")
+        venue.wait_until_healthy()
+        buyer = await venue.logged_on("BOLT-1")
         for name in ("B1", "B2"):
             await send_order(buyer, name, "54=1|", "|150=F|")
         assert read_unmasked(buyer, 75) == ["20310305"] * 2
         assert second < read_unmasked(buyer, 60)[0] < "20310305-13"
-        assert all(REMEDY in event["reason"] for event in venue.events() if event["event"] == "clock disagrees")
-        assert "nothing was published" in run(venue, "admin", "accept-clock", "--why", "to be sure")
+        assert all(REMEDY in event["reason"] for event in venue.events("clock disagrees"))
+        assert "nothing was published" in administer(venue, "accept-clock", "--why", "to be sure")
 
 
 async def test_a_fast_clock_is_corrected_and_a_wrong_confirmation_is_repaired(host: Host) -> None:
     host.set_error(timedelta(minutes=10))
     with host.running() as venue:
-        client = await log_on(venue, "ACME-1")
+        client = await venue.logged_on("ACME-1")
         expiry = host.format_time(6)
         host.set_error(timedelta())
         wait_until_clock_fails(venue, "ahead of")
         await send_order(client, "GTD", f"54=2|59=6|126={expiry}|", "|150=0|")
         await client.until("|150=C|")
-        await asyncio.to_thread(run, venue, "admin", "phase", "reopening-auction", "ALFA", "--for", "2")
+        await asyncio.to_thread(administer, venue, "phase", "reopening-auction", "ALFA", "--for", "2")
         await send_order(client, "S1", "54=2|")
-        buyer = await log_on(venue, "BOLT-1")
+        buyer = await venue.logged_on("BOLT-1")
         await send_order(buyer, "B1", "54=1|", "|150=F|")
 
         await send_order(client, "DAY", "54=2|", "|150=0|")
         host.set_error(YEAR)
-        run(venue, "admin", "accept-clock", "--why", "a mistake")
+        administer(venue, "accept-clock", "--why", "a mistake")
         await client.until("|150=C|")
         await send_order(client, "S2", "54=2|")
         await send_order(buyer, "B2", "54=1|", "|150=F|")
 
         host.set_error(timedelta())
         wait_until_clock_fails(venue, "ahead of")
-        run(venue, "admin", "accept-clock", "--why", "the repair")
+        administer(venue, "accept-clock", "--why", "the repair")
         await send_order(client, "S3", "54=2|")
         await send_order(buyer, "B3", "54=1|", "|150=F|")
         assert read_unmasked(buyer, 75) == ["20310305", "20320304", "20310305"]
-        wait_until_healthy(venue.port_base + 80)
-    run(venue, "audit")
-    report = json.loads(run(venue, "export", "--json", "--out", str(host.data.parent)))
+        venue.wait_until_healthy()
+    venue.output("audit")
+    report = json.loads(venue.output("export", "--json", "--out", str(host.data.parent)))
     assert (report["day"], report["trades"]["rows"]) == ("2031-03-05", 3)
-    assert "BOLT-1" in run(venue, "trace", "B2")
+    assert "BOLT-1" in venue.output("trace", "B2")

@@ -2,12 +2,11 @@
 
 from ordinal.fix_tools.certify import Certification, play_all
 from tests.kit.configs import SCENARIOS
-from tests.kit.in_process_venue import on_uvloop, venue
+from tests.kit.in_process_venue import venue
 
 NAMES = {"SENDER": "ACME-1", "TARGET": "ORDINAL", "PASSWORD": "demo", "VERSION": "FIX.4.4"}
 
 
-@on_uvloop
 async def test_every_session_transcript_passes() -> None:
     async with venue() as running:
         played = Certification("127.0.0.1", running.port, NAMES)

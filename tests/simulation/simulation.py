@@ -12,12 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-from ordinal.exchange.records.trading.trade_tape import (
-    InstrumentStateChanged,
-    OrderExpired,
-    OrderTriggered,
-    Trade,
-)
+from ordinal.exchange.records.trading.trade_tape import InstrumentStateChanged, OrderExpired, OrderTriggered, Trade
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.local.protocol.block import DamagedBlockError
 from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory

@@ -1,6 +1,5 @@
 """An in-process sequencer and a test decoder replica that takes a checkpoint every ten records."""
 
-import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -11,17 +10,15 @@ from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
-from ordinal.exchange.streams.access import Access, AccessTable
-from ordinal.exchange.streams.address import SequencerAddress
+from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import SEQUENCED, Publication, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.client import LocalClient
-from ordinal.exchange.streams.local.replication.repair import open_own_log
 from ordinal.exchange.streams.local.sequencer import Sequencer
-from ordinal.exchange.streams.local.sequencer_peer import Peer
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from tests.exchange.decoding.echo import Echo
-from tests.kit.local_streams import until
+from tests.kit.local_streams import address, append, sequencer, started
+from tests.kit.waiting import until
 
 PARTITIONS = ("sym-1", "user-1", "command", "state")
 ACCESS = [Access(process, partition, ("*",), ("*",)) for process in ("operator", "decoder") for partition in PARTITIONS]
@@ -33,7 +30,7 @@ class EchoVenue:
 
     def __init__(self, data: Path, running: Sequencer) -> None:
         self.sequencer = running
-        self._address = SequencerAddress(unix_path=str(data / "s.sock"))
+        self._address = address(data)
         self.operator = LocalClient(self._address, "operator", StreamLimits())
 
     def client(self) -> StreamClient:
@@ -42,13 +39,8 @@ class EchoVenue:
 
     async def write_checkpoints(self, *checkpoints: Checkpoint, names: str = CHECKPOINT_STREAM) -> None:
         """Write checkpoint records on behalf of the replica, which must not be running."""
-        client = self.client()
-        client.start()
-        writer = client.publication("command", names, None, from_end=True)
-        await writer.wait_open()
-        writer.stage([*map(encode, checkpoints)])
-        await writer.wait_settled()
-        await client.close()
+        async with started(self.client()) as client:
+            await append(client, "command", names, [*map(encode, checkpoints)])
 
     async def sequence(self, payload: bytes) -> Publication:
         """Publish one input record without waiting for it to settle."""
@@ -78,18 +70,10 @@ class EchoVenue:
 async def echo_venue(data: Path, disk: Disk = DISK) -> AsyncIterator[EchoVenue]:
     """Run a sequencer with all the partitions that a decoder needs."""
     limits = StreamLimits(inline_sync_bytes=1, recent_bytes=1)
-    running = Sequencer(open_own_log(data, limits, disk), PARTITIONS, AccessTable(ACCESS), limits, None)
-    venue = EchoVenue(data, running)
-    (data / "s.sock").unlink(missing_ok=True)
-    server = await asyncio.get_running_loop().create_unix_server(lambda: Peer(running), str(data / "s.sock"))
-    venue.operator.start()
-    try:
-        yield venue
-    finally:
-        await venue.operator.close()
-        server.close()
-        running.close()
-        await asyncio.sleep(0)
+    async with sequencer(data, limits, disk, partitions=PARTITIONS, access=ACCESS) as running:
+        venue = EchoVenue(data, running)
+        async with started(venue.operator):
+            yield venue
 
 
 @asynccontextmanager

@@ -13,7 +13,8 @@ from ordinal.exchange.streams.local.storage.retainer import free_point
 from tests.exchange.decoding.echo import Echo, LaterEcho
 from tests.exchange.decoding.echo_venue import ACCESS, CHECKPOINT_STREAM, EchoVenue, echo_replica, echo_venue
 from tests.kit.disks import HeldDisk
-from tests.kit.local_streams import until
+from tests.kit.local_streams import append
+from tests.kit.waiting import until
 
 
 async def run_replica(venue: EchoVenue, count: int, checkpoints: int) -> None:
@@ -91,10 +92,9 @@ async def test_corrupt_snapshot_is_skipped(tmp_path: Path) -> None:
         async with echo_replica(venue):
             await venue.publish(25, bytes(INDEX_GRAIN))
             await until(lambda: len(venue.checkpoints()) == 2)
-        other = venue.operator.publication("state", "other", None, from_end=True)
-        await other.wait_open()
-        other.stage([b"later"])
-        await other.wait_settled()  # the sequencer has now evicted the snapshot from its cache
+        await append(
+            venue.operator, "state", "other", [b"later"]
+        )  # the sequencer has now evicted the snapshot from its cache
         log = venue.sequencer.log.reader
         state = log.partitions["state"]
         stream = state.stream("echo/sym-1/a")
@@ -137,7 +137,7 @@ async def test_checkpoint_is_published_only_after_its_cut_is_settled(tmp_path: P
     disk = HeldDisk()
     async with echo_venue(tmp_path, disk) as venue, echo_replica(venue) as driver:
         await venue.publish(8)
-        disk.may_sync.clear()
+        disk.hold()
         for position in (10, 11, 12):  # the cut is due before the second of them
             await venue.sequence(b"x")
             await until(lambda end=position: driver.status().position == end)
@@ -146,7 +146,7 @@ async def test_checkpoint_is_published_only_after_its_cut_is_settled(tmp_path: P
         names = venue.sequencer.appenders["command"].stream(CHECKPOINT_STREAM)
         assert names is not None
         assert names.end == 0
-        disk.may_sync.set()
+        disk.release()
         await until(lambda: len(venue.checkpoints()) == 1)
 
 
@@ -196,13 +196,13 @@ async def test_finish_writes_no_checkpoint_after_a_truncation(tmp_path: Path) ->
     disk = HeldDisk()
     async with echo_venue(tmp_path, disk) as venue, echo_replica(venue) as driver:
         await venue.publish(8)
-        disk.may_sync.clear()
+        disk.hold()
         for position in (10, 11, 12):  # a checkpoint starts at the second record
             await venue.sequence(b"x")
             await until(lambda end=position: driver.status().position == end)
         ending = asyncio.ensure_future(driver.finish())
         await asyncio.sleep(0)
         driver.on_truncated(Position(9))
-        disk.may_sync.set()
+        disk.release()
         await ending
         assert driver.status().checkpoint.end == 0

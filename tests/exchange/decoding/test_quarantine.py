@@ -11,7 +11,7 @@ from ordinal.exchange.records.positions import End, Nanoseconds, Position, Recor
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import echo_replica, echo_venue
 from tests.kit.decoders import rederive
-from tests.kit.local_streams import until
+from tests.kit.waiting import until
 
 RECORDS = [
     Record(Position(index), "in", StreamPosition(index), Nanoseconds(1), Nanoseconds(2), payload)

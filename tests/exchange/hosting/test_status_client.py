@@ -27,10 +27,11 @@ from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus, P
 from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.gateway.ledger_api.run_ledger import ApiServer
 from ordinal.polling import StatusPoller
-from ordinal.supervisor.nats_server import find_server, write_server_config
+from ordinal.supervisor.nats_server import write_server_config
 from ordinal.supervisor.node import check_node_stopped
 from tests.exchange.ledger.service.harness import funded_venue
 from tests.kit.configs import CONFIGS
+from tests.kit.nats_cluster import running_server
 from tests.kit.ports import free_port_base, is_free
 
 
@@ -39,14 +40,11 @@ def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Venue]:
     """Start only the server of n1. Requests need no quorum."""
     venue = load_venue(CONFIGS / "cluster.toml", free_port_base((41, 42, 43, 51)))
     config = write_server_config(venue, "n1", tmp_path_factory.mktemp("nats"))
-    with subprocess.Popen([find_server().path, "-c", config, "-l", config.with_suffix(".log")]) as server:
-        try:
-            while is_free(venue.port_base + 41):
-                with pytest.raises(subprocess.TimeoutExpired):
-                    server.wait(0.05)
-            yield venue
-        finally:
-            server.kill()
+    with running_server(config) as server:
+        while is_free(venue.port_base + 41):
+            with pytest.raises(subprocess.TimeoutExpired):
+                server.wait(0.05)
+        yield venue
 
 
 def status_with(text: str) -> Callable[[], ProcessStatus]:

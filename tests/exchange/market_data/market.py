@@ -9,7 +9,8 @@ from ordinal.exchange.records.positions import Outputs
 from ordinal.exchange.records.trading.market_data import MarketDataRecord, decode_market_data
 from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
-from tests.kit.symbol_partition import DAY, LIMIT, UNITS, EmptyPartition
+from tests.kit.records import UNITS
+from tests.kit.symbol_partition import DAY, LIMIT, EmptyPartition
 
 STREAM = "orders/ACME/ACME-1"
 

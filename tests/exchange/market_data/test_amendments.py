@@ -31,8 +31,8 @@ from ordinal.exchange.records.trading.reference_data import (
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.exchange.market_data.market import STREAM, Market
 from tests.kit.decoders import decode_snapshot, encode_snapshot
-from tests.kit.records import amend
-from tests.kit.symbol_partition import BUY, GTC, LIMIT, SELL, UNITS, EmptyPartition
+from tests.kit.records import UNITS, amend
+from tests.kit.symbol_partition import BUY, GTC, LIMIT, SELL, EmptyPartition
 
 SECOND = 10**9
 DAY_NS = 86_400 * SECOND

@@ -36,8 +36,8 @@ from tests.exchange.market_data.subscriber import SubscriberBook, book_of
 from tests.exchange.matching.oracle import SECOND, SlowMatcher
 from tests.exchange.matching.random_programs import RandomProgram
 from tests.kit.decoders import decode_snapshot, encode_snapshot
-from tests.kit.records import amend, day_end_at
-from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, SELL, UNITS, EmptyPartition
+from tests.kit.records import UNITS, amend, day_end_at
+from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, SELL, EmptyPartition
 from tests.laws.programs import program
 
 

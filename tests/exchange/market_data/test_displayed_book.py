@@ -41,7 +41,7 @@ from ordinal.exchange.records.trading.trade_tape import Trade
 from tests.exchange.market_data.market import Market
 from tests.exchange.market_data.subscriber import book_of
 from tests.kit.decoders import decode_snapshot, encode_snapshot
-from tests.kit.symbol_partition import UNITS
+from tests.kit.records import UNITS
 
 SECOND = 10**9
 

@@ -30,8 +30,8 @@ from ordinal.exchange.records.trading.trade_tape import (
     RequestRejected,
     Trade,
 )
-from tests.kit.records import day_end_at
-from tests.kit.symbol_partition import DAY, UNITS, EmptyPartition, time_of
+from tests.kit.records import UNITS, day_end_at
+from tests.kit.symbol_partition import DAY, EmptyPartition, time_of
 
 HOUR = 3600
 MONDAY = 1_750_032_000

@@ -77,8 +77,8 @@ from tests.exchange.matching.oracle_books import (
     STOP_LIMIT,
     SlowOrder,
 )
-from tests.kit.records import amend, day_end_at
-from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SEQ_INDEX, UNITS
+from tests.kit.records import UNITS, amend, day_end_at
+from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SEQ_INDEX
 
 LARGEST_ORDER = 30
 SESSIONS = ("ACME-1", "ACME-2", "BOLT-1") * 8 + ("CRUX-1", "CRUX-1", "NOBODY-1")

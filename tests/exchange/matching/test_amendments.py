@@ -16,7 +16,8 @@ from ordinal.exchange.records.trading.reference_data import (
     ParticipantLimitsSet,
 )
 from ordinal.exchange.records.trading.trade_tape import CommandRejected, OrderAccepted, OrderTriggered, Trade
-from tests.kit.symbol_partition import BUY, DAY, IOC, MARKET, SELL, UNITS, SymbolPartition
+from tests.kit.records import UNITS
+from tests.kit.symbol_partition import BUY, DAY, IOC, MARKET, SELL, SymbolPartition
 
 
 class Partition(SymbolPartition):

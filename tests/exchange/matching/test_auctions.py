@@ -12,7 +12,8 @@ from ordinal.exchange.records.trading.reference_data import (
     ScheduleSet,
 )
 from tests.exchange.matching.auction_venue import HOUR, SCHEDULE, Venue, describe, scheduled_venue
-from tests.kit.symbol_partition import BUY, DAY, GTC, SELL, UNITS, SymbolPartition
+from tests.kit.records import UNITS
+from tests.kit.symbol_partition import BUY, DAY, GTC, SELL, SymbolPartition
 
 OPENING, CLOSE = TimeInForce.AT_THE_OPENING, TimeInForce.AT_THE_CLOSE
 

@@ -23,7 +23,8 @@ from ordinal.exchange.records.trading.trade_tape import (
     InputRejected,
     OrderCanceled,
 )
-from tests.kit.symbol_partition import BUY, DAY, GTC, LIMIT, SEQ_INDEX, UNITS, SymbolPartition, time_of
+from tests.kit.records import UNITS
+from tests.kit.symbol_partition import BUY, DAY, GTC, LIMIT, SEQ_INDEX, SymbolPartition, time_of
 
 GRACE = 3
 

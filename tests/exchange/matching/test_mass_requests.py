@@ -11,6 +11,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderRejected,
     Requester,
 )
+from tests.kit.records import UNITS
 from tests.kit.symbol_partition import (
     BUY,
     DAY,
@@ -19,7 +20,6 @@ from tests.kit.symbol_partition import (
     SELL,
     SEQ_INDEX,
     TARGETS,
-    UNITS,
     MassRequestPartition,
     SymbolPartition,
     outcomes,

@@ -15,12 +15,7 @@ from ordinal.exchange.records.trading.order_entry import (
     OrderAttributes,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import (
-    AccountAdded,
-    InstrumentAdded,
-    LimitSet,
-    ParticipantAdded,
-)
+from ordinal.exchange.records.trading.reference_data import AccountAdded, InstrumentAdded, LimitSet, ParticipantAdded
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import (
     CancelReason,
@@ -43,7 +38,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     decode_tape,
 )
 from tests.kit.decoders import encode_snapshot
-from tests.kit.records import day_end_at
+from tests.kit.records import UNITS, day_end_at
 from tests.kit.symbol_partition import (
     BUY,
     DAY,
@@ -54,7 +49,6 @@ from tests.kit.symbol_partition import (
     MARKET,
     SELL,
     SEQ_INDEX,
-    UNITS,
     SymbolPartition,
     outcomes,
     reject_of,

@@ -17,16 +17,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
 from tests.kit.records import UNITS, day_end_at
-from tests.kit.symbol_partition import (
-    BUY,
-    DAY,
-    GTC,
-    IOC,
-    LIMIT,
-    SELL,
-    SEQ_INDEX,
-    SymbolPartition,
-)
+from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, SELL, SEQ_INDEX, SymbolPartition
 
 DESK, FIRM, NONE = b"57=DESK\x01", b"128=FIRM\x01129=NORTH\x01", b""
 ALL = (7, None, None, False, ("sym-1",))

@@ -22,7 +22,7 @@ from ordinal.exchange.records.trading.reference_data import (
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderCanceled, OrderTriggered, Trade
 from ordinal.exchange.reference import trading_calendar
-from tests.kit.records import day_end_at
+from tests.kit.records import UNITS, day_end_at
 from tests.kit.symbol_partition import (
     BUY,
     DAY,
@@ -32,7 +32,6 @@ from tests.kit.symbol_partition import (
     LIMIT,
     MARKET,
     SELL,
-    UNITS,
     CreditPartition,
     SymbolPartition,
     outcomes,

@@ -29,7 +29,8 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderReduced,
     Trade,
 )
-from tests.kit.symbol_partition import BUY, DAY, SELL, SEQ_INDEX, UNITS, EmptyPartition
+from tests.kit.records import UNITS
+from tests.kit.symbol_partition import BUY, DAY, SELL, SEQ_INDEX, EmptyPartition
 
 MODES = {
     "newest": SelfTradeMode.CANCEL_NEWEST,

@@ -6,7 +6,8 @@ from ordinal.exchange.matching.instrument import Instrument
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.matching.trade_history import TradeHistory
 from ordinal.exchange.records.trading.trade_tape import CancelReason, decode_tape
-from tests.kit.symbol_partition import UNITS, make_order
+from tests.kit.records import UNITS
+from tests.kit.symbol_partition import make_order
 
 
 def test_maker_that_fills_twice_around_a_cancel() -> None:

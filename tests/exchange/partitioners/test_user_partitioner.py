@@ -13,8 +13,8 @@ from ordinal.exchange.records.trading.order_entry import InvalidOrder, OrderAttr
 from ordinal.exchange.records.trading.reference_data import ParticipantAdded
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.user_feed import FeedHeartbeat, Fill, Liquidity, decode_user_feed
-from tests.kit.records import TRADE, amend
-from tests.kit.symbol_partition import BUY, DAY, GTC, LIMIT, SELL, UNITS, SymbolPartition, time_of
+from tests.kit.records import TRADE, UNITS, amend
+from tests.kit.symbol_partition import BUY, DAY, GTC, LIMIT, SELL, SymbolPartition, time_of
 
 
 class PartitionerHarness:

@@ -21,30 +21,29 @@ from ordinal.gateway.transport.fix_connection import PauseReason
 from tests.gateway.drop_copy.copies import HOP, as_resent, original, report, totals, trade
 from tests.gateway.sessions.delivery.segments import remove, report_only_segments, reports_in_closed_segments
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
-from tests.kit.in_process_venue import PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, venue
 from tests.kit.symbol_partition import BUY, MassRequestPartition
+from tests.kit.waiting import until
 
 
-@on_uvloop
-async def test_every_report_is_copied_across_two_user_partitions() -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
-        before = await trade(running, acme, bolt, 3)
-        drop_copy = await running.logged_on("ALL-DC")
-        copied = await drop_copy.frames(len(before))
-        assert sorted(map(original, copied)) == sorted(before)
-        await until(lambda: running.is_live("ALL-DC"))
-        live = await trade(running, acme, bolt, 3, start=3)
-        copied += await drop_copy.frames(len(live))
-        assert sorted(map(original, copied)) == sorted(before + live)
-        assert numbers(copied) == list(range(2, 2 + len(copied)))
-        last_numbers: dict[str, int] = {}
-        for frame in copied:
-            _, stream, seq_num = HOP.findall(frame)[0]
-            assert int(seq_num) > last_numbers.get(stream, 0)
-            last_numbers[stream] = int(seq_num)
-        assert sorted(last_numbers) == ["sym-1/ACME", "sym-1/BOLT", "sym-2/ACME", "sym-2/BOLT"]
+async def test_every_report_is_copied_across_two_user_partitions(running: Venue) -> None:
+    await running.set_scopes()
+    acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
+    before = await trade(running, acme, bolt, 3)
+    drop_copy = await running.logged_on("ALL-DC")
+    copied = await drop_copy.frames(len(before))
+    assert sorted(map(original, copied)) == sorted(before)
+    await until(lambda: running.is_live("ALL-DC"))
+    live = await trade(running, acme, bolt, 3, start=3)
+    copied += await drop_copy.frames(len(live))
+    assert sorted(map(original, copied)) == sorted(before + live)
+    assert numbers(copied) == list(range(2, 2 + len(copied)))
+    last_numbers: dict[str, int] = {}
+    for frame in copied:
+        _, stream, seq_num = HOP.findall(frame)[0]
+        assert int(seq_num) > last_numbers.get(stream, 0)
+        last_numbers[stream] = int(seq_num)
+    assert sorted(last_numbers) == ["sym-1/ACME", "sym-1/BOLT", "sym-2/ACME", "sym-2/BOLT"]
 
 
 def last_state_change(running: Venue) -> int | None:
@@ -53,158 +52,138 @@ def last_state_change(running: Venue) -> int | None:
     return record.reason if isinstance(record, SessionState) else None
 
 
-@on_uvloop
-async def test_new_gateway_resumes_the_session_from_the_streams() -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
-        drop_copy = await running.logged_on("ALL-DC")
-        delivered = await trade(running, acme, bolt, 4)
-        copied = await drop_copy.frames(len(delivered))
-        await running.stop_gateway()
-        await running.start_gateway()
-        acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
-        await acme.frames(8)
-        await bolt.frames(8)
-        later = await trade(running, acme, bolt, 2, start=4)
-        drop_copy = await running.connect("ALL-DC", 2)
-        await drop_copy.log_on()
-        assert numbers(await drop_copy.frames(1)) == [2 + len(copied)]
-        copied += await drop_copy.frames(len(later))
-        assert sorted(map(original, copied)) == sorted(delivered + later)
-        assert numbers(copied)[len(delivered) :] == list(range(3 + len(delivered), 3 + len(copied)))
-        await drop_copy.send(drop_copy.frame("2", "7=1|16=0|"))
-        resent = [frame for frame in await drop_copy.frames(2 + len(copied)) if not frame.startswith("35=4|")]
-        assert resent == as_resent(copied)
+async def test_new_gateway_resumes_the_session_from_the_streams(running: Venue) -> None:
+    await running.set_scopes()
+    acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
+    drop_copy = await running.logged_on("ALL-DC")
+    delivered = await trade(running, acme, bolt, 4)
+    copied = await drop_copy.frames(len(delivered))
+    await running.restart_gateway()
+    acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
+    await acme.frames(8)
+    await bolt.frames(8)
+    later = await trade(running, acme, bolt, 2, start=4)
+    drop_copy = await running.logging_on("ALL-DC", 2)
+    assert numbers(await drop_copy.frames(1)) == [2 + len(copied)]
+    copied += await drop_copy.frames(len(later))
+    assert sorted(map(original, copied)) == sorted(delivered + later)
+    assert numbers(copied)[len(delivered) :] == list(range(3 + len(delivered), 3 + len(copied)))
+    await drop_copy.send(drop_copy.frame("2", "7=1|16=0|"))
+    resent = [frame for frame in await drop_copy.frames(2 + len(copied)) if not frame.startswith("35=4|")]
+    assert resent == as_resent(copied)
 
 
-@on_uvloop
-async def test_reset_redelivers_unacknowledged_drop_copies_with_poss_resend() -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
-        drop_copy = await running.logged_on("ALL-DC")
-        delivered = await trade(running, acme, bolt, 2)
-        copied = await drop_copy.frames(len(delivered))
-        drop_copy.vanish()
-        await running.released("ALL-DC")
-        drop_copy = await running.logged_on("ALL-DC")
-        redelivered = await drop_copy.frames(len(delivered))
-        assert sorted(map(original, redelivered)) == sorted(map(original, copied))
-        assert all("|52=T|97=Y|115=" in frame for frame in redelivered)
+async def test_reset_redelivers_unacknowledged_drop_copies_with_poss_resend(running: Venue) -> None:
+    await running.set_scopes()
+    acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
+    drop_copy = await running.logged_on("ALL-DC")
+    delivered = await trade(running, acme, bolt, 2)
+    copied = await drop_copy.frames(len(delivered))
+    drop_copy.vanish()
+    await running.released("ALL-DC")
+    drop_copy = await running.logged_on("ALL-DC")
+    redelivered = await drop_copy.frames(len(delivered))
+    assert sorted(map(original, redelivered)) == sorted(map(original, copied))
+    assert all("|52=T|97=Y|115=" in frame for frame in redelivered)
 
 
-@on_uvloop
-async def test_session_is_rejected_on_the_wrong_port() -> None:
-    async with venue() as running:
-        for comp_id, port in (("ACME-DC", running.port), ("ACME-1", running.fix_port("ACME-DC").acceptor.port)):
-            client = await FixClient.connect(port, comp_id)
-            await client.log_on()
-            assert await client.until_closed() == []
-        unknown = "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49)"
-        rejected = [logon.reason for logon in running.gateway.status().rejected_logons]
-        assert rejected == [f"{unknown} (ACME-DC)", f"{unknown} (ACME-1)"]
+async def test_session_is_rejected_on_the_wrong_port(running: Venue) -> None:
+    for comp_id, port in (("ACME-DC", running.port), ("ACME-1", running.fix_port("ACME-DC").acceptor.port)):
+        client = await FixClient.connect(port, comp_id)
+        await client.log_on()
+        assert await client.until_closed() == []
+    unknown = "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49)"
+    rejected = [logon.reason for logon in running.gateway.status().rejected_logons]
+    assert rejected == [f"{unknown} (ACME-DC)", f"{unknown} (ACME-1)"]
 
 
-@on_uvloop
-async def test_trade_replay_is_followed_by_live_drop_copies() -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
-        drop_copy = await running.logged_on("ACME-DC")
-        await trade(running, acme, bolt, 3)
-        copied = await drop_copy.frames(6)
-        fills = [frame for frame in copied if "|150=F|" in frame]
-        await drop_copy.send(drop_copy.frame("AD", "568=R1|569=0|"))
-        response = await drop_copy.frames(4)
-        assert response[0] == "35=AQ|49=ORDINAL|56=ACME-DC|34=8|52=T|568=R1|569=0|748=3|749=0|750=0|"
-        for tag in (17, 527, 630, 31, 32):
-            assert sorted(values(response[1:], tag)) == sorted(values(fills, tag))
-        assert numbers(response) == [8, 9, 10, 11]
-        await drop_copy.send(drop_copy.frame("AD", "568=R2|569=3|"))
-        response += await drop_copy.frames(1)
-        assert values(response[-1:], 750) == ["2"]
-        await trade(running, acme, bolt, 1, start=3)
-        later = await drop_copy.frames(2)
-        assert numbers(later) == [13, 14]
-        await drop_copy.send(drop_copy.frame("2", "7=2|16=0|"))
-        assert await drop_copy.frames(13) == as_resent([*copied, *response, *later])
+async def test_trade_replay_is_followed_by_live_drop_copies(running: Venue) -> None:
+    await running.set_scopes()
+    acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
+    drop_copy = await running.logged_on("ACME-DC")
+    await trade(running, acme, bolt, 3)
+    copied = await drop_copy.frames(6)
+    fills = [frame for frame in copied if "|150=F|" in frame]
+    await drop_copy.send(drop_copy.frame("AD", "568=R1|569=0|"))
+    response = await drop_copy.frames(4)
+    assert response[0] == "35=AQ|49=ORDINAL|56=ACME-DC|34=8|52=T|568=R1|569=0|748=3|749=0|750=0|"
+    for tag in (17, 527, 630, 31, 32):
+        assert sorted(values(response[1:], tag)) == sorted(values(fills, tag))
+    assert numbers(response) == [8, 9, 10, 11]
+    await drop_copy.send(drop_copy.frame("AD", "568=R2|569=3|"))
+    response += await drop_copy.frames(1)
+    assert values(response[-1:], 750) == ["2"]
+    await trade(running, acme, bolt, 1, start=3)
+    later = await drop_copy.frames(2)
+    assert numbers(later) == [13, 14]
+    await drop_copy.send(drop_copy.frame("2", "7=2|16=0|"))
+    assert await drop_copy.frames(13) == as_resent([*copied, *response, *later])
 
 
-@on_uvloop
-async def test_status_requests_are_answered_and_orders_are_rejected() -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        acme = await running.logged_on()
-        drop_copy = await running.logged_on("ACME-DC")
-        await acme.order("A1", "buy 10 ALFA 9.90")
-        await acme.order("A2", "buy 10 GAMA 9.90")
-        await drop_copy.frames(2)
-        await drop_copy.send(drop_copy.frame("H", "11=A1|55=ALFA|54=1|"))
-        (status,) = await drop_copy.frames(1)
-        assert (values([status], 150), values([status], 11), numbers([status])) == (["I"], ["A1"], [4])
-        await drop_copy.order("A3", "buy 10 ALFA 9.90")
-        (reject,) = await drop_copy.frames(1)
-        assert reject.startswith("35=j|49=ORDINAL|56=ACME-DC|34=5|52=T|45=3|372=D|379=A3|380=6|58=NOT_ON_A_DROP_COPY: ")
-        await drop_copy.send(drop_copy.frame("AF", "584=M1|585=7|"))
-        listed = await drop_copy.frames(3)
-        assert sorted(values(listed, 11)) == ["A1", "A2"]
-        assert values(listed, 912) == ["Y"]
-        await drop_copy.send(drop_copy.frame("2", "7=4|16=0|"))
-        assert await drop_copy.frames(5) == as_resent([status, reject, *listed])
-        assert running.session("ACME-DC").in_flight == 0
+async def test_status_requests_are_answered_and_orders_are_rejected(running: Venue) -> None:
+    await running.set_scopes()
+    acme = await running.logged_on()
+    drop_copy = await running.logged_on("ACME-DC")
+    await acme.order("A1", "buy 10 ALFA 9.90")
+    await acme.order("A2", "buy 10 GAMA 9.90")
+    await drop_copy.frames(2)
+    await drop_copy.send(drop_copy.frame("H", "11=A1|55=ALFA|54=1|"))
+    (status,) = await drop_copy.frames(1)
+    assert (values([status], 150), values([status], 11), numbers([status])) == (["I"], ["A1"], [4])
+    await drop_copy.order("A3", "buy 10 ALFA 9.90")
+    (reject,) = await drop_copy.frames(1)
+    assert reject.startswith("35=j|49=ORDINAL|56=ACME-DC|34=5|52=T|45=3|372=D|379=A3|380=6|58=NOT_ON_A_DROP_COPY: ")
+    await drop_copy.send(drop_copy.frame("AF", "584=M1|585=7|"))
+    listed = await drop_copy.frames(3)
+    assert sorted(values(listed, 11)) == ["A1", "A2"]
+    assert values(listed, 912) == ["Y"]
+    await drop_copy.send(drop_copy.frame("2", "7=4|16=0|"))
+    assert await drop_copy.frames(5) == as_resent([status, reject, *listed])
+    assert running.session("ACME-DC").in_flight == 0
 
 
-@on_uvloop
-async def test_session_scope_limits_status_responses() -> None:
-    async with venue() as running:
-        scope = DropCopyScopeSet("ACME-DC", (), (), (("ACME-2", "ACME"),), CONFIG, "")
-        await running.command("sym-1", "refdata", [encode(scope)])
-        acme, other = await running.logged_on(), await running.logged_on("ACME-2")
-        drop_copy = await running.logged_on("ACME-DC")
-        await acme.order("A1", "buy 10 ALFA 9.90")
-        await acme.frames(1)
-        await other.order("A2", "buy 10 ALFA 9.90")
-        assert values(await drop_copy.frames(1), 11) == ["A2"]
-        await drop_copy.send(drop_copy.frame("H", "11=A1|55=ALFA|54=1|") + drop_copy.frame("H", "11=A2|55=ALFA|54=1|"))
-        unknown, known = await drop_copy.frames(2)
-        assert "|39=8|" in unknown
-        assert "|58=UNKNOWN_ORDER: " in unknown
-        assert "|39=0|" in known
-        await drop_copy.send(drop_copy.frame("AF", "584=M1|585=7|"))
-        assert values(await drop_copy.frames(2), 11) == ["A2"]
-        assert running.session("ACME-DC").in_flight == 0
+async def test_session_scope_limits_status_responses(running: Venue) -> None:
+    scope = DropCopyScopeSet("ACME-DC", (), (), (("ACME-2", "ACME"),), CONFIG, "")
+    await running.command("sym-1", "refdata", [encode(scope)])
+    acme, other = await running.logged_on(), await running.logged_on("ACME-2")
+    drop_copy = await running.logged_on("ACME-DC")
+    await acme.order("A1", "buy 10 ALFA 9.90")
+    await acme.frames(1)
+    await other.order("A2", "buy 10 ALFA 9.90")
+    assert values(await drop_copy.frames(1), 11) == ["A2"]
+    await drop_copy.send(drop_copy.frame("H", "11=A1|55=ALFA|54=1|") + drop_copy.frame("H", "11=A2|55=ALFA|54=1|"))
+    unknown, known = await drop_copy.frames(2)
+    assert "|39=8|" in unknown
+    assert "|58=UNKNOWN_ORDER: " in unknown
+    assert "|39=0|" in known
+    await drop_copy.send(drop_copy.frame("AF", "584=M1|585=7|"))
+    assert values(await drop_copy.frames(2), 11) == ["A2"]
+    assert running.session("ACME-DC").in_flight == 0
 
 
-@on_uvloop
-async def test_status_request_is_answered_once_across_failover() -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        acme, drop_copy = await running.logged_on(), await running.logged_on("ACME-DC")
-        await acme.order("A1", "buy 10 ALFA 9.90")
-        await acme.order("A2", "buy 10 GAMA 9.90")
-        await drop_copy.frames(2)
-        await running.stop_client("partitioner")
-        request_seq_num, following = drop_copy.number, drop_copy.number + 2
-        await drop_copy.send(drop_copy.frame("AF", "584=M1|585=7|"))
-        await until(lambda: running.session("ACME-DC").in_flight == 1)
-        await until(
-            lambda: all(writer.settled for writer in running.session("ACME-DC").owned.handler._writers.values())
-        )
-        await running.kill_gateway()
-        await running.start_gateway()
-        running.start_partitioner()
-        drop_copy = await running.connect("ACME-DC", drop_copy.number)
-        await drop_copy.log_on()
-        delivered = await drop_copy.until("35=2|")
-        assert f"|7={request_seq_num}|" in delivered[-1]
-        drop_copy.number, poss_dup = request_seq_num, f"43=Y|122={utc_now()}|"
-        await drop_copy.send(drop_copy.frame("AF", f"{poss_dup}584=M1|585=7|"))
-        await drop_copy.send(drop_copy.frame("4", f"{poss_dup}123=Y|36={following}|"))
-        delivered += await drop_copy.until("|912=Y|") if not values(delivered, 912) else []
-        delivered += await drop_copy.heartbeat("all")
-        assert sorted(values([frame for frame in delivered if "|584=M1|" in frame], 11)) == ["A1", "A2"]
-        assert values(delivered, 911) == ["2"]
+async def test_status_request_is_answered_once_across_failover(running: Venue) -> None:
+    await running.set_scopes()
+    acme, drop_copy = await running.logged_on(), await running.logged_on("ACME-DC")
+    await acme.order("A1", "buy 10 ALFA 9.90")
+    await acme.order("A2", "buy 10 GAMA 9.90")
+    await drop_copy.frames(2)
+    await running.stop_client("partitioner")
+    request_seq_num, following = drop_copy.number, drop_copy.number + 2
+    await drop_copy.send(drop_copy.frame("AF", "584=M1|585=7|"))
+    await until(lambda: running.session("ACME-DC").in_flight == 1)
+    await until(lambda: all(writer.settled for writer in running.session("ACME-DC").owned.handler._writers.values()))
+    await running.fail_over()
+    running.start_partitioner()
+    drop_copy = await running.logging_on("ACME-DC", drop_copy.number)
+    delivered = await drop_copy.until("35=2|")
+    assert f"|7={request_seq_num}|" in delivered[-1]
+    drop_copy.number, poss_dup = request_seq_num, f"43=Y|122={utc_now()}|"
+    await drop_copy.send(drop_copy.frame("AF", f"{poss_dup}584=M1|585=7|"))
+    await drop_copy.send(drop_copy.frame("4", f"{poss_dup}123=Y|36={following}|"))
+    delivered += await drop_copy.until("|912=Y|") if not values(delivered, 912) else []
+    delivered += await drop_copy.heartbeat("all")
+    assert sorted(values([frame for frame in delivered if "|584=M1|" in frame], 11)) == ["A1", "A2"]
+    assert values(delivered, 911) == ["2"]
 
 
 def test_mass_status_counts_as_one_completed_request() -> None:
@@ -220,88 +199,74 @@ def test_mass_status_counts_as_one_completed_request() -> None:
     assert feed_state.completed_requests == 1
 
 
-@on_uvloop
-async def test_the_report_of_a_mass_cancel_is_copied_once() -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        acme = await running.logged_on()
-        drop_copy = await running.logged_on("ACME-DC")
-        await acme.order("A1", "buy 10 ALFA 9.90")
-        await acme.order("A2", "buy 10 GAMA 9.90")
-        await acme.send(acme.frame("q", f"11=M1|530=7|60={utc_now()}|"))
-        delivered = [("ACME-1", report(frame)) for frame in await acme.until("35=r|")]
-        copied = await drop_copy.until("35=r|")
-        assert sorted(map(original, copied)) == sorted(delivered)
-        await running.stop_gateway()
-        await running.start_gateway()
-        drop_copy = await running.connect("ACME-DC", 2)
-        await drop_copy.log_on()
-        assert numbers(await drop_copy.frames(1)) == [7]
-        assert numbers(await drop_copy.heartbeat("A")) == [8]
+async def test_the_report_of_a_mass_cancel_is_copied_once(running: Venue) -> None:
+    await running.set_scopes()
+    acme = await running.logged_on()
+    drop_copy = await running.logged_on("ACME-DC")
+    await acme.order("A1", "buy 10 ALFA 9.90")
+    await acme.order("A2", "buy 10 GAMA 9.90")
+    await acme.send(acme.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+    delivered = [("ACME-1", report(frame)) for frame in await acme.until("35=r|")]
+    copied = await drop_copy.until("35=r|")
+    assert sorted(map(original, copied)) == sorted(delivered)
+    await running.restart_gateway()
+    drop_copy = await running.logging_on("ACME-DC", 2)
+    assert numbers(await drop_copy.frames(1)) == [7]
+    assert numbers(await drop_copy.heartbeat("A")) == [8]
 
 
-@on_uvloop
-async def test_feed_heartbeat_totals_survive_failover() -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        running.copy_options = SessionOptions(feed_heartbeat_s=1)
-        await running.stop_gateway()
-        await running.start_gateway()
-        acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
-        drop_copy = await running.logged_on("ALL-DC")
-        await trade(running, acme, bolt, 2)
-        copied = await drop_copy.frames(8)
-        for count in (8, 16):
-            (news,) = (await drop_copy.until("|148=BEACON|"))[-1:]
-            (text,) = values([news], 58)
-            parts = text.split("; ")
-            assert len(copied) == count
-            assert [part.split(" ")[0] for part in parts] == ["sym-1/ACME", "sym-1/BOLT", "sym-2/ACME", "sym-2/BOLT"]
-            for part in parts:
-                assert totals(copied, part.split(" ")[0]) in part
-            if count == 8:
-                await running.stop_gateway()
-                await running.start_gateway()
-                acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
-                await acme.frames(4)
-                await bolt.frames(4)
-                drop_copy = await running.connect("ALL-DC", 2)
-                await drop_copy.log_on()
-                await drop_copy.frames(1)
-                await trade(running, acme, bolt, 2, start=2)
-                copied += await drop_copy.frames(8)
+async def test_feed_heartbeat_totals_survive_failover(running: Venue) -> None:
+    await running.set_scopes()
+    running.copy_options = SessionOptions(feed_heartbeat_s=1)
+    await running.restart_gateway()
+    acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
+    drop_copy = await running.logged_on("ALL-DC")
+    await trade(running, acme, bolt, 2)
+    copied = await drop_copy.frames(8)
+    for count in (8, 16):
+        (news,) = (await drop_copy.until("|148=BEACON|"))[-1:]
+        (text,) = values([news], 58)
+        parts = text.split("; ")
+        assert len(copied) == count
+        assert [part.split(" ")[0] for part in parts] == ["sym-1/ACME", "sym-1/BOLT", "sym-2/ACME", "sym-2/BOLT"]
+        for part in parts:
+            assert totals(copied, part.split(" ")[0]) in part
+        if count == 8:
+            await running.restart_gateway()
+            acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
+            await acme.frames(4)
+            await bolt.frames(4)
+            drop_copy = await running.logging_on("ALL-DC", 2)
+            await drop_copy.frames(1)
+            await trade(running, acme, bolt, 2, start=2)
+            copied += await drop_copy.frames(8)
 
 
-@on_uvloop
-async def test_scope_change_affects_only_later_events() -> None:
-    async with venue() as running:
-        acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
-        await trade(running, acme, bolt, 1)  # before the first scope, so not copied
-        await running.set_scopes()
-        drop_copy = await running.logged_on("ACME-DC")
-        first = [pair for pair in await trade(running, acme, bolt, 2, start=1) if pair[0] == "ACME-1"]
-        copied = await drop_copy.frames(len(first))
-        assert sorted(map(original, copied)) == sorted(first)
-        await running.set_scopes({"ACME-DC": ("BOLT",)})
-        await until(lambda: running.session("ACME-DC").owned.handler.reports.feeds()[-1].drop_copies)
-        second = [pair for pair in await trade(running, acme, bolt, 2, start=3) if pair[0] == "BOLT-1"]
-        later = await drop_copy.frames(len(second))
-        assert sorted(map(original, later)) == sorted(second)
-        await drop_copy.send(drop_copy.frame("2", "7=2|16=0|"))
-        assert await drop_copy.frames(len(copied) + len(later)) == as_resent(copied + later)
+async def test_scope_change_affects_only_later_events(running: Venue) -> None:
+    acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
+    await trade(running, acme, bolt, 1)  # before the first scope, so not copied
+    await running.set_scopes()
+    drop_copy = await running.logged_on("ACME-DC")
+    first = [pair for pair in await trade(running, acme, bolt, 2, start=1) if pair[0] == "ACME-1"]
+    copied = await drop_copy.frames(len(first))
+    assert sorted(map(original, copied)) == sorted(first)
+    await running.set_scopes({"ACME-DC": ("BOLT",)})
+    await until(lambda: running.session("ACME-DC").owned.handler.reports.feeds()[-1].drop_copies)
+    second = [pair for pair in await trade(running, acme, bolt, 2, start=3) if pair[0] == "BOLT-1"]
+    later = await drop_copy.frames(len(second))
+    assert sorted(map(original, later)) == sorted(second)
+    await drop_copy.send(drop_copy.frame("2", "7=2|16=0|"))
+    assert await drop_copy.frames(len(copied) + len(later)) == as_resent(copied + later)
 
 
-@on_uvloop
-async def test_order_without_account_gets_the_session_default() -> None:
-    async with venue() as running:
-        served = running.session("ACME-1")
-        served.entry = replace(served.entry, options=SessionOptions(default_account="A7"))
-        acme = await running.logged_on()
-        await acme.order("A1", "buy 10 ALFA 9.90")
-        assert values(await acme.frames(1), 1) == ["A7"]
+async def test_order_without_account_gets_the_session_default(running: Venue) -> None:
+    served = running.session("ACME-1")
+    served.entry = replace(served.entry, options=SessionOptions(default_account="A7"))
+    acme = await running.logged_on()
+    await acme.order("A1", "buy 10 ALFA 9.90")
+    assert values(await acme.frames(1), 1) == ["A7"]
 
 
-@on_uvloop
 async def test_history_removed_before_logon_is_reported() -> None:
     async with venue(segment_bytes=1_000, block_bytes=1_000, record_bytes=1_000, recent_bytes=1) as running:
         await running.set_scopes()
@@ -318,45 +283,38 @@ async def test_history_removed_before_logon_is_reported() -> None:
         assert sorted(lost + [int(seq_num) for seq_num in values(delivered, 630)]) == list(range(1, len(reports) + 1))
 
 
-@on_uvloop
-async def test_participant_in_a_new_user_partition_is_copied_from_the_start() -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        drop_copy = await running.logged_on("ACME-DC")
-        await until(lambda: running.is_live("ACME-DC"))
-        for partition in SYMBOL_PARTITIONS:
-            await running.command(partition, "refdata", [encode(ParticipantAdded("DUNE", "user-3", "ana"))])
-        await running.set_scopes({"ACME-DC": ("ACME", "DUNE")})
-        added = encode(SessionAdded("DUNE-1", "DUNE", "order_entry", PASSWORD_HASH, "ana", ""))
-        await running.command("sym-1", "refdata", [added])
-        await until(lambda: "DUNE-1" in running.fix_port().registry.sessions)
-        dune = await running.logged_on("DUNE-1")
-        await dune.order("D1", "buy 10 ALFA 9.90")
-        delivered = [("DUNE-1", report(frame)) for frame in await dune.frames(1)]
-        assert list(map(original, await drop_copy.frames(1))) == delivered
+async def test_participant_in_a_new_user_partition_is_copied_from_the_start(running: Venue) -> None:
+    await running.set_scopes()
+    drop_copy = await running.logged_on("ACME-DC")
+    await until(lambda: running.is_live("ACME-DC"))
+    for partition in SYMBOL_PARTITIONS:
+        await running.command(partition, "refdata", [encode(ParticipantAdded("DUNE", "user-3", "ana"))])
+    await running.set_scopes({"ACME-DC": ("ACME", "DUNE")})
+    added = encode(SessionAdded("DUNE-1", "DUNE", "order_entry", PASSWORD_HASH, "ana", ""))
+    await running.command("sym-1", "refdata", [added])
+    await until(lambda: "DUNE-1" in running.fix_port().registry.sessions)
+    dune = await running.logged_on("DUNE-1")
+    await dune.order("D1", "buy 10 ALFA 9.90")
+    delivered = [("DUNE-1", report(frame)) for frame in await dune.frames(1)]
+    assert list(map(original, await drop_copy.frames(1))) == delivered
 
 
-@on_uvloop
-async def test_cancel_on_disconnect_does_not_apply_to_drop_copy() -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        acme = await running.logged_on()
-        await acme.order("A1", "buy 10 ALFA 9.90")
-        drop_copy = await running.connect("ACME-DC")
-        await drop_copy.log_on("98=0|108=30|554=demo|8013=Y|")
-        await drop_copy.send(drop_copy.frame("H", "11=A1|55=ALFA|54=1|"))
-        assert values(await drop_copy.frames(3), 150) == ["0", "I"]
-        drop_copy.vanish()
-        await until(lambda: last_state_change(running) == StateChangeReason.YIELDED)  # the session is released
+async def test_cancel_on_disconnect_does_not_apply_to_drop_copy(running: Venue) -> None:
+    await running.set_scopes()
+    acme = await running.logged_on()
+    await acme.order("A1", "buy 10 ALFA 9.90")
+    drop_copy = await running.logging_on("ACME-DC", body="98=0|108=30|554=demo|8013=Y|")
+    await drop_copy.send(drop_copy.frame("H", "11=A1|55=ALFA|54=1|"))
+    assert values(await drop_copy.frames(3), 150) == ["0", "I"]
+    drop_copy.vanish()
+    await until(lambda: last_state_change(running) == StateChangeReason.YIELDED)  # the session is released
 
 
-@on_uvloop
-async def test_unpublished_status_requests_are_not_in_flight() -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        drop_copy = await running.logged_on("ACME-DC")
-        running.hold_disk("sym-1")  # the order stream for status requests is never claimed
-        await drop_copy.send(b"".join(drop_copy.frame("H", f"11=A{n}|55=ALFA|54=1|") for n in range(9)))
-        await until(lambda: running.connection("ACME-DC").is_paused_for(PauseReason.STATUS_REQUESTS))
-        running.connection("ACME-DC").abort()
-        assert running.session("ACME-DC").in_flight == 0
+async def test_unpublished_status_requests_are_not_in_flight(running: Venue) -> None:
+    await running.set_scopes()
+    drop_copy = await running.logged_on("ACME-DC")
+    running.hold_disk("sym-1")  # the order stream for status requests is never claimed
+    await drop_copy.send(b"".join(drop_copy.frame("H", f"11=A{n}|55=ALFA|54=1|") for n in range(9)))
+    await until(lambda: running.connection("ACME-DC").is_paused_for(PauseReason.STATUS_REQUESTS))
+    running.connection("ACME-DC").abort()
+    assert running.session("ACME-DC").in_flight == 0

@@ -29,7 +29,7 @@ from tests.gateway.drop_copy.feeds import ACCOUNT, FEED, NEXT, NEXT_DAY, SECOND,
 from tests.kit.dictionaries import translate, validate_in, validate_stock
 from tests.kit.records import amend
 from tests.kit.reports import FILL, TIME
-from tests.kit.wire import FIX44, soh, text
+from tests.kit.wire import FIX44, soh, split_tags, text
 
 Streams = Mapping[str, Sequence[bytes]]
 
@@ -67,7 +67,7 @@ def summarize(body: str, scope: Scope = WHOLE, streams: Streams = STREAMS, remov
         if msg_type == b"AQ":
             sent.append(text(message))
             continue
-        fields = dict(field.split("=", 1) for field in text(message).split("|")[:-1])
+        fields = split_tags(text(message))
         sent.append(f"{fields['628']} {fields['630']} {fields['17']}{' last' if '912' in fields else ''}")
     return sent
 

@@ -15,7 +15,7 @@ from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.operations import Deposit
 from ordinal.gateway.ledger_api.responses import Outcome
 from tests.gateway.ledger_api.conftest import Api
-from tests.kit.local_streams import until
+from tests.kit.waiting import until
 from tests.tidy.sources import CLI_AND_CONFIG_LIBRARIES, packages_loaded_by
 
 HEADERS = b" HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer write\r\n"

@@ -19,7 +19,7 @@ from ordinal.gateway.ledger_api.converter import parse_amount
 from ordinal.gateway.ledger_api.responses import Balance, Function, FunctionRun, Hold, Outcome
 from tests.gateway.ledger_api.conftest import Api
 from tests.kit.configs import CONFIGS
-from tests.kit.local_streams import until
+from tests.kit.waiting import until
 
 LARGEST = "1701411834604692317316873037158841057.27"
 SPLIT = (CONFIGS / "functions" / "split_payment.wat").read_bytes()

@@ -1,8 +1,6 @@
 """The `ledger` role: its config, permissions and failover between two processes."""
 
 import json
-import os
-import signal
 from pathlib import Path
 
 import pytest
@@ -13,8 +11,8 @@ from ordinal.config.process_plan import access_table
 from ordinal.errors import UsageError
 from ordinal.gateway.ledger_api.operations import Deposit, OpenAccount
 from tests.kit.configs import LEDGER, demo_venue, write_demo
-from tests.kit.logons import wait_for
-from tests.kit.running_demo import RunningVenue, http, run_tool, running_demo, wait_until_healthy
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import until_equal
 
 SECOND_LEDGER = '\n[process.ledger-2]\nruns = ["ledger"]\nledger_port = 9001\n'
 
@@ -34,8 +32,8 @@ def test_the_service_writes_only_its_own_stream() -> None:
 
 
 def has_restarted(venue: RunningVenue) -> bool:
-    process = venue.processes()["ledger"]
-    return (process["deaths"], process["state"]) == (1, "running")
+    process = venue.children()["ledger"]
+    return (process.deaths, process.state) == (1, "running")
 
 
 @pytest.mark.long
@@ -43,18 +41,18 @@ async def test_a_retry_fails_over_to_a_second_service(tmp_path: Path) -> None:
     config = tmp_path / "ledger.toml"
     config.write_text(LEDGER.read_text().replace('credentials = "', f'credentials = "{LEDGER.parent}/') + SECOND_LEDGER)
     deposit = Deposit(account="alice", asset="USD", amount="1.50")
-    with running_demo(tmp_path / "data", config) as venue:
+    with running_venue(tmp_path / "data", config) as venue:
         assert f"  ledger           http://127.0.0.1:{venue.port_base + 70}\n" in venue.printed
         async with connect(venue.data / "run" / "ledger.api") as ledger:
             await ledger.submit(OpenAccount(account="alice"))
             first = await ledger.submit(deposit, "d-1")
-        os.kill(venue.pids()["ledger"], signal.SIGKILL)
+        venue.kill("ledger")
         async with connect(venue.data / "run" / "ledger-2.api") as ledger:
             retry = await ledger.submit(deposit, "d-1")
         assert (retry.transaction, retry.status, retry.duplicate) == (first.transaction, "ok", True)
-        await wait_for(has_restarted, venue, True)
-        wait_until_healthy(venue.port_base + 80)
+        await until_equal(lambda: has_restarted(venue), True)
+        venue.wait_until_healthy()
         indexes = dict.fromkeys(("compute", "commit", "snapshot"), first.transaction + 1)
-        assert [row["indexes"] for row in json.loads(run_tool(venue, "status", "--json"))["ledgers"]] == [indexes] * 2
+        assert [row["indexes"] for row in json.loads(venue.output("status", "--json"))["ledgers"]] == [indexes] * 2
         sample = 'ordinal_ledger_transactions_total{process="ledger-2",status="duplicate"} 1.0'
-        await wait_for(lambda venue: sample in http(venue.port_base + 80, "/metrics")[1], venue, True)
+        await until_equal(lambda: sample in venue.http("/metrics")[1], True)

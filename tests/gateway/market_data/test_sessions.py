@@ -12,7 +12,9 @@ from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.run_gateway import Gateway
 from tests.gateway.market_data.books import BID, RebuiltBook, parse_refresh
 from tests.kit.fix_client import FixClient, numbers
-from tests.kit.in_process_venue import CENTS, NEVER_STALE_MS, PASSWORD_HASH, Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import NEVER_STALE_MS, PASSWORD_HASH, Venue, venue
+from tests.kit.records import UNITS
+from tests.kit.waiting import until
 
 SUBSCRIBE = "262=M1|263=1|264=0|265=1|267=3|269=0|269=1|269=2|146=1|55=ALFA|"
 
@@ -38,7 +40,6 @@ async def assert_nothing_follows_an_order(running: Venue, trader: FixClient, sub
     assert len(await subscriber.heartbeat("T1")) == 1
 
 
-@on_uvloop
 async def test_subscriber_receives_orders_and_trades_without_their_parties() -> None:
     async with subscribed() as (_, trader, subscriber):
         await trader.order("A1", "buy 10 ALFA 9.90")
@@ -53,7 +54,6 @@ async def test_subscriber_receives_orders_and_trades_without_their_parties() -> 
         ]
 
 
-@on_uvloop
 async def test_resend_request_gets_a_gap_fill_and_new_snapshots() -> None:
     async with subscribed() as (_, trader, subscriber):
         await trader.order("A1", "buy 10 ALFA 9.90")
@@ -66,7 +66,6 @@ async def test_resend_request_gets_a_gap_fill_and_new_snapshots() -> None:
         ]
 
 
-@on_uvloop
 async def test_subscriptions_end_with_the_connection() -> None:
     async with subscribed() as (running, trader, subscriber):
         await subscriber.log_off()
@@ -74,7 +73,6 @@ async def test_subscriptions_end_with_the_connection() -> None:
         assert running.gateway.status().counters.market_data_subscriptions == 0
 
 
-@on_uvloop
 async def test_subscriptions_end_with_a_sequence_reset() -> None:
     async with subscribed() as (running, trader, subscriber):
         subscriber.number = 1
@@ -83,7 +81,6 @@ async def test_subscriptions_end_with_a_sequence_reset() -> None:
         await assert_nothing_follows_an_order(running, trader, subscriber)
 
 
-@on_uvloop
 async def test_slow_subscriber_is_conflated_and_does_not_delay_others() -> None:
     async with subscribed(outbound_bytes=8192) as (running, trader, slow):
         fast = await running.logged_on("BOLT-MD")
@@ -104,7 +101,6 @@ async def test_slow_subscriber_is_conflated_and_does_not_delay_others() -> None:
         assert len(book.levels(BID)) == rounds * 40
 
 
-@on_uvloop
 async def test_large_book_and_burst_of_trades_stay_within_message_bytes() -> None:
     async with subscribed(message_bytes=2048) as (running, trader, subscriber):
         await subscriber.send(subscriber.frame("V", "262=M1|263=2|"))
@@ -126,7 +122,6 @@ async def test_large_book_and_burst_of_trades_stay_within_message_bytes() -> Non
         assert sum("|58=CONTINUED|" not in frame for frame in frames) == 2
 
 
-@on_uvloop
 async def test_pipelined_snapshot_requests_are_all_answered_in_order() -> None:
     async with subscribed(outbound_bytes=512) as (_, _, subscriber):
         requests = (SUBSCRIBE.replace("M1|263=1", f"S{number}|263=0") for number in range(100))
@@ -134,7 +129,6 @@ async def test_pipelined_snapshot_requests_are_all_answered_in_order() -> None:
         assert await read_bodies(subscriber, 100) == [f"35=W|262=S{number}|55=ALFA|268=0|" for number in range(100)]
 
 
-@on_uvloop
 async def test_malformed_requests_get_a_session_level_reject() -> None:
     async with subscribed() as (_, _, subscriber):
         for body, expected in (
@@ -150,7 +144,6 @@ async def test_malformed_requests_get_a_session_level_reject() -> None:
         assert "|58=MESSAGE_TOO_LONG: " in (await subscriber.frames(1))[0]
 
 
-@on_uvloop
 async def test_subscribers_are_told_when_market_data_is_stale_and_current_again() -> None:
     async with subscribed() as (running, _, subscriber):
         running.gateway.market_data.check_staleness(Instant(wall=time.time_ns(), monotonic=NEVER_STALE_MS * 2_000_000))
@@ -162,12 +155,11 @@ async def test_subscribers_are_told_when_market_data_is_stale_and_current_again(
         assert await read_bodies(subscriber, 2) == [text.replace("STALE", "CURRENT") for text in stale]
 
 
-@on_uvloop
 async def test_session_and_instrument_added_at_run_time_are_served() -> None:
     async with subscribed() as (running, _, _):
         added = SessionAdded("NEW-MD", "BOLT", "market_data", PASSWORD_HASH, "me", "")
         await running.command(
-            "sym-1", reference_data.STREAM, [encode(InstrumentAdded("BETA", CENTS, 5)), encode(added)]
+            "sym-1", reference_data.STREAM, [encode(InstrumentAdded("BETA", UNITS, 5)), encode(added)]
         )
         await until(lambda: "NEW-MD" in running.gateway.ports["market_data"].registry.sessions)
         subscriber = await running.logged_on("NEW-MD")
@@ -177,7 +169,6 @@ async def test_session_and_instrument_added_at_run_time_are_served() -> None:
         assert await read_bodies(subscriber, 1) == ["35=f|324=S1|55=BETA|325=Y|326=2|"]
 
 
-@on_uvloop
 async def test_market_data_gateway_uses_no_order_stream_or_user_partition() -> None:
     async with subscribed() as (running, _, _):
         await running.stop_gateway()

@@ -18,6 +18,7 @@ from ordinal.gateway.messages import value_texts
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.value_texts import average_price
 from tests.gateway.messages.mass_answers import ANSWERS
+from tests.kit.dictionaries import validate_stock
 from tests.kit.records import amend
 from tests.kit.reports import (
     ACCEPTED,
@@ -48,7 +49,7 @@ from tests.kit.reports import (
     UNKNOWN,
     UNSOLICITED,
 )
-from tests.kit.wire import soh, text
+from tests.kit.wire import soh, split_tags, text
 
 CORRECTED = FillAmended(70, 0, *ORDER_41, 4, 6, 3_960, 57, 2, TIME, 57, 1, 989, 3, 990, 3, Liquidity.ADDED, 1)
 BUSTED = amend(CORRECTED, cum_qty=0, leaves_qty=0, notional=0, quantity=0, ord_status=4)
@@ -204,7 +205,7 @@ def test_documented_report_tables_match_output() -> None:
     sent: dict[str, set[str]] = {kind: set() for kind in documented}
     codes = set()
     for msg_type, body in [*(row[2:] for row in BODIES), *ANSWERS]:
-        fields = dict(field.split("=", 1) for field in body.split("|")[:-1])
+        fields = split_tags(body)
         kind = f"8`, `150={fields['150']}" if msg_type == "8" else msg_type
         assert [tag for tag in documented[kind] if tag in fields] == list(fields)
         sent[kind].update(fields)
@@ -284,19 +285,12 @@ def test_caches_do_not_change_reports() -> None:
 
 @pytest.mark.parametrize("record", REPORTS)
 def test_reports_pass_quickfix_validation(dictionary: quickfix.DataDictionary, record: Report) -> None:
-    check_with(dictionary, *render(record, "sym-1", "CL1"))
+    validate_stock(dictionary, *render(record, "sym-1", "CL1"))
 
 
 @pytest.mark.parametrize(("msg_type", "body"), ANSWERS)
 def test_mass_replies_pass_quickfix_validation(dictionary: quickfix.DataDictionary, msg_type: str, body: str) -> None:
-    check_with(dictionary, msg_type.encode(), soh(body))
-
-
-def check_with(dictionary: quickfix.DataDictionary, msg_type: bytes, body: bytes) -> None:
-    frame = FrameEncoder(b"FIX.4.4", b"XCHG", b"CL1").frame(msg_type, 2, TIME, body)
-    message = quickfix.Message(frame.decode("latin-1"), dictionary, True)
-    dictionary.validate(message)
-    assert message.toString().count("\x01") == frame.count(b"\x01")
+    validate_stock(dictionary, msg_type.encode(), soh(body))
 
 
 def test_quickfix_validation_rejects_invalid_reports(dictionary: quickfix.DataDictionary) -> None:

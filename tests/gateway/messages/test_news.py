@@ -24,7 +24,7 @@ from tests.gateway.drop_copy.feeds import COPIED, SESSION_2, STREAM, WHOLE, copy
 from tests.kit.dictionaries import ExtendedDictionaries, validate_extended, validate_stock
 from tests.kit.records import amend
 from tests.kit.reports import ACCEPTED, CANCEL_REJECTED, FILL, STATUS, TIME
-from tests.kit.wire import text
+from tests.kit.wire import split_tags, text
 
 HOUR = 3_600_000_000_000
 EMPTY = RunningTotals("sym-2/ACME")
@@ -40,7 +40,7 @@ class Consumer:
         """The HopRefID of each day's first drop copy."""
 
     def receive(self, msg_type: bytes, body: bytes) -> None:
-        fields = dict(field.split("=", 1) for field in text(body).split("|")[:-1])
+        fields = split_tags(text(body))
         day = fields["60"][:8]
         self.first_by_day.setdefault(day, fields["630"])
         reports, fills, digest = self.totals_by_day.get(day, (0, 0, 0))

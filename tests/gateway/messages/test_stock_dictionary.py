@@ -13,7 +13,7 @@ from ordinal.gateway.messages.dictionary.message_table import HEADER, TRAILER, M
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.execution_report import render
 from tests.gateway.rejects import LOGONS, LOGOUTS, REJECTS, small_venue
-from tests.kit.dictionaries import Members, stock_of
+from tests.kit.dictionaries import Members, stock_of, validate_frame
 from tests.kit.reports import ACCEPTED
 from tests.kit.wire import Venue, at, from_client, soh, with_text
 
@@ -59,9 +59,7 @@ def rejections() -> list[str]:
 def test_session_output_passes_quickfix_validation(dictionary: quickfix.DataDictionary) -> None:
     sent = run_session_lifecycle() + rejections()
     for frame in sent:
-        message = quickfix.Message(soh(frame).decode("latin-1"), dictionary, True)
-        dictionary.validate(message)
-        assert message.toString().count("\x01") == frame.count("|")
+        validate_frame(soh(frame), dictionary)
     types = {frame.partition("|35=")[2].partition("|")[0] for frame in sent}
     assert types == {"A", "0", "1", "2", "3", "4", "5", "8", "j"}
 

@@ -4,15 +4,14 @@ Unlike the matrices, a bust gives no quantity back to the order.
 """
 
 import pytest
-import quickfix
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, LimitSet
 from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING
-from tests.kit.dictionaries import stock_dictionaries
+from tests.kit.dictionaries import validate_report
 from tests.kit.sans_io_venue import SansIoVenue
-from tests.kit.wire import framed, stamp
+from tests.kit.wire import stamp
 
 VERSIONS = ["FIX.4.2", "FIX.4.4", "FIXT.1.1"]
 
@@ -35,11 +34,7 @@ class Venue(SansIoVenue):
             number //= 2
         self.sequence("sym-1", "operator", encode(AmendTrade(cause, number, price, quantity, "ops", "test")))
         (report,) = self.receive("CL1")
-        text = framed(f"35=8|49=XCHG|56=CL1|34=2|52={stamp(0)}|{report.removeprefix('35=8|')}", self._begin_string)
-        transport, application = stock_dictionaries(BY_BEGIN_STRING[self._begin_string])
-        quickfix.DataDictionary.validate(
-            quickfix.Message(text.decode(), transport, application, True), transport, application
-        )
+        validate_report(report, BY_BEGIN_STRING[self._begin_string])
         return report
 
 

@@ -6,7 +6,7 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.operator_commands import InstrumentResumed
 from ordinal.exchange.records.trading.reference_data import InstrumentChanged, InstrumentDelisted, Units
 from tests.kit.sans_io_venue import CENT, SansIoVenue
-from tests.kit.wire import stamp
+from tests.kit.wire import split_tags, stamp
 
 NICKEL: Units = (5, 2, 1, 0)
 FLAGS = ("", f"43=Y|122={stamp(0)}|", "97=Y|")
@@ -15,7 +15,7 @@ FLAGS = ("", f"43=Y|122={stamp(0)}|", "97=Y|")
 
 def pick(messages: list[str], *tags: int) -> list[str]:
     """Return some fields of each message, with only the code of Text(58)."""
-    parsed = (dict(field.split("=", 1) for field in message.split("|")[:-1]) for message in messages)
+    parsed = (split_tags(message) for message in messages)
     return [" ".join(fields.get(str(tag), "-").partition(":")[0] for tag in tags) for fields in parsed]
 
 

@@ -6,37 +6,35 @@ from ordinal.exchange.records.trading.reference_data import ParticipantAdded
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import KillSwitchChanged, OrderAccepted, OrderRejected
 from tests.kit.fix_client import utc_now, values
-from tests.kit.in_process_venue import on_uvloop, venue
+from tests.kit.in_process_venue import Venue
 from tests.kit.symbol_partition import BUY, SymbolPartition
 
 BLOCKED = "KILL_SWITCH: the operator has blocked order entry"
 
 
-@on_uvloop
-async def test_killed_session_can_only_cancel_and_request_status() -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        killed, other = await running.logged_on("ACME-1"), await running.logged_on("ACME-2")
-        for client, cl_ord_id in ((killed, "A1"), (other, "A2")):
-            await client.order(cl_ord_id, "buy 10 ALFA 9.90")
-            await client.frames(1)
-        await running.command("sym-1", "operator", [encode(KillSwitchSet(KillScope.SESSION, "ACME-1", True, "jo", ""))])
-        (canceled,) = await killed.frames(1)
-        assert "|150=4|39=4|11=A1|" in canceled
-        assert canceled.endswith(f"|378=8|58={BLOCKED}|")
+async def test_killed_session_can_only_cancel_and_request_status(running: Venue) -> None:
+    await running.set_scopes()
+    killed, other = await running.logged_on("ACME-1"), await running.logged_on("ACME-2")
+    for client, cl_ord_id in ((killed, "A1"), (other, "A2")):
+        await client.order(cl_ord_id, "buy 10 ALFA 9.90")
+        await client.frames(1)
+    await running.command("sym-1", "operator", [encode(KillSwitchSet(KillScope.SESSION, "ACME-1", True, "jo", ""))])
+    (canceled,) = await killed.frames(1)
+    assert "|150=4|39=4|11=A1|" in canceled
+    assert canceled.endswith(f"|378=8|58={BLOCKED}|")
 
-        await killed.order("A3", "buy 10 ALFA 9.90")
-        await killed.send(killed.frame("G", f"11=A4|41=A2|55=ALFA|54=1|60={utc_now()}|38=5|40=2|44=9.90|"))
-        await killed.send(killed.frame("H", "11=A2|55=ALFA|54=1|"))
-        await killed.cancel("A5", "A2")
-        order, replace, status, cancel = await killed.frames(4)
-        assert "|150=8|39=8|103=99|11=A3|" in order
-        assert "|11=A4|41=A2|39=0|434=2|102=99|" in replace
-        assert values([order, replace], 58) == [f"{BLOCKED} (session ACME-1)"] * 2
-        assert (values([status, cancel], 150), values([status, cancel], 39)) == (["I", "4"], ["0", "4"])
+    await killed.order("A3", "buy 10 ALFA 9.90")
+    await killed.send(killed.frame("G", f"11=A4|41=A2|55=ALFA|54=1|60={utc_now()}|38=5|40=2|44=9.90|"))
+    await killed.send(killed.frame("H", "11=A2|55=ALFA|54=1|"))
+    await killed.cancel("A5", "A2")
+    order, replace, status, cancel = await killed.frames(4)
+    assert "|150=8|39=8|103=99|11=A3|" in order
+    assert "|11=A4|41=A2|39=0|434=2|102=99|" in replace
+    assert values([order, replace], 58) == [f"{BLOCKED} (session ACME-1)"] * 2
+    assert (values([status, cancel], 150), values([status, cancel], 39)) == (["I", "4"], ["0", "4"])
 
-        copy = await running.logged_on("ACME-DC")
-        assert values(await copy.frames(4), 150) == ["0", "0", "4", "8"]
+    copy = await running.logged_on("ACME-DC")
+    assert values(await copy.frames(4), 150) == ["0", "0", "4", "8"]
 
 
 def test_switches_are_independent_and_cover_later_participants() -> None:

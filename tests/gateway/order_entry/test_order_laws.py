@@ -4,6 +4,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.kit.sans_io_venue import SansIoVenue
+from tests.kit.wire import split_tags
 
 TIME = "60=20260105-09:00:00|"
 AT = "60=20260105-09:00:00.000000|"
@@ -28,7 +29,7 @@ def picked(reports: list[str], tags: str) -> list[str]:
     """Reduce each report to those of the given tags that it has, such as `150=F 11=A1`."""
     found = []
     for report in reports:
-        fields = dict(field.split("=", 1) for field in report.split("|")[:-1])
+        fields = split_tags(report)
         found.append(" ".join(f"{tag}={fields[tag]}" for tag in tags.split() if tag in fields))
     return found
 
@@ -215,7 +216,7 @@ def test_every_request_has_one_response_and_consistent_quantities(dialogue: list
 
 def check_quantities(report: str) -> None:
     """Assert that OrderQty = CumQty + LeavesQty for a live order, and LeavesQty = 0 for a terminal one."""
-    fields = dict(field.split("=", 1) for field in report.split("|")[:-1])
+    fields = split_tags(report)
     assert "" not in fields.values()
     if fields["35"] == "8" and fields["39"] != "8":
         ordered, filled, left = (int(fields[tag]) for tag in ("38", "14", "151"))

@@ -3,13 +3,14 @@
 import pytest
 
 from tests.kit.sans_io_venue import SansIoVenue
+from tests.kit.wire import split_tags
 
 ABC = "55=ABC|60=20260105-09:00:00|"
 
 
 def select(reports: list[str], *tags: int) -> list[str]:
     """Reduce each report to those of the given tags that it has."""
-    parsed = [dict(field.split("=", 1) for field in report.split("|")[:-1]) for report in reports]
+    parsed = [split_tags(report) for report in reports]
     return ["|".join(f"{tag}={fields[str(tag)]}" for tag in tags if str(tag) in fields) for fields in parsed]
 
 

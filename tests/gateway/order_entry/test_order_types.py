@@ -1,7 +1,6 @@
 """Each order type and option, from the member's FIX message to its reports, in every FIX version."""
 
 import pytest
-import quickfix
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading import clock, operator_commands, reference_data
@@ -10,9 +9,9 @@ from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import InstrumentChanged, InstrumentOptions, ParticipantLimitsSet
 from ordinal.gateway.fix.dictionary.tags import Version
 from tests.gateway.rejects import ORDER_TYPE_REJECTS
-from tests.kit.dictionaries import stock_dictionaries
+from tests.kit.dictionaries import validate_report
 from tests.kit.sans_io_venue import SansIoVenue
-from tests.kit.wire import framed, stamp
+from tests.kit.wire import split_tags
 
 BUY, SELL = "54=1|", "54=2|"
 
@@ -38,11 +37,8 @@ class Market:
         self.venue.sequence("sym-2", operator_commands.STREAM, encode(PhaseSet("XYZ", phase, 0, "ops", "test")))
 
     def _select(self, report: str, tags: str) -> str:
-        frame = framed(report.replace("|", f"|49=XCHG|56=CL1|34=2|52={stamp(0)}|", 1), self.version.begin_string)
-        transport, application = stock_dictionaries(self.version)
-        message = quickfix.Message(frame.decode("latin-1"), transport, application, True)
-        quickfix.DataDictionary.validate(message, transport, application)
-        fields = dict(field.split("=", 1) for field in report.split("|")[:-1])
+        validate_report(report, self.version)
+        fields = split_tags(report)
         if self.version is Version.FIX_4_2 and fields.get("32") == "0":
             del fields["32"], fields["31"]  # the other versions have these only in an execution
         if "58" in fields:

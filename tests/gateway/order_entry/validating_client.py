@@ -1,11 +1,9 @@
 """A member of the sans-I/O venue that validates every reply with QuickFIX."""
 
-import quickfix
-
 from ordinal.gateway.fix.dictionary.tags import Version
-from tests.kit.dictionaries import stock_dictionaries
+from tests.kit.dictionaries import validate_report
 from tests.kit.sans_io_venue import SansIoVenue
-from tests.kit.wire import fields_of, framed, stamp
+from tests.kit.wire import fields_of
 
 TIME = "20260105-09:00:00"
 ORDER = f"55=XYZ|54=1|60={TIME}|38=1|40=2|44=10|"
@@ -34,9 +32,6 @@ class Client:
         overridden = fields_of(extra)
         kept = (b"%b=%b|" % item for item in fields_of(BODIES[msg_type]).items() if item[0] not in overridden)
         reply = self._venue.send("CL1", msg_type, header + request_id + b"".join(kept).decode() + extra)[-1]
-        frame = framed(reply.replace("|", f"|49=XCHG|56=CL1|34=2|52={stamp(0)}|", 1), self._version.begin_string)
-        transport, application = stock_dictionaries(self._version)
-        message = quickfix.Message(frame.decode("latin-1"), transport, application, True)
-        quickfix.DataDictionary.validate(message, transport, application)
+        validate_report(reply, self._version)
         assert f"|{request_id}" in reply, extra
         return reply

@@ -12,7 +12,8 @@ import aiohttp
 from jsonschema import Draft202012Validator
 
 from ordinal.monitor.console.openapi import build_document
-from tests.kit.running_demo import DEADLINE_S, RunningVenue
+from tests.kit.running_venue import RunningVenue
+from tests.kit.waiting import DEADLINE_S
 
 Json = dict[str, Any]
 DOCUMENT: Json = json.loads(json.dumps(build_document()))
@@ -132,7 +133,7 @@ class ApiClient:
 @asynccontextmanager
 async def open_api(venue: RunningVenue, **connector: Any) -> AsyncIterator[ApiClient]:
     """Yield a client of a running venue."""
-    url = f"http://127.0.0.1:{venue.port_base + 80}"
+    url = f"http://127.0.0.1:{venue.http_port}"
     async with aiohttp.ClientSession(url, connector=aiohttp.TCPConnector(**connector)) as session:
         client = ApiClient(session)
         try:

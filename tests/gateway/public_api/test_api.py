@@ -15,8 +15,11 @@ from openapi_spec_validator import validate
 from tests.gateway.public_api.api_client import DOCUMENT, ApiClient, Json, RebuiltBook, Stream, open_api
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, ROOT, RunningVenue, admin, ordinal, running_demo
+from tests.kit.operations import admin
+from tests.kit.program import ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S
+from tests.tidy.sources import ROOT
 
 INSTRUMENTS = "".join(
     f'\n[[instrument]]\nsymbol = "{symbol}"\npartition = "sym-1"\ntick = "{tick}"\nlot = "{lot}"\nlargest_order = 999\n'
@@ -41,7 +44,7 @@ websocket_buffer_bytes = 65_536
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("api")
     config = write_demo(directory, append=INSTRUMENTS + LIMITS, market_data=True)
-    with running_demo(directory / "data", config) as running:
+    with running_venue(directory / "data", config) as running:
         yield running
     assert [event for event in running.events() if event["level"] == "error"] == []
     assert "Traceback" not in running.log.read_text()
@@ -56,7 +59,7 @@ async def api(venue: RunningVenue) -> AsyncIterator[ApiClient]:
 
 @pytest.fixture
 async def member(venue: RunningVenue) -> AsyncIterator[FixClient]:
-    client = await logged_on(venue, "ACME-1")
+    client = await venue.logged_on("ACME-1")
     yield client
     await client.log_off()
 
@@ -321,7 +324,7 @@ async def test_documented_example_prints_the_best_prices(
     venue: RunningVenue, api: ApiClient, member: FixClient
 ) -> None:
     page = (ROOT / "docs" / "members" / "http-api.md").read_text()
-    program = page.partition("```python\n")[2].partition("```")[0].replace("9080", str(venue.port_base + 80))
+    program = page.partition("```python\n")[2].partition("```")[0].replace("9080", str(venue.http_port))
     process = await asyncio.create_subprocess_exec(sys.executable, "-uc", program, stdout=asyncio.subprocess.PIPE)
     try:
         async with asyncio.timeout(DEADLINE_S):

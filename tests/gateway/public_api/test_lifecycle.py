@@ -1,8 +1,6 @@
 """The public API across reloads and failures of the venue."""
 
 import asyncio
-import os
-import signal
 from pathlib import Path
 
 import pytest
@@ -10,8 +8,10 @@ import pytest
 from ordinal.gateway.http.tokens import hash_token
 from tests.gateway.public_api.api_client import ApiClient, open_api
 from tests.kit.configs import write_demo
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, admin, checkout, running_demo
+from tests.kit.operations import add_credentials, admin, edit_config
+from tests.kit.program import checkout
+from tests.kit.running_venue import running_venue
+from tests.kit.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.long
 
@@ -43,25 +43,24 @@ async def fetch_status(api: ApiClient, path: str, **headers: str) -> int:
 
 async def test_reload_adds_market_data_partitions_host_names_and_tokens(tmp_path: Path) -> None:
     config = write_demo(tmp_path, append=LIMITS)
-    with running_demo(tmp_path / "data", config) as venue:
+    with running_venue(tmp_path / "data", config) as venue:
         async with open_api(venue) as api:
             status, error = await api.get("instruments")
             assert (status, error["code"]) == (404, "market_data_disabled")
             assert await fetch_status(api, "/", Host="venue.test") == 403
-            config.write_text(config.read_text() + MARKET_DATA)
+            edit_config(config, append=MARKET_DATA)
             await asyncio.to_thread(admin, venue, "reload")
             await api.wait_for("book", symbol="ALFA")
             stream = await api.connect()
             await stream.subscribe("ALFA", 1)
 
             config.write_text(config.read_text().replace("[venue]\n", '[venue]\nhttp_hosts = ["venue.test"]\n') + SYM_3)
-            with (tmp_path / "demo.credentials.toml").open("a") as credentials:
-                credentials.write(f'\n[tokens.boss]\nsha256 = "{hash_token("secret")}"\npermission = "admin"\n')
+            add_credentials(tmp_path, f'\n[tokens.boss]\nsha256 = "{hash_token("secret")}"\npermission = "admin"\n')
             await asyncio.to_thread(admin, venue, "reload")
             listed = await api.wait_for("instruments", lambda body: len(body["instruments"]) == 3)
             assert [each["symbol"] for each in listed["instruments"]] == ["ALFA", "BETA", "HOTL"]
             await stream.subscribe("HOTL", 1)
-            await (await logged_on(venue, "ACME-1")).order("A", "buy 1 HOTL 2")
+            await (await venue.logged_on("ACME-1")).order("A", "buy 1 HOTL 2")
             assert (await stream.receive())["changes"][0]["price"] == "2.00"
             assert await fetch_status(api, "/", Host="venue.test") == 200
             assert await fetch_status(api, "/api/v1/operator/none") == 401
@@ -73,21 +72,18 @@ async def test_monitor_outlives_its_feed_and_the_sequencer(tmp_path: Path) -> No
     handler = "    def on_level(self, end: End) -> None:\n"
     check = f"import os, sys; assert not (sys.argv[1].endswith('monitor.json') and os.path.exists('{fault}'))"
     sources = checkout(tmp_path / "sources", ("exchange/market_data/feed.py", handler, f"{handler}        {check}\n"))
-    with running_demo(tmp_path / "data", write_demo(tmp_path, append=LIMITS + MARKET_DATA), sources) as venue:
+    with running_venue(tmp_path / "data", write_demo(tmp_path, append=LIMITS + MARKET_DATA), sources) as venue:
         async with open_api(venue) as api:
             pids = venue.pids()
-            await (await logged_on(venue, "ACME-1")).order("A", "buy 1 ALFA 2")
+            await (await venue.logged_on("ACME-1")).order("A", "buy 1 ALFA 2")
             before = await api.wait_for("book", lambda book: book["bids"] and not book["stale"], symbol="ALFA")
             stream = await api.connect()
-            os.kill(pids["sequencer"], signal.SIGSTOP)
-            try:
+            with venue.paused("sequencer"):
                 async with asyncio.timeout(DEADLINE_S):
                     while (await stream.receive(heartbeats=True))["stale_symbols"] != ["ALFA", "BETA"]:
                         pass
                 assert await api.get("book", symbol="ALFA") == (200, before | {"stale": True})
                 fault.touch()
-            finally:
-                os.kill(pids["sequencer"], signal.SIGCONT)
             assert await stream.wait_closed() == (1012, "the market data feed has stopped; reconnect and subscribe")
             status, error = await api.get("book", symbol="ALFA")
             assert (status, error["code"]) == (503, "not_ready")

@@ -11,80 +11,68 @@ from ordinal.gateway.sessions.credentials import is_address_allowed
 from ordinal.gateway.sessions.handler import SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from tests.kit.fix_client import framed, numbers, utc_now, values
-from tests.kit.in_process_venue import blocked_password_checks, on_uvloop, rejected_logons, until, venue
+from tests.kit.in_process_venue import Venue, blocked_password_checks, rejected_logons, venue
+from tests.kit.waiting import until
 
 CREDENTIALS_REJECTED = "35=5|49=ORDINAL|56=ACME-1|34={}|52=T|58=LOGON_REJECTED: credentials do not match|"
 
 
-@on_uvloop
-async def test_a_wrong_password_uses_one_sequence_number_and_resets_nothing() -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        await client.order("A1", "buy 10 ALFA 9.90")
-        assert numbers(await client.frames(1)) == [2]
-        assert await client.log_off() == []
-        await running.released()
-        for credentials in ("554=WRONG|", "", "553=ACME-2|554=demo|", "553=ACME-1|554=demo1|"):
-            intruder = await running.connect(number=1)
-            await intruder.log_on(f"98=0|108=30|141=Y|{credentials}")
-            assert numbers(await intruder.until_closed()) == ([4] if credentials == "554=WRONG|" else [])
-        session = running.session()
-        assert (session.numbers, session.connection) == ((4, 5), None)
-        assert running.gateway.status().rejections == {"LOGON_REJECTED": 4}
-        client = await running.reconnect(client, expected=5)
-        await client.send(client.frame("2", "7=1|16=0|"))
-        assert await client.frames(3) == [
-            "35=4|49=ORDINAL|56=ACME-1|34=1|52=T|43=Y|122=T|123=Y|36=2|",
-            "35=8|49=ORDINAL|56=ACME-1|34=2|52=T|43=Y|122=T|37=sym-1-7|17=sym-1-7-0|150=0|39=0|11=A1|55=ALFA|54=1|"
-            "40=2|59=1|38=10|44=9.90|151=10|14=0|6=0|60=T|",
-            "35=4|49=ORDINAL|56=ACME-1|34=3|52=T|43=Y|122=T|123=Y|36=6|",
-        ]
+async def test_a_wrong_password_uses_one_sequence_number_and_resets_nothing(running: Venue) -> None:
+    client = await running.logged_on()
+    await client.order("A1", "buy 10 ALFA 9.90")
+    assert numbers(await client.frames(1)) == [2]
+    assert await client.log_off() == []
+    await running.released()
+    for credentials in ("554=WRONG|", "", "553=ACME-2|554=demo|", "553=ACME-1|554=demo1|"):
+        intruder = await running.logging_on(number=1, body=f"98=0|108=30|141=Y|{credentials}")
+        assert numbers(await intruder.until_closed()) == ([4] if credentials == "554=WRONG|" else [])
+    session = running.session()
+    assert (session.numbers, session.connection) == ((4, 5), None)
+    assert running.gateway.status().rejections == {"LOGON_REJECTED": 4}
+    client = await running.reconnect(client, expected=5)
+    await client.send(client.frame("2", "7=1|16=0|"))
+    assert await client.frames(3) == [
+        "35=4|49=ORDINAL|56=ACME-1|34=1|52=T|43=Y|122=T|123=Y|36=2|",
+        "35=8|49=ORDINAL|56=ACME-1|34=2|52=T|43=Y|122=T|37=sym-1-7|17=sym-1-7-0|150=0|39=0|11=A1|55=ALFA|54=1|"
+        "40=2|59=1|38=10|44=9.90|151=10|14=0|6=0|60=T|",
+        "35=4|49=ORDINAL|56=ACME-1|34=3|52=T|43=Y|122=T|123=Y|36=6|",
+    ]
 
 
-@on_uvloop
-async def test_wrong_password_on_a_new_session_gets_a_logout() -> None:
-    async with venue() as running:
-        intruder = await running.connect(number=1)
-        await intruder.log_on("98=0|108=30|141=Y|554=WRONG|")
-        assert await intruder.until_closed() == [CREDENTIALS_REJECTED.format(1)]
-        assert rejected_logons(running) == [
-            ("ACME-1", "LOGON_REJECTED: credentials do not match (Password(554) is wrong)")
-        ]
-        await running.logged_on()
+async def test_wrong_password_on_a_new_session_gets_a_logout(running: Venue) -> None:
+    intruder = await running.logging_on(number=1, body="98=0|108=30|141=Y|554=WRONG|")
+    assert await intruder.until_closed() == [CREDENTIALS_REJECTED.format(1)]
+    assert rejected_logons(running) == [("ACME-1", "LOGON_REJECTED: credentials do not match (Password(554) is wrong)")]
+    await running.logged_on()
 
 
-@on_uvloop
-async def test_password_that_a_wrong_delimiter_joins_to_a_comp_id_is_not_recorded() -> None:
-    async with venue() as running:
-        for comp_ids in ("49=ACME-1^554=demo|56=ORDINAL", "49=ACME-1|56=ORDINAL^554=demo"):
-            client = await running.connect()
-            await client.send(framed(f"35=A|{comp_ids}|34=1|52={utc_now()}|98=0|108=30|"))
-            assert await client.until_closed() == []
-        assert rejected_logons(running) == [
-            (None, "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (ACME-1^554...)"),
-            ("ACME-1", "WRONG_TARGET_COMP_ID: TargetCompID(56) does not match the venue (ORDINAL^554...)"),
-        ]
-
-
-@on_uvloop
-async def test_unknown_sender_and_wrong_target_are_closed_without_a_reply() -> None:
-    async with venue() as running:
-        client = await running.connect("NOBODY-1")
-        await client.log_on("98=0|108=30|141=Y|554=demo|")
-        assert await client.until_closed() == []
+async def test_password_that_a_wrong_delimiter_joins_to_a_comp_id_is_not_recorded(running: Venue) -> None:
+    for comp_ids in ("49=ACME-1^554=demo|56=ORDINAL", "49=ACME-1|56=ORDINAL^554=demo"):
         client = await running.connect()
-        await client.send(framed(f"35=A|49=ACME-1|56=OTHER|34=1|52={utc_now()}|98=0|108=30|141=Y|554=demo|"))
+        await client.send(framed(f"35=A|{comp_ids}|34=1|52={utc_now()}|98=0|108=30|"))
         assert await client.until_closed() == []
-        client = await running.connect()
-        await client.send(client.frame("0"))
-        assert await client.until_closed() == []
-        assert rejected_logons(running) == [
-            (None, "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (NOBODY-1)"),
-            ("ACME-1", "WRONG_TARGET_COMP_ID: TargetCompID(56) does not match the venue (OTHER)"),
-            (None, "NO_LOGON: the first message is not a valid Logon (MsgType(35) is not A)"),
-        ]
-        assert running.session().numbers == (None, None)
-        await running.logged_on()
+    assert rejected_logons(running) == [
+        (None, "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (ACME-1^554...)"),
+        ("ACME-1", "WRONG_TARGET_COMP_ID: TargetCompID(56) does not match the venue (ORDINAL^554...)"),
+    ]
+
+
+async def test_unknown_sender_and_wrong_target_are_closed_without_a_reply(running: Venue) -> None:
+    client = await running.logging_on("NOBODY-1", body="98=0|108=30|141=Y|554=demo|")
+    assert await client.until_closed() == []
+    client = await running.connect()
+    await client.send(framed(f"35=A|49=ACME-1|56=OTHER|34=1|52={utc_now()}|98=0|108=30|141=Y|554=demo|"))
+    assert await client.until_closed() == []
+    client = await running.connect()
+    await client.send(client.frame("0"))
+    assert await client.until_closed() == []
+    assert rejected_logons(running) == [
+        (None, "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (NOBODY-1)"),
+        ("ACME-1", "WRONG_TARGET_COMP_ID: TargetCompID(56) does not match the venue (OTHER)"),
+        (None, "NO_LOGON: the first message is not a valid Logon (MsgType(35) is not A)"),
+    ]
+    assert running.session().numbers == (None, None)
+    await running.logged_on()
 
 
 @pytest.mark.parametrize(
@@ -101,91 +89,73 @@ def test_address_must_be_in_the_allowed_networks(address: str, networks: tuple[s
     assert is_address_allowed(address, networks) is is_allowed
 
 
-@on_uvloop
-async def test_disallowed_address_is_closed_without_a_reply() -> None:
-    async with venue() as running:
-        running.copy_options = SessionOptions(addresses=("10.1.0.0/16",))
-        await running.stop_gateway()
-        await running.start_gateway()
-        client = await running.connect("ACME-DC")
-        await client.log_on("98=0|108=30|141=Y|554=demo|")
-        assert await client.until_closed() == []
-        assert rejected_logons(running) == [
-            ("ACME-DC", "WRONG_ADDRESS: the source address is not allowed (127.0.0.1)"),
-        ]
+async def test_disallowed_address_is_closed_without_a_reply(running: Venue) -> None:
+    running.copy_options = SessionOptions(addresses=("10.1.0.0/16",))
+    await running.restart_gateway()
+    client = await running.logging_on("ACME-DC", body="98=0|108=30|141=Y|554=demo|")
+    assert await client.until_closed() == []
+    assert rejected_logons(running) == [
+        ("ACME-DC", "WRONG_ADDRESS: the source address is not allowed (127.0.0.1)"),
+    ]
 
 
 @pytest.mark.parametrize("password", ["demo", "WRONG"])
-@on_uvloop
-async def test_second_logon_is_closed_without_affecting_the_live_session(password: str) -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        second = await running.connect()
-        await second.log_on(f"98=0|108=30|141=Y|554={password}|")
-        assert await second.until_closed() == []
-        assert rejected_logons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
-        assert await client.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=2|52=T|112=A|"]
+async def test_second_logon_is_closed_without_affecting_the_live_session(password: str, running: Venue) -> None:
+    client = await running.logged_on()
+    second = await running.logging_on(body=f"98=0|108=30|141=Y|554={password}|")
+    assert await second.until_closed() == []
+    assert rejected_logons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
+    assert await client.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=2|52=T|112=A|"]
 
 
-@on_uvloop
-async def test_exactly_one_concurrent_logon_succeeds_despite_wrong_passwords() -> None:
-    async with venue() as running:
-        bodies = ["WRONG"] * 8 + ["demo"] * 4
-        members = [await running.connect() for _ in bodies]
-        for member, password in zip(members, bodies, strict=True):
-            await member.log_on(f"98=0|108=30|141=Y|554={password}|")
-        await until(lambda: running.fix_port().rejected_logons.counts.total() == 11)
-        answers = await asyncio.gather(*(member.first_frame() for member in members))
-        (winner,) = [member for member, text in zip(members, answers, strict=True) if text.startswith("35=A|")]
-        assert members.index(winner) >= 8
-        for member in members:
-            if member is not winner:
-                # Only a Logon rejected before the valid one can get a Logout.
-                assert await member.until_closed() in (
-                    [],
-                    *([CREDENTIALS_REJECTED.format(number)] for number in range(1, 9)),
-                )
-        assert await winner.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"]
-        assert await winner.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=2|52=T|112=A|"]
+async def test_exactly_one_concurrent_logon_succeeds_despite_wrong_passwords(running: Venue) -> None:
+    bodies = ["WRONG"] * 8 + ["demo"] * 4
+    members = [await running.connect() for _ in bodies]
+    for member, password in zip(members, bodies, strict=True):
+        await member.log_on(f"98=0|108=30|141=Y|554={password}|")
+    await until(lambda: running.fix_port().rejected_logons.counts.total() == 11)
+    answers = await asyncio.gather(*(member.first_frame() for member in members))
+    (winner,) = [member for member, text in zip(members, answers, strict=True) if text.startswith("35=A|")]
+    assert members.index(winner) >= 8
+    for member in members:
+        if member is not winner:
+            # Only a Logon rejected before the valid one can get a Logout.
+            assert await member.until_closed() in (
+                [],
+                *([CREDENTIALS_REJECTED.format(number)] for number in range(1, 9)),
+            )
+    assert await winner.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"]
+    assert await winner.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=2|52=T|112=A|"]
 
 
-@on_uvloop
-async def test_sequence_numbers_survive_a_gateway_restart() -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        assert await client.log_off() == []
-        client = await running.reconnect(client, expected=3)
-        assert await client.log_off() == []
-        await running.stop_gateway()
-        await running.start_gateway()
-        await running.reconnect(client, expected=5)
+async def test_sequence_numbers_survive_a_gateway_restart(running: Venue) -> None:
+    client = await running.logged_on()
+    assert await client.log_off() == []
+    client = await running.reconnect(client, expected=3)
+    assert await client.log_off() == []
+    await running.restart_gateway()
+    await running.reconnect(client, expected=5)
 
 
-@on_uvloop
-async def test_low_seq_num_is_rejected_without_changing_the_expected_one() -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        assert await client.log_off() == []
-        for number in (3, 4, 5):
-            low = await running.connect(number=2)
-            await low.log_on()
-            assert await low.until_closed() == [
-                f"35=5|49=ORDINAL|56=ACME-1|34={number}|52=T|"
-                "58=MSG_SEQ_NUM_TOO_LOW: MsgSeqNum too low, expecting 3 but received 2|"
-            ]
-        await running.reconnect(client, expected=6)
+async def test_low_seq_num_is_rejected_without_changing_the_expected_one(running: Venue) -> None:
+    client = await running.logged_on()
+    assert await client.log_off() == []
+    for number in (3, 4, 5):
+        low = await running.logging_on(number=2)
+        assert await low.until_closed() == [
+            f"35=5|49=ORDINAL|56=ACME-1|34={number}|52=T|"
+            "58=MSG_SEQ_NUM_TOO_LOW: MsgSeqNum too low, expecting 3 but received 2|"
+        ]
+    await running.reconnect(client, expected=6)
 
 
-@on_uvloop
-async def test_logon_reply_is_always_the_first_message() -> None:
-    async with venue() as running:
-        for _ in range(200):
-            client = await running.logged_on(heart_bt_int=1)
-            client.vanish()
-            await running.released()
+async def test_logon_reply_is_always_the_first_message(running: Venue) -> None:
+    for _ in range(200):
+        client = await running.logged_on(heart_bt_int=1)
+        client.vanish()
+        await running.released()
 
 
-@on_uvloop
 async def test_idle_connection_is_closed_at_the_logon_timeout() -> None:
     async with venue(logon_timeout_s=1) as running:
         client = await running.connect()
@@ -193,7 +163,6 @@ async def test_idle_connection_is_closed_at_the_logon_timeout() -> None:
         assert rejected_logons(running) == [(None, "LOGON_OVERDUE: no Logon within 1 s")]
 
 
-@on_uvloop
 async def test_logon_burst_neither_times_out_nor_blocks_trading() -> None:
     async with venue(logon_timeout_s=1) as running:
         live = await running.logged_on()
@@ -216,7 +185,6 @@ async def test_logon_burst_neither_times_out_nor_blocks_trading() -> None:
         assert rejected_logons(running) == [(None, "LOGON_OVERDUE: no Logon within 1 s")]
 
 
-@on_uvloop
 async def test_logon_above_credential_queue_is_closed_and_can_retry() -> None:
     async with venue(credential_queue=3) as running:
         async with blocked_password_checks(running) as resume:
@@ -229,39 +197,32 @@ async def test_logon_above_credential_queue_is_closed_and_can_retry() -> None:
                 await guess.log_on("98=0|108=30|554=WRONG|")
             await waiting[2].log_on()
             await until(lambda: running.fix_port().authenticator._waiting == 3)
-            rejected = await running.connect("ACME-2")
-            await rejected.log_on()
+            rejected = await running.logging_on("ACME-2")
             assert await rejected.until_closed() == []
             too_many = "more sessions are awaiting authentication than the limit `credential_queue`"
             assert rejected_logons(running) == [("ACME-2", f"TOO_MANY_LOGONS: {too_many}")]
             resume.set()
             for member in waiting:
                 assert (await member.first_frame()).startswith("35=A|")
-        again = await running.connect("ACME-2")
-        await again.log_on()
+        again = await running.logging_on("ACME-2")
         assert (await again.first_frame()).startswith("35=A|")
 
 
-@on_uvloop
 async def test_client_that_disconnects_during_authentication_can_retry() -> None:
     async with venue() as running, blocked_password_checks(running) as resume:
-        impatient = await running.connect()
-        await impatient.log_on()
+        impatient = await running.logging_on()
         await until(lambda: running.fix_port().authenticator._waiting == 1)
         impatient.close()
         await until(lambda: not running.fix_port().acceptor.connections)
-        client = await running.connect()
-        await client.log_on()
+        client = await running.logging_on()
         resume.set()
         assert await client.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|"]
 
 
-@on_uvloop
 async def test_logon_times_out_during_a_sequencer_outage_and_can_retry() -> None:
     async with venue(logon_timeout_s=1) as running:
         await running.stop_sequencer()
-        client = await running.connect()
-        await client.log_on()
+        client = await running.logging_on()
         assert await client.until_closed() == []
         assert rejected_logons(running) == [
             ("ACME-1", "LOGON_NOT_SERVED: the venue could not answer the Logon within 1 s")
@@ -271,28 +232,25 @@ async def test_logon_times_out_during_a_sequencer_outage_and_can_retry() -> None
         await running.logged_on()
 
 
-@on_uvloop
-async def test_shutdown_logs_out_all_clients_and_closes_the_port() -> None:
-    async with venue() as running:
-        clients = [await running.logged_on(name) for name in ("ACME-1", "BOLT-1")]
-        silent = await running.connect("CRUX-1")
-        stopping = asyncio.create_task(running.gateway.stop())
-        for client in clients:
-            logout = f"35=5|49=ORDINAL|56={client.comp_id}|34=2|52=T|58=VENUE_STOPS: log on again later|"
-            assert await client.frames(1) == [logout]
-            with pytest.raises(ConnectionRefusedError):
-                await running.connect(client.comp_id)
-            await client.order("LAST", "buy 1 ALFA 9.90")
-            await client.send(client.frame("5"))
-            assert await client.until_closed() == []
-        assert await silent.until_closed() == []
-        await stopping
-        assert not running.fix_port().acceptor.connections
-        # Orders sent before the Logout reply were sequenced.
-        await until(lambda: running.sequencer.appenders["sym-1"].stream("orders/BOLT/BOLT-1").end == 1)
+async def test_shutdown_logs_out_all_clients_and_closes_the_port(running: Venue) -> None:
+    clients = [await running.logged_on(name) for name in ("ACME-1", "BOLT-1")]
+    silent = await running.connect("CRUX-1")
+    stopping = asyncio.create_task(running.gateway.stop())
+    for client in clients:
+        logout = f"35=5|49=ORDINAL|56={client.comp_id}|34=2|52=T|58=VENUE_STOPS: log on again later|"
+        assert await client.frames(1) == [logout]
+        with pytest.raises(ConnectionRefusedError):
+            await running.connect(client.comp_id)
+        await client.order("LAST", "buy 1 ALFA 9.90")
+        await client.send(client.frame("5"))
+        assert await client.until_closed() == []
+    assert await silent.until_closed() == []
+    await stopping
+    assert not running.fix_port().acceptor.connections
+    # Orders sent before the Logout reply were sequenced.
+    await until(lambda: running.sequencer.appenders["sym-1"].stream("orders/BOLT/BOLT-1").end == 1)
 
 
-@on_uvloop
 async def test_connection_above_the_limit_is_closed() -> None:
     async with venue(connections=2) as running:
         first = await running.logged_on()
@@ -306,7 +264,6 @@ async def test_connection_above_the_limit_is_closed() -> None:
         assert len(await first.frames(1)) == 1
 
 
-@on_uvloop
 async def test_connection_rate_limit_does_not_affect_live_sessions() -> None:
     async with venue(connections_per_s=3) as running:
         client = await running.logged_on()
@@ -318,25 +275,21 @@ async def test_connection_rate_limit_does_not_affect_live_sessions() -> None:
             member.close()
 
 
-@on_uvloop
-async def test_logon_fails_if_another_gateway_acquires_the_session_meanwhile() -> None:
-    async with venue() as running:
-        application = running.gateway.order_entry
-        open_session = application.open_session
+async def test_logon_fails_if_another_gateway_acquires_the_session_meanwhile(running: Venue) -> None:
+    application = running.gateway.order_entry
+    open_session = application.open_session
 
-        async def open_and_lose(session: SessionContext, owned: OwnedSession) -> SessionHandler:
-            handler = await open_session(session, owned)
-            owned.store.writer.mark_lost()
-            return handler
+    async def open_and_lose(session: SessionContext, owned: OwnedSession) -> SessionHandler:
+        handler = await open_session(session, owned)
+        owned.store.writer.mark_lost()
+        return handler
 
-        application.open_session = open_and_lose  # type: ignore[method-assign]
-        client = await running.connect()
-        await client.log_on("98=0|108=30|141=Y|554=demo|")
-        assert await client.until_closed() == []
-        assert rejected_logons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
+    application.open_session = open_and_lose  # type: ignore[method-assign]
+    client = await running.logging_on(body="98=0|108=30|141=Y|554=demo|")
+    assert await client.until_closed() == []
+    assert rejected_logons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
 
 
-@on_uvloop
 async def test_logon_at_another_gateway_evicts_a_dead_connection() -> None:
     async with venue(probe_after_s=0) as running:
         dead = await running.logged_on()
@@ -344,66 +297,54 @@ async def test_logon_at_another_gateway_evicts_a_dead_connection() -> None:
         await running.start_gateway()
         try:
             assert running.port != first_port
-            client = await running.connect()
-            await client.log_on()
+            client = await running.logging_on()
             assert await client.until_closed() == []
             assert rejected_logons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
             assert await dead.until_closed() == ["35=1|49=ORDINAL|56=ACME-1|34=2|52=T|112=TEST|"]
             await until(lambda: not first.ports["order_entry"].registry.sessions["ACME-1"].owned)
-            client = await running.connect("ACME-1", 2)
-            await client.log_on()
+            client = await running.logging_on("ACME-1", 2)
             assert await client.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=3|52=T|98=0|108=30|"]
         finally:
             assert not any(map(asyncio.Future.done, first.failures))
             await first.close()
 
 
-@on_uvloop
-async def test_sequence_numbers_survive_an_unanswered_shutdown_logout() -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        await running.gateway.stop()
-        left = running.fix_port().registry.sessions["ACME-1"].releasing
-        assert left is not None and left.done()  # the process may end now
-        await running.stop_gateway()
-        assert await client.until_closed() == [
-            "35=5|49=ORDINAL|56=ACME-1|34=2|52=T|58=VENUE_STOPS: log on again later|"
-        ]
-        await running.start_gateway()
-        client = await running.connect("ACME-1", 2)
-        await client.log_on()
-        assert "|34=3|" in (await client.frames(1))[0]
+async def test_sequence_numbers_survive_an_unanswered_shutdown_logout(running: Venue) -> None:
+    client = await running.logged_on()
+    await running.gateway.stop()
+    left = running.fix_port().registry.sessions["ACME-1"].releasing
+    assert left is not None and left.done()  # the process may end now
+    await running.stop_gateway()
+    assert await client.until_closed() == ["35=5|49=ORDINAL|56=ACME-1|34=2|52=T|58=VENUE_STOPS: log on again later|"]
+    await running.start_gateway()
+    client = await running.logging_on("ACME-1", 2)
+    assert "|34=3|" in (await client.frames(1))[0]
 
 
-@on_uvloop
-async def test_change_of_participant_resets_the_session_and_hides_old_reports() -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        await client.order("A1", "buy 10 ALFA 9.90")
-        await client.frames(1)
-        await client.log_off()
-        await running.released()
-        session = running.session()
-        session.entry, session.user_partition = replace(session.entry, participant="BOLT"), "user-2"
-        client = await running.connect(number=client.number)
-        await client.log_on()
-        assert await client.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"]
-        client.number = 1
-        await client.log_on("98=0|108=30|141=Y|")
-        await client.order("B1", "buy 10 ALFA 9.90")
-        assert values(await client.frames(1), 11) == ["B1"]
-        await client.send(client.frame("2", "7=1|16=0|"))
-        assert values(await client.frames(2), 11) == ["B1"]
+async def test_change_of_participant_resets_the_session_and_hides_old_reports(running: Venue) -> None:
+    client = await running.logged_on()
+    await client.order("A1", "buy 10 ALFA 9.90")
+    await client.frames(1)
+    await client.log_off()
+    await running.released()
+    session = running.session()
+    session.entry, session.user_partition = replace(session.entry, participant="BOLT"), "user-2"
+    client = await running.logging_on(number=client.number)
+    assert await client.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"]
+    client.number = 1
+    await client.log_on("98=0|108=30|141=Y|")
+    await client.order("B1", "buy 10 ALFA 9.90")
+    assert values(await client.frames(1), 11) == ["B1"]
+    await client.send(client.frame("2", "7=1|16=0|"))
+    assert values(await client.frames(2), 11) == ["B1"]
 
 
-@on_uvloop
-async def test_an_owner_sends_nothing_between_losing_its_journal_and_being_notified() -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        writer = running.session().owned.store.writer
-        notify, writer.on_lost = writer.on_lost, None  # the JetStream engine notifies at the end of a batch
-        writer.mark_lost()
-        await client.send(client.frame("1", "112=unjournalled|"))
-        await until(lambda: running.next_out() == 3)
-        notify()
-        assert await client.until_closed() == []
+async def test_an_owner_sends_nothing_between_losing_its_journal_and_being_notified(running: Venue) -> None:
+    client = await running.logged_on()
+    writer = running.session().owned.store.writer
+    notify, writer.on_lost = writer.on_lost, None  # the JetStream engine notifies at the end of a batch
+    writer.mark_lost()
+    await client.send(client.frame("1", "112=unjournalled|"))
+    await until(lambda: running.next_out() == 3)
+    notify()
+    assert await client.until_closed() == []

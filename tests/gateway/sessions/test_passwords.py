@@ -8,7 +8,7 @@ from ordinal.exchange.records.platform.passwords import decode_password
 from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.gateway.sessions.credentials import FailedLogons, Passwords, hashed_password
 from tests.kit.fix_client import FixClient, values
-from tests.kit.in_process_venue import Venue, on_uvloop, venue
+from tests.kit.in_process_venue import Venue, venue
 
 ALLOWED = SessionOptions(password_change=True)
 ACCEPTED = "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"
@@ -37,7 +37,6 @@ def changes(running: Venue, comp_id: str = "ACME-1") -> list[tuple[str, ...]]:
     return [(change.session, change.who, change.why) for change in found]
 
 
-@on_uvloop
 async def test_password_change_is_immediate_and_survives_a_restart() -> None:
     async with venue() as running:
         running.session().entry = replace(running.session().entry, options=ALLOWED)
@@ -52,7 +51,6 @@ async def test_password_change_is_immediate_and_survives_a_restart() -> None:
         assert changes(running) == [("ACME-1", "ACME-1", "NewPassword(925)")] * 2
 
 
-@on_uvloop
 async def test_changed_password_is_tied_to_the_initial_password_and_participant() -> None:
     async with venue() as running:
         entry = running.session().entry = replace(running.session().entry, options=ALLOWED)
@@ -66,7 +64,6 @@ async def test_changed_password_is_tied_to_the_initial_password_and_participant(
         assert await answer(running, "108=30|554=fresh-one|") == ACCEPTED
 
 
-@on_uvloop
 async def test_password_reverts_when_its_stream_is_lost() -> None:
     async with venue() as running, venue() as without:
         passwords, entry = Passwords(running.gateway._clients["session"]), running.session().entry
@@ -76,7 +73,6 @@ async def test_password_reverts_when_its_stream_is_lost() -> None:
         assert await passwords.current_entry(entry) == entry
 
 
-@on_uvloop
 async def test_mid_session_password_change_is_rejected() -> None:
     async with venue() as running:
         running.session().entry = replace(running.session().entry, options=ALLOWED)
@@ -87,7 +83,6 @@ async def test_mid_session_password_change_is_rejected() -> None:
         assert changes(running) == []
 
 
-@on_uvloop
 async def test_a_rejected_logon_changes_no_password() -> None:
     async with venue() as running:
         reply_text = await answer(running, "108=30|554=demo|925=fresh-one|")
@@ -102,7 +97,6 @@ async def test_a_rejected_logon_changes_no_password() -> None:
         assert changes(running) == []
 
 
-@on_uvloop
 async def test_password_guessing_is_blocked_without_locking_out_the_member() -> None:
     async with venue(failed_logons=3) as running:
         for _ in range(4):

@@ -13,7 +13,8 @@ from ordinal.exchange.records.trading.operator_commands import InstrumentResumed
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from tests.gateway.sessions.conftest import Days
 from tests.kit.fix_client import FixClient, framed, numbers, utc_now, values
-from tests.kit.in_process_venue import NEVER_STALE_MS, Venue, on_uvloop, set_schedule, until, venue
+from tests.kit.in_process_venue import NEVER_STALE_MS, Venue, set_schedule, venue
+from tests.kit.waiting import until
 
 REQUESTS = {
     "ACME-1": ("D", "11=A1|55=ALFA|54=1|60={now}|38=10|40=2|44=9.90|59=1|", "|11=A1|"),
@@ -39,8 +40,7 @@ async def announced(name: str, old_number: int, cause: str, days: Days) -> Async
             commands = restore if cause == "restore" else (SessionReset(name, "ana", ""),)
             end = await running.command("sym-1", "operator", [*map(encode, commands)])
             await until(lambda: running.gateway._references["sym-1"].commands_end == end)
-        client = await running.connect(name, old_number)
-        await client.log_on()
+        client = await running.logging_on(name, old_number)
         assert await client.frames(1) == [f"35=A|49=ORDINAL|56={name}|34=1|52=T|98=0|108=30|141=Y|"]
         client.number = 1
         yield running, client
@@ -70,15 +70,13 @@ async def kill_after_request(running: Venue, client: FixClient, moment: str) -> 
         await client.until(REQUESTS[client.comp_id][2])
     elif moment != "in transit":
         await until(lambda: owned.fix.next_in == client.number)
-    await running.kill_gateway()
-    await running.start_gateway()
+    await running.fail_over()
 
 
 async def check_recovery(running: Venue, before: FixClient) -> None:
     """Log on with the next MsgSeqNum, serve a ResendRequest if there is one, and check the outcome."""
     name, request_number = before.comp_id, before.number - 1
-    client = await running.connect(name, before.number)
-    await client.log_on()
+    client = await running.logging_on(name, before.number)
     (reply,) = await client.frames(1)
     assert reply.startswith("35=A|") and "|141=" not in reply and numbers([reply]) > [1]
     if (begin := running.fix(name).next_in) <= request_number:
@@ -102,7 +100,6 @@ async def check_recovery(running: Venue, before: FixClient) -> None:
         *product(["ACME-1"], ["schedule", "restore"], ["answered"]),
     ],
 )
-@on_uvloop
 async def test_reset_is_not_repeated_after_a_first_request(name: str, cause: str, moment: str, days: Days) -> None:
     async with announced(name, 9, cause, days) as (running, client):
         await kill_after_request(running, client, moment)
@@ -112,7 +109,6 @@ async def test_reset_is_not_repeated_after_a_first_request(name: str, cause: str
 @pytest.mark.parametrize(
     ("name", "moment"), [*product(REQUESTS, ["received", "answered"]), ("ACME-1", "not journalled")]
 )
-@on_uvloop
 async def test_received_request_confirms_the_reset_if_old_and_new_numbers_meet(
     name: str, moment: str, days: Days
 ) -> None:
@@ -122,7 +118,6 @@ async def test_received_request_confirms_the_reset_if_old_and_new_numbers_meet(
 
 
 @pytest.mark.parametrize(("old_number", "moment"), [(9, "in transit"), (2, "not journalled"), (2, "answered")])
-@on_uvloop
 async def test_reset_is_not_repeated_after_a_confirming_logon(old_number: int, moment: str, days: Days) -> None:
     async with announced("ACME-1", old_number, "operator", days) as (running, client):
         await client.log_on(RESET_FLAG)
@@ -130,30 +125,24 @@ async def test_reset_is_not_repeated_after_a_confirming_logon(old_number: int, m
         await check_recovery(running, client)
 
 
-@on_uvloop
 async def test_reset_is_not_repeated_for_a_client_that_continues_with_2(days: Days) -> None:
     async with announced("ACME-1", 2, "operator", days) as (running, client):
         client.number = 2
         await client.send(frame_request(client))
         assert values(await client.frames(1), 7) == ["1"]
-        await running.kill_gateway()
-        await running.start_gateway()
+        await running.fail_over()
         await check_recovery(running, client)
 
 
 @pytest.mark.parametrize("next_number", [9, 10])
-@on_uvloop
 async def test_client_that_missed_the_reply_is_told_again_after_failover(next_number: int, days: Days) -> None:
     async with announced("ACME-1", 9, "operator", days) as (running, _):
-        await running.kill_gateway()
-        await running.start_gateway()
-        client = await running.connect("ACME-1", next_number)
-        await client.log_on()
+        await running.fail_over()
+        client = await running.logging_on("ACME-1", next_number)
         assert await client.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"]
 
 
 @pytest.mark.parametrize(("name", "moment"), list(product(REQUESTS, ["in transit", "not journalled", "answered"])))
-@on_uvloop
 async def test_reset_by_the_client_is_not_repeated(name: str, moment: str, days: Days) -> None:
     async with announced(name, 9, "operator", days) as (running, before):
         before.close()

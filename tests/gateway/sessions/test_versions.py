@@ -7,7 +7,7 @@ import pytest
 from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.gateway.fix.dictionary.tags import Version
 from tests.kit.fix_client import FixClient, utc_now, values
-from tests.kit.in_process_venue import Venue, on_uvloop, venue
+from tests.kit.in_process_venue import Venue, venue
 
 LOGON = "98=0|108=30|554=demo|"
 APPL = {Version.FIX_5_0_SP2: "1137=9|"}
@@ -28,73 +28,65 @@ def reasons(running: Venue) -> list[str]:
 
 
 @pytest.mark.parametrize("version", Version)
-@on_uvloop
-async def test_logon_selects_the_fix_version(version: Version) -> None:
-    async with venue() as running:
-        client = await client_of(running, version)
-        await client.log_on(LOGON + APPL.get(version, ""))
-        answer = f"35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|{APPL.get(version, '')}"
-        assert await client.frames(1) == [answer]
-        await client.order("A1", "buy 10 ALFA 9.90")
-        (report,) = await client.frames(1)
-        assert report.partition("|17=")[2].partition("|")[2] == REPORT.get(version, REPORT[Version.FIX_4_4])
-        await client.send(client.frame("2", "7=2|16=2|"))
-        assert await client.frames(1) == [report.replace("|52=T|", "|52=T|43=Y|122=T|")]
-        assert client.received.count(b"8=" + version.begin_string.encode() + b"\x01") == 3
+async def test_logon_selects_the_fix_version(version: Version, running: Venue) -> None:
+    client = await client_of(running, version)
+    await client.log_on(LOGON + APPL.get(version, ""))
+    answer = f"35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|{APPL.get(version, '')}"
+    assert await client.frames(1) == [answer]
+    await client.order("A1", "buy 10 ALFA 9.90")
+    (report,) = await client.frames(1)
+    assert report.partition("|17=")[2].partition("|")[2] == REPORT.get(version, REPORT[Version.FIX_4_4])
+    await client.send(client.frame("2", "7=2|16=2|"))
+    assert await client.frames(1) == [report.replace("|52=T|", "|52=T|43=Y|122=T|")]
+    assert client.received.count(b"8=" + version.begin_string.encode() + b"\x01") == 3
 
 
 @pytest.mark.parametrize("version", Version)
-@on_uvloop
-async def test_short_sale_and_partial_replaces_are_reported_and_copied(version: Version) -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        drop_copy, buyer = await running.logged_on("ACME-DC"), await running.logged_on("BOLT-1")
-        await buyer.order("B1", "buy 4 ALFA 9.90")
-        await buyer.frames(1)
-        client = await client_of(running, version)
-        await client.log_on(LOGON + APPL.get(version, ""))
-        await client.frames(1)
-        for msg_type, body in (("D", "11=A|38=10|44=10|"), ("G", "11=B|41=A|38=8|"), ("G", "11=C|41=B|44=9.90|")):
-            await client.send(client.frame(msg_type, f"{body}55=ALFA|54=5|40=2|60={utc_now()}|"))
-        for reports in (await client.frames(4), await drop_copy.frames(4)):
-            assert values(reports, 54) == ["5", "5", "5", "5"]
-            assert values(reports, 38) == ["10", "8", "8", "8"]
-            assert values(reports, 44) == ["10.00", "10.00", "9.90", "9.90"]
-        await drop_copy.send(drop_copy.frame("AD", "568=T|569=0|"))
-        assert values(await drop_copy.until("35=AE|"), 54) == ["5"]
+async def test_short_sale_and_partial_replaces_are_reported_and_copied(version: Version, running: Venue) -> None:
+    await running.set_scopes()
+    drop_copy, buyer = await running.logged_on("ACME-DC"), await running.logged_on("BOLT-1")
+    await buyer.order("B1", "buy 4 ALFA 9.90")
+    await buyer.frames(1)
+    client = await client_of(running, version)
+    await client.log_on(LOGON + APPL.get(version, ""))
+    await client.frames(1)
+    for msg_type, body in (("D", "11=A|38=10|44=10|"), ("G", "11=B|41=A|38=8|"), ("G", "11=C|41=B|44=9.90|")):
+        await client.send(client.frame(msg_type, f"{body}55=ALFA|54=5|40=2|60={utc_now()}|"))
+    for reports in (await client.frames(4), await drop_copy.frames(4)):
+        assert values(reports, 54) == ["5", "5", "5", "5"]
+        assert values(reports, 38) == ["10", "8", "8", "8"]
+        assert values(reports, 44) == ["10.00", "10.00", "9.90", "9.90"]
+    await drop_copy.send(drop_copy.frame("AD", "568=T|569=0|"))
+    assert values(await drop_copy.until("35=AE|"), 54) == ["5"]
 
 
-@on_uvloop
-async def test_version_change_needs_a_reset_and_applies_to_requeued_reports() -> None:
-    async with venue() as running:
-        client = await running.logged_on()
-        await client.order("A1", "buy 10 ALFA 9.90")
-        await client.frames(1)
-        client.vanish()
-        await running.released()
-        other = await client_of(running, Version.FIX_4_2, 3)
-        await other.log_on()
-        assert await other.until_closed() == []  # no Logout, because a report is unacknowledged
-        reply_text = "VERSION_CHANGED: the session uses FIX.4.4; another version needs ResetSeqNumFlag(141)=Y"
-        assert reasons(running) == [reply_text]
-        other = await client_of(running, Version.FIX_4_2)
-        await other.log_on(LOGON + "141=Y|")
-        logon, report = await other.frames(2)
-        assert logon == "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"
-        assert "|34=2|52=T|97=Y|37=" in report
-        assert report.endswith("|60=T|20=0|32=0|31=0|")
+async def test_version_change_needs_a_reset_and_applies_to_requeued_reports(running: Venue) -> None:
+    client = await running.logged_on()
+    await client.order("A1", "buy 10 ALFA 9.90")
+    await client.frames(1)
+    client.vanish()
+    await running.released()
+    other = await client_of(running, Version.FIX_4_2, 3)
+    await other.log_on()
+    assert await other.until_closed() == []  # no Logout, because a report is unacknowledged
+    reply_text = "VERSION_CHANGED: the session uses FIX.4.4; another version needs ResetSeqNumFlag(141)=Y"
+    assert reasons(running) == [reply_text]
+    other = await client_of(running, Version.FIX_4_2)
+    await other.log_on(LOGON + "141=Y|")
+    logon, report = await other.frames(2)
+    assert logon == "35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"
+    assert "|34=2|52=T|97=Y|37=" in report
+    assert report.endswith("|60=T|20=0|32=0|31=0|")
 
 
-@on_uvloop
-async def test_disallowed_version_is_rejected() -> None:
-    async with venue() as running:
-        session = running.session()
-        session.entry = replace(session.entry, options=SessionOptions(versions=("FIX.4.4",)))
-        client = await client_of(running, Version.FIX_4_2)
-        await client.log_on()
-        assert await client.until_closed() == [
-            "35=5|49=ORDINAL|56=ACME-1|34=1|52=T|58=VERSION_NOT_ALLOWED: the session may not use FIX.4.2|"
-        ]
+async def test_disallowed_version_is_rejected(running: Venue) -> None:
+    session = running.session()
+    session.entry = replace(session.entry, options=SessionOptions(versions=("FIX.4.4",)))
+    client = await client_of(running, Version.FIX_4_2)
+    await client.log_on()
+    assert await client.until_closed() == [
+        "35=5|49=ORDINAL|56=ACME-1|34=1|52=T|58=VERSION_NOT_ALLOWED: the session may not use FIX.4.2|"
+    ]
 
 
 @pytest.mark.parametrize(
@@ -108,24 +100,22 @@ async def test_disallowed_version_is_rejected() -> None:
         (Version.FIX_4_4, LOGON + "464=Y|", "TEST_MESSAGE: TestMessageIndicator(464)=Y is not accepted"),
     ],
 )
-@on_uvloop
-async def test_unsupported_logon_option_gets_a_logout(version: Version, body: str, reply_text: str) -> None:
-    async with venue() as running:
-        client = await client_of(running, version)
-        await client.log_on(body)
-        appl = APPL.get(version, "")
-        assert await client.until_closed() == [f"35=5|49=ORDINAL|56=ACME-1|34=1|52=T|58={reply_text}|"]
-        client = await client_of(running, version)
-        await client.log_on(LOGON + appl)
-        assert await client.frames(1) == [f"35=A|49=ORDINAL|56=ACME-1|34=2|52=T|98=0|108=30|{appl}"]
+async def test_unsupported_logon_option_gets_a_logout(
+    version: Version, body: str, reply_text: str, running: Venue
+) -> None:
+    client = await client_of(running, version)
+    await client.log_on(body)
+    appl = APPL.get(version, "")
+    assert await client.until_closed() == [f"35=5|49=ORDINAL|56=ACME-1|34=1|52=T|58={reply_text}|"]
+    client = await client_of(running, version)
+    await client.log_on(LOGON + appl)
+    assert await client.frames(1) == [f"35=A|49=ORDINAL|56=ACME-1|34=2|52=T|98=0|108=30|{appl}"]
 
 
-@on_uvloop
 async def test_second_logon_evicts_an_unresponsive_connection() -> None:
     async with venue(probe_after_s=0) as running:
         first = await running.logged_on()
-        second = await running.connect(number=2)
-        await second.log_on()
+        second = await running.logging_on(number=2)
         assert await second.until_closed() == []
         assert await first.frames(1) == ["35=1|49=ORDINAL|56=ACME-1|34=2|52=T|112=TEST|"]
         await running.released()

@@ -6,7 +6,8 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.gateway.transport.allowance import Allowance
 from tests.kit.fix_client import utc_now, values
-from tests.kit.in_process_venue import on_uvloop, until, venue
+from tests.kit.in_process_venue import Venue, venue
+from tests.kit.waiting import until
 
 MILLISECOND = 1_000_000
 NOW = 5_000 * MILLISECOND
@@ -31,7 +32,6 @@ def test_overdrawn_allowance_is_read_in_small_slices_until_it_recovers() -> None
 
 
 @pytest.mark.parametrize("session", ["ACME-1", "ACME-DC", "ACME-MD"])
-@on_uvloop
 async def test_flood_waits_while_others_trade_and_cancel(session: str) -> None:
     async with venue(True, messages_per_s=100) as running:
         await running.set_scopes()
@@ -46,7 +46,6 @@ async def test_flood_waits_while_others_trade_and_cancel(session: str) -> None:
         assert running.fix(session).next_in < 1_000
 
 
-@on_uvloop
 async def test_held_input_is_processed_when_tls_reports_its_end() -> None:
     async with venue(messages_per_s=1_000) as running:
         client = await running.logged_on()
@@ -58,7 +57,6 @@ async def test_held_input_is_processed_when_tls_reports_its_end() -> None:
         assert fix.next_in == 52
 
 
-@on_uvloop
 async def test_orders_sent_with_the_logon_are_paced_and_none_is_lost() -> None:
     async with venue(messages_per_s=1_000, in_flight_orders=10) as running:
         await running.stop_client("matcher")
@@ -71,24 +69,22 @@ async def test_orders_sent_with_the_logon_are_paced_and_none_is_lost() -> None:
         assert values((await client.frames(301))[1:], 11) == [f"A{n}" for n in range(300)]
 
 
-@on_uvloop
-async def test_quota_rejects_are_coded_on_both_ports() -> None:
-    async with venue() as running:
-        await running.set_scopes()
-        client, drop_copy = await running.logged_on("BOLT-1"), await running.logged_on("ALL-DC")
-        await client.send(b"".join(client.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(200)))
-        await client.frames(200)
-        await drop_copy.frames(200)
-        await running.command("sym-1", "refdata", [encode(LimitSet("records_per_s", 1))])
-        request = "128=BOLT|584=M|585=1|55=ALFA|"
-        await drop_copy.send(drop_copy.frame("AF", request) + drop_copy.frame("AF", request))
-        assert values((await drop_copy.frames(202))[-1:], 58)[0].startswith("THROTTLED: ")
+async def test_quota_rejects_are_coded_on_both_ports(running: Venue) -> None:
+    await running.set_scopes()
+    client, drop_copy = await running.logged_on("BOLT-1"), await running.logged_on("ALL-DC")
+    await client.send(b"".join(client.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(200)))
+    await client.frames(200)
+    await drop_copy.frames(200)
+    await running.command("sym-1", "refdata", [encode(LimitSet("records_per_s", 1))])
+    request = "128=BOLT|584=M|585=1|55=ALFA|"
+    await drop_copy.send(drop_copy.frame("AF", request) + drop_copy.frame("AF", request))
+    assert values((await drop_copy.frames(202))[-1:], 58)[0].startswith("THROTTLED: ")
 
-        await client.send(client.frame("AF", "584=M|585=1|55=ALFA|"))  # the drop copy has used ACME's quota
-        assert values((await client.frames(201))[-1:], 911) == ["200"]
-        await client.send(b"".join(client.order_frame(f"B{n}", "buy 1 ALFA 9.90") for n in range(10)))
-        reject = (await client.frames(10))[-1]
-        assert reject.startswith("35=j|")
-        assert "|379=B9|380=0|58=THROTTLED: the rate limit is exceeded (records_per_s is 1; retry in " in reject
-        await client.cancel("C1", "A1")
-        assert values(await client.frames(1), 150) == ["4"]
+    await client.send(client.frame("AF", "584=M|585=1|55=ALFA|"))  # the drop copy has used ACME's quota
+    assert values((await client.frames(201))[-1:], 911) == ["200"]
+    await client.send(b"".join(client.order_frame(f"B{n}", "buy 1 ALFA 9.90") for n in range(10)))
+    reject = (await client.frames(10))[-1]
+    assert reject.startswith("35=j|")
+    assert "|379=B9|380=0|58=THROTTLED: the rate limit is exceeded (records_per_s is 1; retry in " in reject
+    await client.cancel("C1", "A1")
+    assert values(await client.frames(1), 150) == ["4"]

@@ -11,44 +11,42 @@ import uvloop
 from ordinal.gateway.sessions.journal import SessionJournal
 from ordinal.gateway.transport.fix_connection import FixConnection
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
-from tests.kit.in_process_venue import SYMBOL_PARTITIONS, USER_PARTITIONS, Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import SYMBOL_PARTITIONS, USER_PARTITIONS, Venue, venue
+from tests.kit.waiting import until
 
 EXPECTING = re.compile(r"expecting (\d+) but")
 
 
-@on_uvloop
-async def test_pipelined_orders_have_one_outcome_each_after_a_tcp_reset() -> None:
-    async with venue() as running:
-        acme = await running.logged_on()
+async def test_pipelined_orders_have_one_outcome_each_after_a_tcp_reset(running: Venue) -> None:
+    acme = await running.logged_on()
+    assert await acme.log_off() == []
+    await running.released()
+    for round_ in range(3):
+        burst = await running.connect(number=running.session().numbers[0])
+        first = burst.number + 1  # the Logon comes first
+        logon = burst.frame("A", "98=0|108=30|554=demo|")
+        orders = [burst.order_frame(f"R{round_}-{n}", "buy 1 ALFA 9.90") for n in range(5_000)]
+        await burst.send(logon + b"".join(orders))
+        burst.vanish()
+        acme = await log_on_with_expected_seq_num(running)
+        taken = acme.number - 1 - first
+        (logon_answer, *reports) = await acme.frames(1 + taken)
+        assert logon_answer.startswith("35=A|")
+        assert values(reports, 150) == ["0"] * taken
+        assert values(reports, 11) == [f"R{round_}-{n}" for n in range(taken)]
+        # No further report arrives.
+        (answer,) = await acme.heartbeat("STILL THERE")
+        await acme.send(acme.frame("0", f"369={numbers([answer])[0]}|"))  # acknowledge the reports
+        assert running.session().in_flight == 0
         assert await acme.log_off() == []
         await running.released()
-        for round_ in range(3):
-            burst = await running.connect(number=running.session().numbers[0])
-            first = burst.number + 1  # the Logon comes first
-            logon = burst.frame("A", "98=0|108=30|554=demo|")
-            orders = [burst.order_frame(f"R{round_}-{n}", "buy 1 ALFA 9.90") for n in range(5_000)]
-            await burst.send(logon + b"".join(orders))
-            burst.vanish()
-            acme = await log_on_with_expected_seq_num(running)
-            taken = acme.number - 1 - first
-            (logon_answer, *reports) = await acme.frames(1 + taken)
-            assert logon_answer.startswith("35=A|")
-            assert values(reports, 150) == ["0"] * taken
-            assert values(reports, 11) == [f"R{round_}-{n}" for n in range(taken)]
-            # No further report arrives.
-            (answer,) = await acme.heartbeat("STILL THERE")
-            await acme.send(acme.frame("0", f"369={numbers([answer])[0]}|"))  # acknowledge the reports
-            assert running.session().in_flight == 0
-            assert await acme.log_off() == []
-            await running.released()
 
 
 async def log_on_with_expected_seq_num(running: Venue) -> FixClient:
     """Retry the Logon as a member does, until the old connection is gone and the MsgSeqNum is the expected one."""
     number = 1
     while True:
-        member = await running.connect(number=number)
-        await member.log_on()
+        member = await running.logging_on(number=number)
         answer = await member.first_frame()
         if answer.startswith("35=A|"):
             return member
@@ -57,20 +55,18 @@ async def log_on_with_expected_seq_num(running: Venue) -> FixClient:
         await member.until_closed()
 
 
-@on_uvloop
-async def test_orders_of_a_connection_that_was_reset_are_answered_on_the_next_one() -> None:
-    async with venue() as running:
-        acme = await running.logged_on()
-        await acme.send(b"".join(acme.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(500)))
-        await until(lambda: running.session().numbers[0] == 502)
-        acme.vanish()
-        await running.released()
-        sent = running.next_out()
-        acme = await running.reconnect(acme, expected=sent)
-        await acme.send(acme.frame("2", "7=2|16=0|"))
-        frames = [text for text in await acme.until("|11=A499|") if "|150=0|" in text]
-        assert sorted({int(value[1:]) for value in values(frames, 11)}) == list(range(500))
-        assert len(set(values(frames, 17))) == 500
+async def test_orders_of_a_connection_that_was_reset_are_answered_on_the_next_one(running: Venue) -> None:
+    acme = await running.logged_on()
+    await acme.send(b"".join(acme.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(500)))
+    await until(lambda: running.session().numbers[0] == 502)
+    acme.vanish()
+    await running.released()
+    sent = running.next_out()
+    acme = await running.reconnect(acme, expected=sent)
+    await acme.send(acme.frame("2", "7=2|16=0|"))
+    frames = [text for text in await acme.until("|11=A499|") if "|150=0|" in text]
+    assert sorted({int(value[1:]) for value in values(frames, 11)}) == list(range(500))
+    assert len(set(values(frames, 17))) == 500
 
 
 @pytest.mark.parametrize("loop", ["uvloop", "asyncio"])
@@ -143,68 +139,58 @@ def check_own(name: str, frames: list[str]) -> None:
     assert [value for value in values(frames, 11) if not value.startswith(f"{name}-")] == []
 
 
-@on_uvloop
-async def test_orders_after_an_unanswered_logon_are_requested_again() -> None:
-    async with venue() as running:
-        acme = await running.logged_on()
-        assert await acme.log_off() == []
-        await running.released()
-        session = running.session()
-        running.disk.held = lambda: session.owned is not None and session.owned.fix.connected
-        member = await running.connect(number=acme.number)
-        await member.send(member.frame("A", "98=0|108=30|554=demo|") + member.order_frame("A1", "buy 10 ALFA 9.90"))
-        await until(lambda: session.owned is not None and session.owned.fix.established)
-        running.connection().abort()
-        running.disk.held = lambda: False
-        running.disk.released.set()
-        again = await running.connect(number=member.number)
-        await again.log_on()
-        answer, asked = await again.frames(2)
-        assert answer.startswith("35=A|")
-        assert asked.startswith("35=2|") and values([asked], 7) == [str(member.number - 1)]
+async def test_orders_after_an_unanswered_logon_are_requested_again(running: Venue) -> None:
+    acme = await running.logged_on()
+    assert await acme.log_off() == []
+    await running.released()
+    session = running.session()
+    running.disk.hold(lambda: session.owned is not None and session.owned.fix.connected)
+    member = await running.connect(number=acme.number)
+    await member.send(member.frame("A", "98=0|108=30|554=demo|") + member.order_frame("A1", "buy 10 ALFA 9.90"))
+    await until(lambda: session.owned is not None and session.owned.fix.established)
+    running.connection().abort()
+    running.disk.release()
+    again = await running.logging_on(number=member.number)
+    answer, asked = await again.frames(2)
+    assert answer.startswith("35=A|")
+    assert asked.startswith("35=2|") and values([asked], 7) == [str(member.number - 1)]
 
 
-@on_uvloop
-async def test_session_is_released_when_it_disconnects_during_a_reload() -> None:
-    async with venue() as running:
-        order_entry = running.gateway.order_entry
-        order_entry._symbol_partitions = ("sym-1",)
-        acme = await running.logged_on()
-        running.hold_disk("sym-1")
-        await acme.order("A1", "buy 10 ALFA 9.90")
-        await until(lambda: running.session().in_flight)
-        growing = asyncio.create_task(order_entry.add_partitions(SYMBOL_PARTITIONS))
-        claimed = running.sequencer.appenders["sym-2"]
-        await until(lambda: claimed.stream("orders/ACME/ACME-1"))
-        acme.vanish()
-        await running.released()
-        running.disk.held = lambda: False
-        running.disk.released.set()
-        await growing
-        journal = running.sequencer.appenders["session"].stream("ACME-1")
-        assert journal is not None
-        await until(lambda: journal.yielded)
+async def test_session_is_released_when_it_disconnects_during_a_reload(running: Venue) -> None:
+    order_entry = running.gateway.order_entry
+    order_entry._symbol_partitions = ("sym-1",)
+    acme = await running.logged_on()
+    running.hold_disk("sym-1")
+    await acme.order("A1", "buy 10 ALFA 9.90")
+    await until(lambda: running.session().in_flight)
+    growing = asyncio.create_task(order_entry.add_partitions(SYMBOL_PARTITIONS))
+    claimed = running.sequencer.appenders["sym-2"]
+    await until(lambda: claimed.stream("orders/ACME/ACME-1"))
+    acme.vanish()
+    await running.released()
+    running.disk.release()
+    await growing
+    journal = running.sequencer.appenders["session"].stream("ACME-1")
+    assert journal is not None
+    await until(lambda: journal.yielded)
 
 
-@on_uvloop
-async def test_internal_error_closes_the_connection_and_loses_no_order() -> None:
-    async with venue() as running:
-        acme = await running.logged_on()
-        owned = running.session().owned
-        assert owned is not None
-        del running.orders().writers["sym-2"]
-        orders = {"A1": "buy 1 ALFA 9.90", "A2": "buy 1 GAMA 9.90"}
-        await acme.send(b"".join(acme.order_frame(*order) for order in orders.items()))
-        await acme.until_closed()
-        await running.released()
-        acme = await running.connect(number=acme.number)
-        await acme.log_on()
-        received = await acme.until("35=2|")
-        assert "|7=2|16=0|" in received[-1]
-        acme.number = 2
-        again = f"43=Y|122={utc_now()}|"
-        await acme.send(b"".join(acme.order_frame(*order, again) for order in orders.items()))
-        acme.number += 1  # skip the Logon's MsgSeqNum
-        received += await acme.until("|11=A2|")
-        received += await acme.heartbeat("ALL")
-        assert sorted(values(received, 11)) == ["A1", "A2"]
+async def test_internal_error_closes_the_connection_and_loses_no_order(running: Venue) -> None:
+    acme = await running.logged_on()
+    owned = running.session().owned
+    assert owned is not None
+    del running.orders().writers["sym-2"]
+    orders = {"A1": "buy 1 ALFA 9.90", "A2": "buy 1 GAMA 9.90"}
+    await acme.send(b"".join(acme.order_frame(*order) for order in orders.items()))
+    await acme.until_closed()
+    await running.released()
+    acme = await running.logging_on(number=acme.number)
+    received = await acme.until("35=2|")
+    assert "|7=2|16=0|" in received[-1]
+    acme.number = 2
+    again = f"43=Y|122={utc_now()}|"
+    await acme.send(b"".join(acme.order_frame(*order, again) for order in orders.items()))
+    acme.number += 1  # skip the Logon's MsgSeqNum
+    received += await acme.until("|11=A2|")
+    received += await acme.heartbeat("ALL")
+    assert sorted(values(received, 11)) == ["A1", "A2"]

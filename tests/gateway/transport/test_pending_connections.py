@@ -6,8 +6,9 @@ from pathlib import Path
 import pytest
 
 from tests.kit.fix_client import FixClient, close_all
-from tests.kit.in_process_venue import enable_mutual_tls, on_uvloop, rejected_logons, until, venue
-from tests.kit.running_demo import running_demo
+from tests.kit.in_process_venue import enable_mutual_tls, rejected_logons, venue
+from tests.kit.running_venue import running_venue
+from tests.kit.waiting import until
 
 PER_ADDRESS = (
     "TOO_MANY_PENDING_CONNECTIONS: more unauthenticated connections from one address than the limit "
@@ -20,7 +21,6 @@ PER_PORT = "TOO_MANY_CONNECTIONS: more connections than the limit `connections` 
 @pytest.mark.parametrize(
     ("limits", "reason"), [({"pending_connections": 3}, PER_ADDRESS), ({"connections": 4}, PER_PORT)]
 )
-@on_uvloop
 async def test_the_oldest_connections_of_the_busiest_address_are_evicted(
     limits: dict[str, int], reason: str, has_tls: bool
 ) -> None:
@@ -39,7 +39,6 @@ async def test_the_oldest_connections_of_the_busiest_address_are_evicted(
         await until(lambda: not connections)
 
 
-@on_uvloop
 async def test_authenticated_connections_do_not_count_against_the_address() -> None:
     async with venue(pending_connections=1) as running:
         for name in ("ACME-1", "ACME-2", "BOLT-1"):
@@ -47,13 +46,12 @@ async def test_authenticated_connections_do_not_count_against_the_address() -> N
         assert rejected_logons(running) == []
 
 
-@on_uvloop
 async def test_descriptor_exhaustion_is_logged_and_a_member_still_logs_on(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data") as running:
+    with running_venue(tmp_path / "data") as running:
         resource.prlimit(running.pids()["gateway-1"], resource.RLIMIT_NOFILE, (64, 64))
         for _ in range(100):
-            await FixClient.connect(running.port_base + 1, address="127.0.0.2")
-        member = await FixClient.connect(running.port_base + 1)
+            await FixClient.connect(running.order_entry_port, address="127.0.0.2")
+        member = await FixClient.connect(running.order_entry_port)
         await member.log_on()
         assert await member.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|"]
         close_all()

@@ -8,7 +8,8 @@ from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
 from tests.kit.fix_client import numbers, utc_now, values
-from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import Venue, venue
+from tests.kit.waiting import until
 
 LIMIT = 65_536
 
@@ -18,7 +19,6 @@ def unsent(running: Venue) -> int:
     return running.connection().transport.get_write_buffer_size()
 
 
-@on_uvloop
 async def test_slow_reader_receives_its_whole_backlog() -> None:
     async with venue(outbound_bytes=LIMIT) as running:
         acme = await running.logged_on(receive_buffer=4_096)
@@ -41,7 +41,6 @@ async def test_slow_reader_receives_its_whole_backlog() -> None:
         await until(running.is_live)
 
 
-@on_uvloop
 async def test_reading_pauses_while_the_client_does_not_read_replies() -> None:
     async with venue(outbound_bytes=LIMIT) as running:
         acme = await running.logged_on(receive_buffer=4_096)
@@ -74,19 +73,16 @@ async def end_with_megabytes_unsent(running: Venue) -> FixConnection:
     return stuck
 
 
-@on_uvloop
-async def test_gateway_survives_a_burst_of_rejects() -> None:
-    async with venue() as running:
-        client = await running.connect()
-        burst = client.frame("A", "98=0|108=30|141=Y|554=demo|")
-        await client.send(burst + b"".join(client.frame("V", "262=M1|") for _ in range(6_000)))
-        rejections = (await client.frames(6_001))[1:]
-        assert numbers(rejections) == list(range(2, 6_002))
-        await client.send(client.frame("2", "7=2|16=0|"))
-        assert await client.frames(6_000) == [text.replace("|52=T|", "|52=T|43=Y|122=T|", 1) for text in rejections]
+async def test_gateway_survives_a_burst_of_rejects(running: Venue) -> None:
+    client = await running.connect()
+    burst = client.frame("A", "98=0|108=30|141=Y|554=demo|")
+    await client.send(burst + b"".join(client.frame("V", "262=M1|") for _ in range(6_000)))
+    rejections = (await client.frames(6_001))[1:]
+    assert numbers(rejections) == list(range(2, 6_002))
+    await client.send(client.frame("2", "7=2|16=0|"))
+    assert await client.frames(6_000) == [text.replace("|52=T|", "|52=T|43=Y|122=T|", 1) for text in rejections]
 
 
-@on_uvloop
 async def test_gateway_survives_thousands_of_open_mass_requests() -> None:
     async with venue(in_flight_orders=5_000) as running:
         client = await running.logged_on()
@@ -102,20 +98,17 @@ async def test_gateway_survives_thousands_of_open_mass_requests() -> None:
         assert (values(answers, 11), set(values(answers, 531))) == (names, {"7"})
 
 
-@on_uvloop
 async def test_lingering_connection_does_not_block_the_next_logon(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("ordinal.gateway.transport.fix_connection.LINGER_S", 1_000)
     async with venue(outbound_bytes=LIMIT) as running:
         stuck = await end_with_megabytes_unsent(running)
-        again = await running.connect(number=running.session().numbers[0])
-        await again.log_on()
+        again = await running.logging_on(number=running.session().numbers[0])
         await again.until("35=A|")
         assert stuck in running.fix_port().acceptor.connections
 
 
-@on_uvloop
 async def test_lingering_connection_is_aborted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ordinal.gateway.transport.fix_connection.LINGER_S", 0.01)
     async with venue(outbound_bytes=LIMIT) as running:
@@ -123,7 +116,6 @@ async def test_lingering_connection_is_aborted(monkeypatch: pytest.MonkeyPatch) 
         await until(lambda: stuck not in running.fix_port().acceptor.connections)
 
 
-@on_uvloop
 async def test_reading_pauses_at_in_flight_orders_and_resumes() -> None:
     async with venue(in_flight_orders=100) as running:
         acme = await running.logged_on()
@@ -141,7 +133,6 @@ async def test_reading_pauses_at_in_flight_orders_and_resumes() -> None:
         assert not running.connection().is_paused
 
 
-@on_uvloop
 async def test_in_flight_count_survives_a_logon_and_a_reset() -> None:
     async with venue(in_flight_orders=100) as running:
         acme = await running.logged_on()
@@ -159,7 +150,6 @@ async def test_in_flight_count_survives_a_logon_and_a_reset() -> None:
         assert running.session().in_flight == 0
 
 
-@on_uvloop
 async def test_replay_respects_unsettled_seq_nums_on_a_slow_disk() -> None:
     async with venue(unsettled_seq_nums=100) as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
@@ -171,20 +161,17 @@ async def test_replay_respects_unsettled_seq_nums_on_a_slow_disk() -> None:
         await running.released()
         journal = running.sequencer.appenders["session"].stream("ACME-1")
         logged_on = journal.end + 2  # the state record and the record of the Logon reply
-        running.disk.released.clear()
-        running.disk.held = lambda: journal.end > logged_on
+        running.disk.hold(lambda: journal.end > logged_on)
         acme = await running.reconnect(acme, expected=4)
         await until(lambda: running.fix().next_out > 50)
         fills = await acme.frames(50)
         for _ in range(100):
             await asyncio.sleep(0)
         assert running.fix().next_out <= 4 + 100
-        running.disk.held = lambda: False
-        running.disk.released.set()
+        running.disk.release()
         assert values(fills + await acme.frames(950), 14) == [str(filled) for filled in range(1, 1_001)]
 
 
-@on_uvloop
 async def test_replies_respect_unsettled_seq_nums() -> None:
     async with venue(unsettled_seq_nums=100) as running:
         client = await running.logged_on()
@@ -195,8 +182,7 @@ async def test_replies_respect_unsettled_seq_nums() -> None:
         for _ in range(100):
             await asyncio.sleep(0)
         assert running.fix().next_out < 2 + 100
-        running.disk.held = lambda: False
-        running.disk.released.set()
+        running.disk.release()
         await asking
         answers = await client.frames(1_000)
         assert values(answers, 112) == [f"B{number}" for number in range(1_000)]
@@ -206,7 +192,6 @@ async def test_replies_respect_unsettled_seq_nums() -> None:
 @pytest.mark.parametrize(
     ("is_live", "run_records", "sent_unsettled"), [(False, 4_096, 4_000), (True, 4_096, 8_000), (True, 500, 5_000)]
 )
-@on_uvloop
 async def test_mass_cancel_reports_respect_unsettled_seq_nums(
     is_live: bool, run_records: int, sent_unsettled: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -224,19 +209,16 @@ async def test_mass_cancel_reports_respect_unsettled_seq_nums(
         await until(lambda: owned.store.count_unsettled() == 0 and running.is_live())
         journal, orders = (running.sequencer.appenders[name] for name in ("session", "sym-1"))
         end = journal.end
-        running.disk.released.clear()
-        running.disk.held = lambda: journal.end > end and orders.settled == orders.end  # orders must settle first
+        running.disk.hold(lambda: journal.end > end and orders.settled == orders.end)  # orders must settle first
         await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
         canceled = await client.frames(sent_unsettled)
         assert owned.store.count_unsettled() <= 8_200
-        running.disk.held = lambda: False
-        running.disk.released.set()
+        running.disk.release()
         canceled += await client.until("35=r|")
         assert (len(set(values(canceled, 11))), values(canceled[-1:], 533)) == (9_001, ["9000"])
 
 
 @pytest.mark.parametrize("run_records", [4_096, 10])
-@on_uvloop
 async def test_live_reports_respect_a_small_unsettled_seq_nums(
     run_records: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -251,18 +233,15 @@ async def test_live_reports_respect_a_small_unsettled_seq_nums(
         await until(lambda: owned.store.count_unsettled() == 0 and running.is_live())
         journal, orders = (running.sequencer.appenders[name] for name in ("session", "sym-1"))
         end = journal.end
-        running.disk.released.clear()
-        running.disk.held = lambda: journal.end > end and orders.settled == orders.end  # orders must settle first
+        running.disk.hold(lambda: journal.end > end and orders.settled == orders.end)  # orders must settle first
         await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
         canceled = await client.frames(20)
         unsettled = owned.store.count_unsettled()
-        running.disk.held = lambda: False
-        running.disk.released.set()
+        running.disk.release()
         assert unsettled <= 40
         assert values(canceled + await client.frames(71), 11) == [*ids, "M1"]
 
 
-@on_uvloop
 async def test_slow_reader_times_out_even_with_orders_in_flight() -> None:
     async with venue(outbound_bytes=LIMIT, in_flight_orders=100) as running:
         acme = await running.logged_on(heart_bt_int=1, receive_buffer=4_096)

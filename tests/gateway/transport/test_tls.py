@@ -9,7 +9,8 @@ from pathlib import Path
 import trustme
 
 from ordinal.exchange.streams.tls import TlsEntry, client_context, server_context
-from tests.kit.in_process_venue import enable_mutual_tls, on_uvloop, until, venue
+from tests.kit.in_process_venue import Venue, enable_mutual_tls
+from tests.kit.waiting import until
 
 
 def test_minimum_version_is_tls_1_2(tmp_path: Path) -> None:
@@ -19,20 +20,18 @@ def test_minimum_version_is_tls_1_2(tmp_path: Path) -> None:
     assert context.minimum_version == ssl.TLSVersion.TLSv1_2
 
 
-@on_uvloop
-async def test_failed_handshake_is_recorded_as_a_rejected_logon() -> None:
-    async with venue() as running:
-        path = await enable_mutual_tls(running)
-        rejected = running.fix_port().rejected_logons.recent
-        with contextlib.suppress(OSError):  # with TLS 1.3 the client learns it when it reads
-            reader, writer = await asyncio.open_connection("127.0.0.1", running.port, ssl=client_context(path, None))
-            writer.close()
-            assert await reader.read() == b""
-        await until(lambda: len(rejected) == 1)
-        with socket.create_connection(("127.0.0.1", running.port)) as plain:
-            plain.sendall(b"8=FIX.4.4\x019=5\x0135=A\x0110=000\x01")
-            await until(lambda: len(rejected) == 2)
-        assert [logon.reason for logon in rejected] == [
-            "TLS_FAILED: the TLS handshake failed (PEER_DID_NOT_RETURN_A_CERTIFICATE)",
-            "TLS_FAILED: the TLS handshake failed (WRONG_VERSION_NUMBER)",
-        ]
+async def test_failed_handshake_is_recorded_as_a_rejected_logon(running: Venue) -> None:
+    path = await enable_mutual_tls(running)
+    rejected = running.fix_port().rejected_logons.recent
+    with contextlib.suppress(OSError):  # with TLS 1.3 the client learns it when it reads
+        reader, writer = await asyncio.open_connection("127.0.0.1", running.port, ssl=client_context(path, None))
+        writer.close()
+        assert await reader.read() == b""
+    await until(lambda: len(rejected) == 1)
+    with socket.create_connection(("127.0.0.1", running.port)) as plain:
+        plain.sendall(b"8=FIX.4.4\x019=5\x0135=A\x0110=000\x01")
+        await until(lambda: len(rejected) == 2)
+    assert [logon.reason for logon in rejected] == [
+        "TLS_FAILED: the TLS handshake failed (PEER_DID_NOT_RETURN_A_CERTIFICATE)",
+        "TLS_FAILED: the TLS handshake failed (WRONG_VERSION_NUMBER)",
+    ]

@@ -9,8 +9,6 @@ PARTICIPANTS = ("ACME", "BOLT", "CRUX", "DUNE")
 COMP_IDS = tuple(f"{participant}-{number}" for participant in PARTICIPANTS for number in (1, 2))
 WINDOW = 500
 WARM_UP_ORDERS = 4_000
-ORDER_ENTRY_OFFSET, DROP_COPY_OFFSET, MARKET_DATA_OFFSET, LEDGER_OFFSET = 1, 2, 3, 70
-PORT_OFFSETS = (1, 2, 3, 70, 80)
 RAISED_LIMITS = {"max_open_orders": 10**9, "records_per_s": 10**9, "messages_per_s": 10**9}
 """The limits of one participant, for a load in which a few participants stand for a whole market."""
 

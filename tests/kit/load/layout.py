@@ -6,12 +6,12 @@ from pathlib import Path
 
 from argon2 import PasswordHasher
 
-from tests.kit.load.config import DROP_COPY_OFFSET, MARKET_DATA_OFFSET, ORDER_ENTRY_OFFSET, RAISED_LIMITS
+from tests.kit.load.config import RAISED_LIMITS
 from tests.kit.load.fix_text import PASSWORD, VENUE
 from tests.kit.load.order_program import SYMBOLS
+from tests.kit.ports import DROP_COPY_OFFSET, HTTP_OFFSET, MARKET_DATA_OFFSET, ORDER_ENTRY_OFFSET
 
 PORT_BASE = 9000
-HTTP_OFFSET = 80
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,6 @@
 """Decoder activation: one version produces output at a time, and the next takes over at a recorded position."""
 
 import json
-import os
 import re
 import signal
 import subprocess
@@ -15,16 +14,10 @@ from ordinal.exchange.decoding.checkpoints.checkpointer import SOURCE_DIGEST
 from ordinal.exchange.matching.matcher import VERSION, Matcher
 from tests.kit.configs import DEMO
 from tests.kit.fix_client import FixClient, values
-from tests.kit.logons import logged_on, logged_on_again
-from tests.kit.running_demo import (
-    DEADLINE_S,
-    ORDINAL,
-    RunningVenue,
-    checkout,
-    environment,
-    ordinal,
-    running_demo,
-)
+from tests.kit.operations import run_admin
+from tests.kit.program import ORDINAL, checkout, environment, ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S, wait_until
 
 MATCHER = "exchange/matching/matcher.py"
 RULE = "        if isinstance(record, NewOrder):\n"
@@ -53,12 +46,12 @@ async def submit_order(client: FixClient, cl_ord_id: str, order_text: str) -> li
 async def test_new_version_takes_over_where_the_previous_one_stopped(tmp_path: Path) -> None:
     other = checkout(tmp_path / "other", (MATCHER, RULE, REJECT_QUANTITY_13), (MATCHER, *NEXT_VERSION))
     data = tmp_path / "data"
-    with running_demo(data) as venue:
-        client = await logged_on(venue, "ACME-1")
+    with running_venue(data) as venue:
+        client = await venue.logged_on("ACME-1")
         assert await submit_order(client, "A1", "buy 13 ALFA 9.90") == ["0"]
         client.close()
-    with running_demo(data, sources=other) as venue:
-        client = await logged_on_again(venue, client)
+    with running_venue(data, sources=other) as venue:
+        client = await venue.logged_on_again(client)
         assert await submit_order(client, "A2", "buy 13 ALFA 9.90") == ["8"]
         assert await submit_order(client, "A3", "sell 12 ALFA 9.90") == ["0"]
         assert values(await client.frames(2), 11) == ["A1", "A3"], "the previous version's book is restored"
@@ -91,12 +84,12 @@ async def test_version_installed_at_run_time_publishes_nothing_until_activated(
     tmp_path: Path,
 ) -> None:
     installed = checkout(tmp_path / "installed")
-    with running_demo(tmp_path / "data", sources=installed) as venue:
-        client = await logged_on(venue, "ACME-1")
+    with running_venue(tmp_path / "data", sources=installed) as venue:
+        client = await venue.logged_on("ACME-1")
         assert await submit_order(client, "A1", "buy 13 ALFA 9.90") == ["0"]
         matcher = installed / MATCHER
         matcher.write_text(matcher.read_text().replace(RULE, REJECT_QUANTITY_13).replace(*NEXT_VERSION))
-        os.kill(venue.pids()["matcher-b"], signal.SIGKILL)
+        venue.kill("matcher-b")
         pause_reason = wait_until_paused(venue, "matcher:sym-1:b")
         version = pause_reason.split()[2]
         assert pause_reason == (
@@ -104,12 +97,12 @@ async def test_version_installed_at_run_time_publishes_nothing_until_activated(
             f"ordinal admin CONFIG activate matcher sym-1 --version {version} --why TEXT"
         )
         assert await submit_order(client, "A2", "buy 13 ALFA 9.80") == ["0"], "the other replica continues"
-        admin = ("admin", str(DEMO), "activate", "matcher", "sym-1", "--data", str(venue.data), "--why", "release")
-        wrong = ordinal(*admin, "--version", Matcher.version, sources=installed)
+        activate = ("activate", "matcher", "sym-1", "--why", "release")
+        wrong = run_admin(venue, *activate, "--version", Matcher.version, sources=installed)
         assert (wrong.returncode, wrong.stderr) == (
             2, f"--version: {Matcher.version} is not installed here; allowed: {version}\n",
         )  # fmt: skip
-        done = ordinal(*admin, "--version", version, sources=installed)
+        done = run_admin(venue, *activate, "--version", version, sources=installed)
         assert done.returncode == 0, done.stderr
         assert [line.split(" from position ")[0] for line in done.stdout.splitlines()] == [
             f"matcher of sym-1: version {version}", f"matcher of sym-2: version {version}",
@@ -117,7 +110,7 @@ async def test_version_installed_at_run_time_publishes_nothing_until_activated(
         assert await submit_order(client, "A3", "buy 13 ALFA 9.70") == ["8"]
         await client.order("A4", "sell 26 ALFA 9.80")
         assert values(await client.frames(5), 11) == ["A4", "A1", "A4", "A2", "A4"], "the book survives"
-        assert [name for name, process in venue.processes().items() if process["deaths"]] == ["matcher-b"]
+        assert [name for name, process in venue.children().items() if process.deaths] == ["matcher-b"]
         client.close()
     assert [kind for kind, _ in decisions(venue.data)] == [
         "decoder_activated",
@@ -128,13 +121,11 @@ async def test_version_installed_at_run_time_publishes_nothing_until_activated(
 
 def wait_until_paused(venue: RunningVenue, role: str) -> str:
     """Wait until a replica pauses because its version is inactive, and return the reason."""
-    deadline = time.monotonic() + DEADLINE_S
-    while True:
-        status = json.loads(ordinal("status", str(DEMO), "--data", str(venue.data), "--json").stdout)
-        reason = next(check["reason"] for check in status["health"]["checks"] if check["name"] == role)
-        if reason.startswith("installed"):
-            return str(reason)
-        assert time.monotonic() < deadline, status["health"]
+
+    def read_reason() -> str:
+        return next(check["reason"] for check in venue.report("status")["health"]["checks"] if check["name"] == role)
+
+    return wait_until(read_reason, lambda reason: reason.startswith("installed"))
 
 
 def follow_audit(data: Path, sources: Path) -> subprocess.Popen[str]:
@@ -163,8 +154,8 @@ async def test_version_that_does_not_reproduce_published_output_cannot_take_over
         checkout(tmp_path / "other", (MATCHER, RULE, REJECT_QUANTITY_13), (MATCHER, *NEXT_VERSION)),
         tmp_path / "data",
     )
-    with running_demo(data) as venue:
-        client = await logged_on(venue, "ACME-1")
+    with running_venue(data) as venue:
+        client = await venue.logged_on("ACME-1")
         assert await submit_order(client, "A1", "buy 12 ALFA 9.90") == ["0"]
         assert re.fullmatch(r"sym-1: no difference below position \d+", interrupted_audit(data, other)[-1])
         shadow = follow_audit(data, other)
@@ -183,10 +174,10 @@ async def test_version_that_does_not_reproduce_published_output_cannot_take_over
     assert error_lines[0].startswith("matcher of sym-1: installed version ")
     assert "cannot take over: since the last checkpoint, the previous version has published" in error_lines[0]
     assert error_lines[1:] == difference.splitlines()
-    with running_demo(data):
+    with running_venue(data):
         pass
-    with running_demo(data, sources=other) as venue:
-        client = await logged_on(venue, "ACME-1")
+    with running_venue(data, sources=other) as venue:
+        client = await venue.logged_on("ACME-1")
         assert values(await client.frames(2), 11) == ["A1", "A2"], "pending reports arrive first"
         assert await submit_order(client, "A3", "buy 13 ALFA 9.90") == ["8"]
         client.close()

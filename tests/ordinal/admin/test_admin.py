@@ -2,7 +2,6 @@
 
 import io
 import json
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -12,26 +11,21 @@ from ordinal.cli.app import run_command
 from ordinal.gateway.sessions.credentials import hashed_password
 from tests.kit.configs import DEMO, write_demo
 from tests.kit.fix_client import FixClient, summarize_reports, utc_now, values
-from tests.kit.logons import logged_on, logged_on_again
-from tests.kit.running_demo import RunningVenue, admin, ordinal, records, run_admin, running_demo
+from tests.kit.operations import add_credentials, admin, edit_config, run_admin
+from tests.kit.program import ordinal
+from tests.kit.running_venue import RunningVenue, records, running_venue
 
 EPSI = ("--partition", "sym-1", "--tick", "0.05", "--lot", "1", "--largest-order", "1000", "--price-band", "2.5")
 
 
-@pytest.fixture(scope="module")
-def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
-    with running_demo(tmp_path_factory.mktemp("admin") / "data") as venue:
-        yield venue
-
-
 async def test_halt_rejects_orders_but_allows_cancels(venue: RunningVenue) -> None:
-    client = await logged_on(venue, "ACME-1")
+    client = await venue.logged_on("ACME-1")
     await client.order("H1", "buy 10 ALFA 9.90")
     assert summarize_reports(await client.frames(1)) == [("0", "")]
     assert admin(venue, "instrument", "halt", "ALFA", "--why", "news pending") == (
         0, "ALFA halted: sym-1 position N\n",
     )  # fmt: skip
-    status = ordinal("status", str(DEMO), "--data", str(venue.data), "--json")
+    status = venue.run("status", "--json")
     assert json.loads(status.stdout)["halted"] == [{"symbol": "ALFA", "partition": "sym-1"}]
     await client.order("H2", "buy 10 ALFA 9.90")
     await client.cancel("H3", "H1")
@@ -42,7 +36,7 @@ async def test_halt_rejects_orders_but_allows_cancels(venue: RunningVenue) -> No
     await client.order("H4", "buy 10 ALFA 9.90")
     assert summarize_reports(await client.frames(1)) == [("0", "")]
     await client.log_off()
-    tail = ordinal("tail", str(DEMO), "sym-1", "--stream", "operator", "--json", "--data", str(venue.data))
+    tail = venue.run("tail", "sym-1", "--stream", "operator", "--json")
     assert [(line["kind"], line["payload"]) for line in map(json.loads, tail.stdout.splitlines())] == [
         ("instrument_halted", {"symbol": "ALFA", "who": "ana", "why": "news pending"}),
         ("instrument_halted", {"symbol": "ALFA", "who": "ana", "why": ""}),
@@ -51,7 +45,7 @@ async def test_halt_rejects_orders_but_allows_cancels(venue: RunningVenue) -> No
 
 
 async def test_cancel_on_behalf_is_reported_to_the_member(venue: RunningVenue) -> None:
-    client = await logged_on(venue, "CRUX-1")
+    client = await venue.logged_on("CRUX-1")
     await client.order("C1", "buy 10 GAMA 9.90")
     (order_id,) = values(await client.frames(1), 37)
     done = run_admin(venue, "cancel", order_id, "--why", "by telephone")
@@ -69,12 +63,12 @@ async def add_and_trade_btc(venue: RunningVenue) -> None:
     """Trade 11 BTC in a symbol with a slash, at a notional above 64 bits."""
     units = ("--tick", "0.00000001", "--lot", "0.00000001", "--largest-order", "21000000")
     assert admin(venue, "instrument", "add", "BTC/USD", "--partition", "sym-1", *units)[0] == 0
-    client = await logged_on(venue, "CRUX-1")
+    client = await venue.logged_on("CRUX-1")
     await client.order("BTC1", "buy 12 BTC/USD 100000.25")
     await client.send(client.frame("D", f"50=DESK|11=BTC2|55=BTC/USD|54=5|60={utc_now()}|38=11|40=1|"))
     fills = (await client.frames(4))[2:]
     assert (values(fills, 32), values(fills, 6)) == (["11.00000000"] * 2, ["100000.25"] * 2)
-    book = ordinal("book", str(DEMO), "BTC/USD", "--json", "--data", str(venue.data))
+    book = venue.run("book", "BTC/USD", "--json")
     assert json.loads(book.stdout)["bids"] == [{"price": "100000.25000000", "quantity": "1.00000000", "orders": 1}]
     await client.cancel("BTC3", "BTC1", "buy", "BTC/USD")
     assert values(await client.frames(1), 6) == ["100000.25"]
@@ -82,21 +76,21 @@ async def add_and_trade_btc(venue: RunningVenue) -> None:
 
 
 async def test_session_reset_restarts_sequence_numbers_at_1(venue: RunningVenue) -> None:
-    client = await logged_on(venue, "BOLT-1")
+    client = await venue.logged_on("BOLT-1")
     assert admin(venue, "session", "reset", "BOLT-1", "--why", "store lost") == (
         0, "BOLT-1 sequence numbers reset to 1: sym-2 position N\n",
     )  # fmt: skip
     assert values(await client.frames(1), 58) == ["SESSION_RESET: log on again with MsgSeqNum(34)=1"]
     await client.send(client.frame("5"))
     assert await client.until_closed() == []
-    client = await FixClient.connect(venue.port_base + 1, "BOLT-1")
+    client = await FixClient.connect(venue.order_entry_port, "BOLT-1")
     await client.log_on()
     assert await client.frames(1) == ["35=A|49=ORDINAL|56=BOLT-1|34=1|52=T|98=0|108=30|"]
     await client.log_off()
 
 
 async def test_added_entries_trade_at_once_survive_a_restart_and_pass_the_audit(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data") as venue:
         assert admin(venue, "instrument", "add", "EPSI", *EPSI, "--min-notional", "4.20") == (
             0, "EPSI added: sym-1 position N\n",
         )  # fmt: skip
@@ -107,7 +101,7 @@ async def test_added_entries_trade_at_once_survive_a_restart_and_pass_the_audit(
         assert admin(venue, "session", "add", "DUNE-1", "--participant", "DUNE", stdin="secret\n") == (
             0, "DUNE-1 added: sym-1 position N\n",
         )  # fmt: skip
-        dune, acme = await logged_on(venue, "DUNE-1", "secret"), await logged_on(venue, "ACME-1")
+        dune, acme = await venue.logged_on("DUNE-1", "secret"), await venue.logged_on("ACME-1")
         await dune.order("D0", "sell 11 EPSI 1.05")
         assert "|58=NOTIONAL_TOO_LARGE: " in (await dune.frames(1))[0]
         await dune.order("D1", "sell 10 EPSI 1.05")
@@ -121,14 +115,14 @@ async def test_added_entries_trade_at_once_survive_a_restart_and_pass_the_audit(
         acme.close()
         await add_and_trade_btc(venue)
         venue.stop()
-    with running_demo(tmp_path / "data") as venue:
-        dune = await logged_on_again(venue, dune, "secret")
+    with running_venue(tmp_path / "data") as venue:
+        dune = await venue.logged_on_again(dune, "secret")
         await dune.cancel("D2", "D1", "sell", "EPSI")
         (report,) = await dune.frames(1)
         assert "|150=4|39=4|" in report and "|14=4|" in report
         await dune.log_off()
         venue.stop()
-    audit = ordinal("audit", str(DEMO), "--data", str(venue.data))
+    audit = venue.run("audit")
     assert audit.returncode == 0, audit.stdout + audit.stderr
     assert "user-2 sym-1/DUNE: " in audit.stdout
 
@@ -149,13 +143,13 @@ largest_order = 1000
 async def test_participant_added_by_command_can_trade_in_a_new_partition(
     tmp_path: Path,
 ) -> None:
-    with running_demo(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data") as venue:
         assert admin(venue, "participant", "add", "DUNE", "--user-partition", "user-2", "--why", "joined")[0] == 0
         assert admin(venue, "session", "add", "DUNE-1", "--participant", "DUNE", stdin="secret\n")[0] == 0
     roles = ((f'"{role}:sym-1:{tag}"', f'"{role}:sym-1:{tag}", "{role}:sym-3:{tag}"')
              for role in ("matcher", "partitioner", "clock") for tag in "ab")  # fmt: skip
-    with running_demo(tmp_path / "data", write_demo(tmp_path, *roles, append=SYM_3)) as venue:
-        dune = await logged_on(venue, "DUNE-1", "secret")
+    with running_venue(tmp_path / "data", write_demo(tmp_path, *roles, append=SYM_3)) as venue:
+        dune = await venue.logged_on("DUNE-1", "secret")
         await dune.order("D1", "buy 10 HOTL 1.05")
         assert summarize_reports(await dune.frames(1)) == [("0", "")]
         dune.close()
@@ -171,7 +165,7 @@ async def test_participant_added_by_command_can_trade_in_a_new_partition(
 
 async def can_log_on(venue: RunningVenue, comp_id: str, password: str) -> bool:
     """Return whether a Logon is accepted."""
-    client = await FixClient.connect(venue.port_base + 1, comp_id)
+    client = await FixClient.connect(venue.order_entry_port, comp_id)
     await client.log_on(f"98=0|108=30|141=Y|554={password}|")
     if "35=A|" not in await client.first_frame():
         client.close()
@@ -201,7 +195,7 @@ async def test_a_removed_session_is_logged_out_and_may_be_added_with_another_pas
     add = ("session", "add", "ACME-7", "--participant", "ACME")
     remove = ("session", "remove", "ACME-7", "--why", "password lost")
     assert admin(venue, *add, stdin="secret\n") == (0, "ACME-7 added: sym-1 position N\n")
-    client = await logged_on(venue, "ACME-7", "secret")
+    client = await venue.logged_on("ACME-7", "secret")
     assert admin(venue, *remove) == (0, "ACME-7 removed: sym-1 position N\n")
     assert values(await client.frames(1), 58) == ["SESSION_REMOVED: the operator revoked the session or its password"]
     await client.send(client.frame("5"))
@@ -233,7 +227,7 @@ async def test_original_password_stays_invalid_after_a_session_moves_to_the_conf
     async def logon_results(comp_id: str) -> list[bool]:
         return [await can_log_on(venue, comp_id, password) for password in ("secret", "other")]
 
-    with running_demo(tmp_path / "data", config) as venue:
+    with running_venue(tmp_path / "data", config) as venue:
         for comp_id in ("ACME-7", "ACME-8"):
             assert admin(venue, "session", "add", comp_id, "--participant", "ACME", stdin="secret\n")[0] == 0
         move_into_config("ACME-7")
@@ -241,39 +235,38 @@ async def test_original_password_stays_invalid_after_a_session_moves_to_the_conf
         assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
         assert (await logon_results("ACME-7"), await logon_results("ACME-8")) == ([False, True], [True, False])
     move_into_config("ACME-8")
-    with running_demo(tmp_path / "data", config) as venue:
+    with running_venue(tmp_path / "data", config) as venue:
         assert (await logon_results("ACME-7"), await logon_results("ACME-8")) == ([False, True], [False, True])
     config.write_text(before)
     credentials.write_text(hashes_before)
-    with running_demo(tmp_path / "data", config) as venue:
+    with running_venue(tmp_path / "data", config) as venue:
         assert (await logon_results("ACME-7"), await logon_results("ACME-8")) == ([False, False], [False, False])
 
 
 async def test_reload_publishes_additions_and_rejects_changes(tmp_path: Path) -> None:
     config = write_demo(tmp_path)
     before = config.read_text()
-    with running_demo(tmp_path / "data", config) as venue:
+    with running_venue(tmp_path / "data", config) as venue:
         assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
         config.write_text(
             before + '[[instrument]]\nsymbol = "EPSI"\npartition = "sym-2"\ntick = "0.01"\nlot = "1"\n'
             'largest_order = 5\n[[participant]]\nname = "DUNE"\nuser_partition = "user-1"\n[[session]]\n'
             'comp_id = "DUNE-1"\nparticipant = "DUNE"\npurpose = "order_entry"\nhome_partition = "sym-2"\n'
         )
-        with (tmp_path / "demo.credentials.toml").open("a") as credentials:
-            credentials.write(f'DUNE-1 = "{hashed_password("secret")}"\n')
+        add_credentials(tmp_path, f'DUNE-1 = "{hashed_password("secret")}"\n')
         assert admin(venue, "reload", "--why", "new member") == (
             0,
             "instrument[EPSI], participant[DUNE], session[DUNE-1] added\n"
             "published: sym-1 position N, sym-2 position N, sym-2 position N, sym-2 position N\n",
         )
         assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
-        dune = await logged_on(venue, "DUNE-1", "secret")
+        dune = await venue.logged_on("DUNE-1", "secret")
         await dune.order("D1", "buy 5 EPSI 1.05")
         assert summarize_reports(await dune.frames(1)) == [("0", "")]
         await dune.log_off()
         added = [fields for _, _, fields in records(venue, "sym-2", "refdata") if "EPSI" in fields.values()]
         assert [(fields["who"], fields["why"]) for fields in added] == [("config", "reload by ana: new member")]
-        config.write_text(config.read_text().replace('symbol = "EPSI"\n', 'symbol = "EPSI"\nquote = "EUR"\n'))
+        edit_config(config, ('symbol = "EPSI"\n', 'symbol = "EPSI"\nquote = "EUR"\n'))
         assert admin(venue, "reload") == (
             2, f'{config}: instrument[EPSI].quote: changed to "EUR"; must keep the published value "USD", '
             "so add an instrument with a new symbol\n",
@@ -282,7 +275,7 @@ async def test_reload_publishes_additions_and_rejects_changes(tmp_path: Path) ->
 
 def test_only_one_of_three_concurrent_adds_succeeds(tmp_path: Path) -> None:
     command = ("participant", "add", "FERN", "--user-partition", "user-1")
-    with running_demo(tmp_path / "data") as venue, ThreadPoolExecutor(3) as operators:
+    with running_venue(tmp_path / "data") as venue, ThreadPoolExecutor(3) as operators:
         outcomes = sorted(operators.map(lambda _: admin(venue, *command), range(3)))
     duplicate = (2, "participant[FERN]: already exists; choose a new name\n")
     assert outcomes == [(0, "FERN added: sym-1 position N, sym-2 position N\n"), duplicate, duplicate]

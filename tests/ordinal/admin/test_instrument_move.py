@@ -13,9 +13,10 @@ from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from tests.gateway.public_api.api_client import open_api
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.fix_client import FixClient, values
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo
+from tests.kit.operations import administer
+from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.symbol_partition import BUY, SymbolPartition, outcomes
+from tests.kit.waiting import DEADLINE_S
 
 ALFA = 'symbol = "ALFA"\npartition = "sym-1"\ntick = "0.01"\n'
 
@@ -66,12 +67,6 @@ def test_carried_ids_fit_in_records_evict_nothing_and_are_kept_for_a_full_genera
     assert not is_duplicate(target, names[0])
 
 
-def run(venue: RunningVenue, command: str, words: str = "") -> str:
-    done = ordinal(command, str(venue.config), *words.split(), "--data", str(venue.data))
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
-
-
 async def order(member: FixClient, cl_ord_id: str, terms: str) -> str:
     """Send an order and return its first report."""
     await member.order(cl_ord_id, terms)
@@ -109,18 +104,18 @@ def write_config(directory: Path, alfa: str) -> Path:
 
 
 def change(venue: RunningVenue, alfa: str) -> None:
-    run(venue, "admin", "instrument halt ALFA")
+    administer(venue, "instrument", "halt", "ALFA")
     write_config(venue.config.parent, alfa)
-    run(venue, "admin", "reload")
-    run(venue, "admin", "instrument resume ALFA")
+    administer(venue, "reload")
+    administer(venue, "instrument", "resume", "ALFA")
 
 
 @pytest.mark.long
 async def test_instrument_is_changed_moved_and_delisted_while_the_venue_runs(tmp_path: Path) -> None:
     nickel = ALFA.replace("0.01", "0.05")
-    with running_demo(tmp_path / "data", write_config(tmp_path, ALFA)) as venue:
-        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
-        run(venue, "ledger", "deposit ACME 1000 USD")
+    with running_venue(tmp_path / "data", write_config(tmp_path, ALFA)) as venue:
+        acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
+        venue.output("ledger", "deposit", "ACME", "1000", "USD")
         first = await trade(acme, bolt, "T1", "10 ALFA 9.91")
         (resting,) = values([await order(bolt, "S1", "sell 5 ALFA 10.01")], 37)
         async with open_api(venue) as api:
@@ -144,33 +139,46 @@ async def test_instrument_is_changed_moved_and_delisted_while_the_venue_runs(tmp
         for member in (acme, bolt):
             await member.log_off()
 
-    with running_demo(venue.data, venue.config) as venue:
-        bolt = await logged_on(venue, "BOLT-1")
+    with running_venue(venue.data, venue.config) as venue:
+        bolt = await venue.logged_on("BOLT-1")
         assert await resend(bolt, "T1", "sell 10 ALFA 9.91") == "DUPLICATE_CL_ORD_ID"
         assert "|37=sym-2-" in await order(bolt, "S2", "sell 5 ALFA 10.05")
-        run(venue, "admin", "instrument halt ALFA")
-        run(venue, "admin", "instrument delist ALFA")
+        administer(venue, "instrument", "halt", "ALFA")
+        administer(venue, "instrument", "delist", "ALFA")
         assert "|11=S2|" in (await bolt.until("|58=DELISTED:"))[-1]
         async with open_api(venue) as api:
             await api.wait_for("book", lambda book: book["status"] == "delisted", symbol="ALFA")
-        run(venue, "admin", "instrument add ALFA --partition sym-1 --tick 0.05 --lot 1 --largest-order 10")
+        administer(
+            venue,
+            "instrument",
+            "add",
+            "ALFA",
+            "--partition",
+            "sym-1",
+            "--tick",
+            "0.05",
+            "--lot",
+            "1",
+            "--largest-order",
+            "10",
+        )
         assert await resend(bolt, "S2", "sell 5 ALFA 10.05") == "DUPLICATE_CL_ORD_ID"
         await bolt.log_off()
         async with asyncio.timeout(DEADLINE_S):
             while True:
-                balances = json.loads(run(venue, "ledger", "balance BOLT --json"))["balances"]
+                balances = json.loads(venue.output("ledger", "balance", "BOLT", "--json"))["balances"]
                 if balances["ALFA"]["total"] == "-90":
                     break
                 await asyncio.sleep(0.05)
         assert balances["USD"]["total"] == "898.60"
 
-    assert "last_px=9.91" in run(venue, "trace", first)
-    assert "quantity=10 price=9.95" in run(venue, "trace", second)
-    past = json.loads(run(venue, "book", f"ALFA --json --as-of {int(resting.rpartition('-')[2]) + 1}"))
+    assert "last_px=9.91" in venue.output("trace", first)
+    assert "quantity=10 price=9.95" in venue.output("trace", second)
+    past = json.loads(venue.output("book", "ALFA", "--json", "--as-of", str(int(resting.rpartition("-")[2]) + 1)))
     assert past["asks"] == [{"price": "10.01", "quantity": "5", "orders": 1}]
-    assert json.loads(run(venue, "book", "ALFA --json --partition sym-2"))["delisted"]
-    ratios = json.loads(run(venue, "surveillance", "--json"))["order_to_trade_ratios"]
+    assert json.loads(venue.output("book", "ALFA", "--json", "--partition", "sym-2"))["delisted"]
+    ratios = json.loads(venue.output("surveillance", "--json"))["order_to_trade_ratios"]
     assert [(row["partition"], row["traded_volume"]) for row in ratios if row["participant"] == "BOLT"] == [
         ("sym-1", "10"), ("sym-1", "10"), ("sym-2", "70"),
     ]  # fmt: skip
-    run(venue, "audit")
+    venue.output("audit")

@@ -1,9 +1,6 @@
 """`ordinal admin kill` and `unkill` on a running venue with two sequencers."""
 
 import asyncio
-import json
-import os
-import signal
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,8 +12,9 @@ from ordinal.exchange.records.trading.operator_commands import KillScope, KillSw
 from ordinal.exchange.records.trading.trade_tape import KillSwitchChanged
 from tests.kit.configs import DISTANT_DAY_END, SYM_3, write_demo
 from tests.kit.fix_client import summarize_reports
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, admin, ordinal, running_demo
+from tests.kit.operations import admin
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S
 
 SYM_2 = ('[partition.sym-2]\nhome = "sequencer"', '[partition.sym-2]\nhome = "sequencer-2"')
 SEQUENCER_2 = (
@@ -28,7 +26,7 @@ ACCEPTED, CANCELED, REJECTED = ("0", ""), ("4", "KILL_SWITCH"), ("8", "KILL_SWIT
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("kill")
-    with running_demo(directory / "data", write_demo(directory, SYM_2, DISTANT_DAY_END, append=SEQUENCER_2)) as venue:
+    with running_venue(directory / "data", write_demo(directory, SYM_2, DISTANT_DAY_END, append=SEQUENCER_2)) as venue:
         yield venue
 
 
@@ -60,17 +58,13 @@ def test_mistakes_are_reported(venue: RunningVenue) -> None:
 
 
 async def test_stalled_partition_does_not_delay_the_others(venue: RunningVenue) -> None:
-    client = await logged_on(venue, "BOLT-1")
+    client = await venue.logged_on("BOLT-1")
     for cl_ord_id, symbol in (("S1", "ALFA"), ("S2", "GAMA")):
         await client.order(cl_ord_id, f"buy 10 {symbol} 9.90")
     assert summarize_reports(await client.frames(2)) == [ACCEPTED] * 2
-    stalled = venue.pids()["sequencer-2"]
-    os.kill(stalled, signal.SIGSTOP)
-    try:
+    with venue.paused("sequencer-2"):
         killing = asyncio.create_task(asyncio.to_thread(admin, venue, "kill", "session", "BOLT-1"))
         assert "|150=4|39=4|11=S1|" in (await client.frames(1))[0]
-    finally:
-        os.kill(stalled, signal.SIGCONT)
     if (await killing)[0]:  # the stall outlasted the command's timeout
         assert admin(venue, "kill", "session", "BOLT-1")[0] == 0
     assert summarize_reports(await client.frames(1)) == [CANCELED]
@@ -83,7 +77,7 @@ async def test_stalled_partition_does_not_delay_the_others(venue: RunningVenue) 
 
 
 async def test_switch_reaches_a_partition_that_is_added_later(venue: RunningVenue) -> None:
-    client = await logged_on(venue, "ACME-1")
+    client = await venue.logged_on("ACME-1")
     for cl_ord_id, symbol in (("A1", "ALFA"), ("A2", "BETA"), ("A3", "GAMA")):
         await client.order(cl_ord_id, f"buy 10 {symbol} 9.90")
     assert summarize_reports(await client.frames(3)) == [ACCEPTED] * 3
@@ -116,4 +110,4 @@ async def test_switch_reaches_a_partition_that_is_added_later(venue: RunningVenu
 
 
 def list_switches(venue: RunningVenue) -> list[dict[str, str]]:
-    return json.loads(ordinal("status", str(venue.config), "--data", str(venue.data), "--json").stdout)["kill_switches"]
+    return venue.report("status")["kill_switches"]

@@ -1,10 +1,7 @@
 """Timeout messages state whether a command was published, so that the operator does not issue it twice."""
 
 import asyncio
-import os
 import re
-import signal
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -16,68 +13,52 @@ from ordinal.admin.operator_peer import operator_peer
 from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.telemetry.status_socket import serve_status
 from tests.kit.configs import DEMO, demo_venue
-from tests.kit.running_demo import RunningVenue, running_demo
+from tests.kit.running_venue import RunningVenue
 from tests.ordinal.monitor.demo_status import ACME_SESSION, process_status
 
 ANA = Attribution("ana", "")
 
 
-@pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
-    with running_demo(tmp_path_factory.mktemp("peer") / "data") as running:
-        yield running
-
-
 async def test_matcher_timeout_reports_the_position_and_the_command_applies_later(
-    running: RunningVenue, monkeypatch: pytest.MonkeyPatch
+    venue: RunningVenue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    matchers = [pid for name, pid in running.pids().items() if name.startswith("matcher")]
-    for pid in matchers:
-        os.kill(pid, signal.SIGSTOP)
-    try:
-        async with connect_admin(demo_venue(), running.data, ANA) as admin_client:
+    with venue.paused("matcher-a", "matcher-b"):
+        async with connect_admin(demo_venue(), venue.data, ANA) as admin_client:
             with monkeypatch.context() as patch, pytest.raises(CheckFailedError) as caught:
                 patch.setattr(peers, "TIMEOUT_S", 2.0)
                 await admin_client.halt("ALFA")
-    finally:
-        for pid in matchers:
-            os.kill(pid, signal.SIGCONT)
     (line,) = caught.value.lines
     assert re.sub(r"\b\d+\b(?! s)", "N", line.replace(str(DEMO), "CONFIG")) == (
         "sym-N position N: published, but no matcher responded in 2 s. It will be applied when one runs. Do not "
         "repeat it; check ordinal tail CONFIG sym-N --stream tape --from N"
     )
-    async with connect_admin(demo_venue(), running.data, ANA) as admin_client:
+    async with connect_admin(demo_venue(), venue.data, ANA) as admin_client:
         assert re.fullmatch(r"ALFA resumed: sym-1 position \d+", await admin_client.resume("ALFA"))
 
 
 async def test_sequencer_timeout_before_sending_reports_nothing_published(
-    running: RunningVenue, monkeypatch: pytest.MonkeyPatch
+    venue: RunningVenue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(peers, "TIMEOUT_S", 0.5)
-    sequencer = running.pids()["sequencer"]
-    async with operator_peer(demo_venue(), running.data) as peer:
+    async with operator_peer(demo_venue(), venue.data) as peer:
         await peer.open("sym-1", "refdata")
         before = await peer.read("sym-1", "refdata")
-        os.kill(sequencer, signal.SIGSTOP)
-        try:
+        with venue.paused("sequencer"):
             for request in (peer.publish("sym-1", "refdata", [b"\xc1"]), peer.read("sym-1", "refdata")):
                 with pytest.raises(UnreachableError) as caught:
                     await request
                 assert caught.value.lines == (
                     "sym-1: the sequencer did not respond within 0.5 s; nothing was published there",
                 )
-        finally:
-            os.kill(sequencer, signal.SIGCONT)
         assert await peer.read("sym-1", "refdata") == before
 
 
 async def test_second_operator_waits_for_the_first_or_times_out(
-    running: RunningVenue, monkeypatch: pytest.MonkeyPatch
+    venue: RunningVenue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with operator_peer(demo_venue(), running.data) as first:
+    async with operator_peer(demo_venue(), venue.data) as first:
         await first.open("sym-1", "operator")
-        async with connect_admin(demo_venue(), running.data, ANA) as admin_client:
+        async with connect_admin(demo_venue(), venue.data, ANA) as admin_client:
             with monkeypatch.context() as patch, pytest.raises(UnreachableError) as caught:
                 patch.setattr(peers, "TIMEOUT_S", 0.5)
                 await admin_client.halt("BETA")
@@ -85,18 +66,18 @@ async def test_second_operator_waits_for_the_first_or_times_out(
             "sym-1: timed out after 0.5 s waiting for another operator's command or for the sequencer; "
             "nothing was published",
         )
-        async with connect_admin(demo_venue(), running.data, ANA) as admin_client:
+        async with connect_admin(demo_venue(), venue.data, ANA) as admin_client:
             waiting = asyncio.create_task(admin_client.halt("BETA"))
             await asyncio.sleep(0)
             await first.close()
             assert re.fullmatch(r"BETA halted: sym-1 position \d+", await waiting)
 
 
-async def test_command_waits_for_a_restarting_gateway(running: RunningVenue, tmp_path: Path) -> None:
+async def test_command_waits_for_a_restarting_gateway(venue: RunningVenue, tmp_path: Path) -> None:
     # The command gets a run directory of its own, so that the venue's monitor does not poll the substitute gateway.
     gateway = tmp_path / "run" / "gateway-1.sock"
     gateway.parent.mkdir()
-    for file in (running.data / "run").iterdir():
+    for file in (venue.data / "run").iterdir():
         if file.name != gateway.name:
             gateway.with_name(file.name).symlink_to(file)
     ends = iter([None, None, 1_000])  # one poll for the sessions, then two for the applied commands

@@ -7,7 +7,6 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from subprocess import CompletedProcess
 from typing import Any, cast
 
 import pytest
@@ -18,8 +17,10 @@ from ordinal.config.loader import load_venue
 from ordinal.errors import UsageError
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import values
-from tests.kit.logons import logged_on, logged_on_again
-from tests.kit.running_demo import DEADLINE_S, ORDINAL, RunningVenue, checkout, http, ordinal, running_demo
+from tests.kit.operations import run_admin
+from tests.kit.program import ORDINAL, checkout, ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S, wait_until
 
 MATCHER, PARTITIONER = "exchange/matching/matcher.py", "exchange/partitioners/user_partitioner.py"
 
@@ -41,22 +42,17 @@ def venue(tmp_path_factory: pytest.TempPathFactory, faulty: Path) -> Iterator[Ru
     directory = tmp_path_factory.mktemp("quarantine")
     auditor = '\n[process.auditor]\nruns = ["auditor:sym-1", "auditor:user-2"]\n'
     config = write_demo(directory, append=f"{auditor}[limits]\nstall_timeout_ms = 120000\n")
-    with running_demo(directory / "data", config, faulty) as venue:
+    with running_venue(directory / "data", config, faulty) as venue:
         yield venue
         venue.stop()
-        audit = ordinal("audit", str(venue.config), "--data", str(venue.data), sources=faulty)
-        assert audit.returncode == 0, audit.stdout + audit.stderr
-
-
-def admin(venue: RunningVenue, *arguments: str) -> CompletedProcess[str]:
-    return ordinal("admin", str(venue.config), *arguments, "--data", str(venue.data), "--by", "ana")
+        venue.output("audit", sources=faulty)
 
 
 def wait_for_reasons(venue: RunningVenue, expected: str, *names: str) -> list[str]:
     """Wait until the reason of each named health check starts with `expected`, and return the reasons."""
     deadline = time.monotonic() + DEADLINE_S
     while True:
-        status, answer = http(venue.port_base + 80, "/health/ready")
+        status, answer = venue.http("/health/ready")
         checks: dict[str, Any] = {check["name"]: check for check in json.loads(answer)["checks"]}
         found = [checks[name]["reason"] for name in names]
         if all(reason.startswith(expected) and bool(reason) == bool(expected) for reason in found):
@@ -93,13 +89,13 @@ async def test_quarantine_requires_a_decoder_of_the_partition(
 
 
 async def test_poison_record_stops_its_partition_until_quarantined(venue: RunningVenue, faulty: Path) -> None:
-    acme = await logged_on(venue, "ACME-1")
+    acme = await venue.logged_on("ACME-1")
     await acme.order("A1", "buy 10 ALFA 9.90")
     await acme.order("MATCHERS", "buy 10 ALFA 9.90")
     await acme.order("A2", "sell 4 ALFA 9.90")
     await acme.order("A3", "buy 10 GAMA 9.90")
     assert sorted(values(await acme.frames(2), 11)) == ["A1", "A3"], "the other partition keeps trading"
-    crash = next(event for event in venue.events() if event["event"] == "decoder crashed")
+    crash = venue.events("decoder crashed")[0]
     position, pids = crash["position"], venue.pids()
     assert [crash[key] for key in ("level", "decoder", "partition", "stream", "reason")] == [
         "error", "matcher", "sym-1", "orders/ACME/ACME-1", "AssertionError: fault",
@@ -107,18 +103,18 @@ async def test_poison_record_stops_its_partition_until_quarantined(venue: Runnin
     remedy = f"ordinal admin CONFIG quarantine sym-1 {position} --decoder matcher --why TEXT"
     expected = f"crashed by sym-1 position {position} of orders/ACME/ACME-1 (AssertionError: fault): {remedy}"
     assert wait_for_reasons(venue, "crashed", "matcher:sym-1:a", "matcher:sym-1:b") == [expected, expected]
-    audit = ordinal("audit", str(venue.config), "sym-1", "--data", str(venue.data), sources=faulty)
+    audit = venue.run("audit", "sym-1", sources=faulty)
     assert (audit.returncode, audit.stderr) == (1, f"matcher {expected.partition(': ordinal')[0]}\n")
-    assert expected in ordinal("status", str(venue.config), "--data", str(venue.data)).stdout
+    assert expected in venue.run("status").stdout
     book = ("book", str(venue.config), "ALFA", "--json", "--data", str(venue.data), "--as-of")
     crashed = ordinal(*book, str(position + 1), sources=faulty)
     assert (crashed.returncode, crashed.stderr) == (
         1, f"sym-1 position {position} of orders/ACME/ACME-1 crashes matchers (AssertionError: fault); "
         f"--as-of {position} shows the book before it\n",
     )  # fmt: skip
-    early = admin(venue, "quarantine", "sym-1", str(position - 1), "--why", "a slip")
+    early = run_admin(venue, "quarantine", "sym-1", str(position - 1), "--why", "a slip")
     assert (early.returncode, early.stdout) == (2, "")
-    done = admin(venue, "quarantine", "sym-1", str(position), "--why", "crashes matchers")
+    done = run_admin(venue, "quarantine", "sym-1", str(position), "--why", "crashes matchers")
     assert done.returncode == 0, done.stderr
     assert done.stdout.startswith(f"sym-1 position {position} quarantined: command position ")
     assert "skipped record: orders/ACME/ACME-1[1] new_order " in done.stdout
@@ -128,33 +124,35 @@ async def test_poison_record_stops_its_partition_until_quarantined(venue: Runnin
     assert (values([accepted], 11), values(fills, 150)) == (["A2"], ["F", "F"])
     bids = [{"price": "9.90", "quantity": "10", "orders": 1}]
     assert json.loads(ordinal(*book, str(position + 1), sources=faulty).stdout)["bids"] == bids
-    trace = ordinal("trace", str(venue.config), f"sym-1-{position}", "--json", "--data", str(venue.data))
+    trace = venue.run("trace", f"sym-1-{position}", "--json")
     assert [json.loads(line)["kind"] for line in trace.stdout.splitlines()] == [
         "new_order", "order_rejected", "order_rejected",
     ]  # fmt: skip
-    again = admin(venue, "quarantine", "sym-1", str(position), "--why", "twice")
+    again = run_admin(venue, "quarantine", "sym-1", str(position), "--why", "twice")
     assert again.returncode == 2
     assert "is already quarantined" in again.stderr
-    after = venue.processes()
-    restarted = {name for name, process in after.items() if process["pid"] != pids[name]}
+    after = venue.children()
+    restarted = {name for name, process in after.items() if process.pid != pids[name]}
     assert restarted - {"auditor"} == {"matcher-a", "matcher-b"}
     wait_for_reasons(venue, "", "matcher:sym-1:a", "matcher:sym-1:b", "auditor:sym-1")
-    assert [process["deaths"] for process in after.values()] == [0] * len(after)
+    assert [process.deaths for process in after.values()] == [0] * len(after)
     await acme.log_off()
 
 
 async def test_partitioner_quarantine_leaves_a_marker_in_the_user_stream(venue: RunningVenue) -> None:
-    bolt = await logged_on(venue, "BOLT-1")
+    bolt = await venue.logged_on("BOLT-1")
     await bolt.order("PARTITIONERS", "buy 10 BETA 9.90")
     await bolt.order("B2", "buy 10 BETA 9.80")
     expected, _ = wait_for_reasons(venue, "crashed", "partitioner:sym-1:a", "partitioner:sym-1:b")
     position = expected.split()[4]
-    done = admin(venue, "quarantine", "sym-1", position, "--decoder", "partitioner", "--why", "crashes partitioners")
+    done = run_admin(
+        venue, "quarantine", "sym-1", position, "--decoder", "partitioner", "--why", "crashes partitioners"
+    )
     assert done.returncode == 0, done.stderr
     assert "skipped record: tape[" in done.stdout
     assert "order_accepted" in done.stdout
     assert values(await bolt.frames(1), 11) == ["B2"]
-    tail = ordinal("tail", str(venue.config), "user-2", "--stream", "sym-1/BOLT", "--json", "--data", str(venue.data))
+    tail = venue.run("tail", "user-2", "--stream", "sym-1/BOLT", "--json")
     markers = [line for line in map(json.loads, tail.stdout.splitlines()) if line["kind"] == "not_delivered"]
     assert [line["payload"] for line in markers] == [{"symbol_position": int(position)}]
     await bolt.log_off()
@@ -170,8 +168,8 @@ async def test_partitioner_quarantine_leaves_a_marker_in_the_user_stream(venue: 
     ids=["killed", "stopped"],
 )
 async def test_applied_record_cannot_be_quarantined_with_replicas_down(tmp_path: Path, killed: bool, why: str) -> None:
-    with running_demo(tmp_path / "data") as venue:
-        acme = await logged_on(venue, "ACME-1")
+    with running_venue(tmp_path / "data") as venue:
+        acme = await venue.logged_on("ACME-1")
         await acme.order("A1", "buy 10 ALFA 9.90")
         (order_id,) = values(await acme.frames(1), 37)
         acme.close()
@@ -180,25 +178,25 @@ async def test_applied_record_cannot_be_quarantined_with_replicas_down(tmp_path:
             venue.process.wait(DEADLINE_S)
     position = int(order_id.removeprefix("sym-1-"))
     with run_process(venue, "sequencer"):
-        late = admin(venue, "quarantine", "sym-1", str(position), "--why", "too late")
+        late = run_admin(venue, "quarantine", "sym-1", str(position), "--why", "too late")
         assert late.returncode == 2
         assert re.match(f"sym-1 position {position}: {why};", late.stderr)
         before = tick = last_tick(venue)
         with run_process(venue, "clock-a"):  # get a new tick: the final checkpoints may cover the last one
             while tick == before:
                 tick = last_tick(venue)
-        done = admin(venue, "quarantine", "sym-1", str(tick), "--why", "replicas down")
+        done = run_admin(venue, "quarantine", "sym-1", str(tick), "--why", "replicas down")
         assert (done.returncode, done.stderr) == (0, "")
-    with running_demo(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data") as venue:
         if killed:  # the test client cannot recover from a sequence gap, so it resets
-            acme = await logged_on(venue, "ACME-1")
+            acme = await venue.logged_on("ACME-1")
             assert values(await acme.frames(1), 11) == ["A1"]
         else:
-            acme = await logged_on_again(venue, acme)
+            acme = await venue.logged_on_again(acme)
         await acme.order("A2", "sell 10 ALFA 9.90")
         assert values(await acme.frames(3), 150) == ["0", "F", "F"]
         acme.close()
-    audit = ordinal("audit", str(venue.config), "--data", str(venue.data))
+    audit = venue.run("audit")
     assert audit.returncode == 0, audit.stderr
 
 
@@ -216,12 +214,7 @@ def run_process(venue: RunningVenue, process: str) -> Iterator[None]:
     command = [ORDINAL, "process", str(venue.config), process, "--data", str(venue.data)]
     with subprocess.Popen(command, stderr=subprocess.DEVNULL) as running:
         try:
-            deadline = time.monotonic() + DEADLINE_S
-            while (
-                f'"name": "{process}", "pid": {running.pid}'
-                not in ordinal("status", str(venue.config), "--json", "--data", str(venue.data)).stdout
-            ):
-                assert time.monotonic() < deadline
+            wait_until(lambda: f'"name": "{process}", "pid": {running.pid}' in venue.run("status", "--json").stdout)
             yield
         finally:
             running.terminate()

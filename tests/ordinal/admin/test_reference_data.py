@@ -38,6 +38,7 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionRemoved,
 )
 from tests.kit.configs import demo_venue, write_demo
+from tests.kit.operations import add_credentials
 from tests.kit.records import SYM_1_REFDATA
 
 HASHES = demo_venue().password_hashes
@@ -139,8 +140,7 @@ home_partition = "sym-1"
 def with_dune_1(directory: Path) -> Path:
     """Write the demo config with DUNE-1, using a different password from the one it was added with."""
     file = write_demo(directory, append=DUNE_1_TEXT)
-    with (directory / "demo.credentials.toml").open("a") as credentials:
-        credentials.write(f'DUNE-1 = "{HASHES["ACME-1"]}"\n')
+    add_credentials(directory, f'DUNE-1 = "{HASHES["ACME-1"]}"\n')
     return file
 
 

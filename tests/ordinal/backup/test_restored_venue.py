@@ -8,17 +8,10 @@ import pytest
 
 from tests.kit.configs import DISTANT_DAY_END, SEQUENCER_2, SPREAD, write_demo
 from tests.kit.fix_client import FixClient, utc_now, values
-from tests.kit.logons import logged_on, wait_for
-from tests.kit.running_demo import (
-    RunningVenue,
-    admin,
-    ordinal,
-    read_totals,
-    read_transactions,
-    run_tool,
-    running_demo,
-    wait_until_healthy,
-)
+from tests.kit.operations import admin, edit_config
+from tests.kit.program import ordinal
+from tests.kit.running_venue import RunningVenue, read_totals, read_transactions, running_venue
+from tests.kit.waiting import until_equal
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
 
@@ -46,7 +39,7 @@ def read_last_id(venue: RunningVenue) -> int:
 
 async def continue_session(venue: RunningVenue, before: FixClient) -> tuple[FixClient, str]:
     """Log on with the sequence numbers of the lost venue, and confirm the reset. Return the client and the News."""
-    client = await FixClient.connect(venue.port_base + 1, before.comp_id, before.number)
+    client = await FixClient.connect(venue.order_entry_port, before.comp_id, before.number)
     await client.log_on()
     logon, news = await client.frames(2)
     assert (values([logon], 34), values([logon], 141), values([news], 148)) == (["1"], ["Y"], ["DATA_LOST"])
@@ -62,26 +55,26 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path
         tmp_path, *SPREAD, DISTANT_DAY_END, append=SEQUENCER_2 + committer + limits, clearing=True, market_data=True
     )
     data, backup = tmp_path / "venue", tmp_path / "backup"
-    with running_demo(data, config) as venue:
-        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+    with running_venue(data, config) as venue:
+        acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
         await trade(acme, bolt, "kept", 1)
         await acme.order("resting", "sell 5 ALFA 11.00")
         await acme.until("|11=resting|")
-        assert f"{backup}: backup of demo up to" in run_tool(venue, "backup", str(backup))
+        assert f"{backup}: backup of demo up to" in venue.output("backup", str(backup))
         first_sent = utc_now()
         lost = await trade(acme, bolt, "lost", 20)
-        crux = await logged_on(venue, "CRUX-2")  # the backup has no journal for it
-        await wait_for(read_alfa_total, venue, -21)
+        crux = await venue.logged_on("CRUX-2")  # the backup has no journal for it
+        await until_equal(lambda: read_alfa_total(venue), -21)
         lost_transaction = read_last_id(venue)
-        with Deployment(tmp_path, CONFIG.read_text(), None, venue.port_base + 2) as member:
+        with Deployment(tmp_path, CONFIG.read_text(), None, venue.drop_copy_port) as member:
             member.start()
             member.wait_for(lambda: member.health().get("status") == "ok" and len(member.fills()) == 2)
     shutil.rmtree(data)
-    config.write_text(config.read_text() + LATE_INSTRUMENT)
+    edit_config(config, append=LATE_INSTRUMENT)
 
     restored = ordinal("restore", str(config), str(backup), "--data", str(data), "--by", "ada", "--why", "it burnt")
     assert restored.returncode == 0, restored.stderr
-    with running_demo(data, config) as venue:
+    with running_venue(data, config) as venue:
         acme, news = await continue_session(venue, acme)
         await continue_session(venue, crux)
         assert "|58=sym-1 lost positions " in news
@@ -93,23 +86,23 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path
         assert admin(venue, "instrument", "resume", "ALFA")[0] == 0
         await acme.send(acme.order_frame("S-lost", "sell 20 ALFA 10.00", f"43=Y|122={first_sent}|"))
         assert "STALE" in (await acme.until("|11=S-lost|"))[-1]
-        new = await trade(acme, await logged_on(venue, "BOLT-1"), "new", 300)
+        new = await trade(acme, await venue.logged_on("BOLT-1"), "new", 300)
         assert min(int(text.split("-")[2]) for tag in (37, 17, 527) for text in values(new, tag)) > FIRST_RESTORED_ID
         assert admin(venue, "cancel", values(lost, 37)[0])[0] == 1
-        await wait_for(read_alfa_total, venue, -301)
+        await until_equal(lambda: read_alfa_total(venue), -301)
         assert FIRST_RESTORED_ID < read_last_id(venue) < 2**53
-        wait_until_healthy(venue.port_base + 80)
+        venue.wait_until_healthy()
         await check_tools(venue, values(lost, 37)[0], values(new, 37)[0], lost_transaction)
         check_ingestion(tmp_path, venue, values(lost, 17)[1])
-    assert "no difference in" in run_tool(venue, "audit")
+    assert "no difference in" in venue.output("audit")
 
 
 async def check_tools(venue: RunningVenue, lost_order: str, new_order: str, lost_transaction: int) -> None:
     where = ("--data", str(venue.data))
     assert "its position was lost" in ordinal("trace", str(venue.config), lost_order, *where).stderr
     last_id = str(read_last_id(venue))
-    await wait_for(lambda venue: run_tool(venue, "ledger", "status").count(last_id), venue, 3)
-    await wait_for(lambda venue: last_id in run_tool(venue, "trace", new_order, "--json"), venue, True)
+    await until_equal(lambda: venue.output("ledger", "status").count(last_id), 3)
+    await until_equal(lambda: last_id in venue.output("trace", new_order, "--json"), True)
     shown = ordinal("ledger", str(venue.config), "transaction", last_id, "--json", *where)
     assert json.loads(shown.stdout)["operation"]["quantity"] == "300"
     assert ordinal("ledger", str(venue.config), "transaction", str(lost_transaction), *where).returncode == 1
@@ -117,7 +110,7 @@ async def check_tools(venue: RunningVenue, lost_order: str, new_order: str, lost
 
 def check_ingestion(directory: Path, venue: RunningVenue, lost_exec_id: str) -> None:
     """Follow the runbook: list the lost fills, bust them and accept the loss."""
-    with Deployment(directory, CONFIG.read_text(), None, venue.port_base + 2) as member:
+    with Deployment(directory, CONFIG.read_text(), None, venue.drop_copy_port) as member:
         member.start()
         member.wait_for(lambda: [hole["detail"][:9] for hole in member.health().get("holes", ())], ["DATA_LOST"])
         status = json.loads(member.command("status", "--json", exit_code=1))

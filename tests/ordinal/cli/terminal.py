@@ -8,7 +8,8 @@ import subprocess
 import termios
 from typing import IO, Any
 
-from tests.kit.running_demo import DEADLINE_S, ORDINAL
+from tests.kit.program import ORDINAL
+from tests.kit.waiting import DEADLINE_S
 
 UP, LEFT, BACKSPACE, ENTER, CTRL_C = "\x1b[A", "\x1b[D", "\x7f", "\r", "\x03"
 _ERASED_OR_ENDED = re.compile(r"\x1b\[J|\r\n")

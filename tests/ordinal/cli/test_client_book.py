@@ -8,7 +8,9 @@ import pytest
 
 from tests.gateway.public_api.api_client import open_api
 from tests.kit.configs import CONFIGS, write_demo
-from tests.kit.running_demo import RunningVenue, ordinal, running_demo
+from tests.kit.operations import run_admin
+from tests.kit.program import ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
 from tests.ordinal.cli.terminal import ENTER, TerminalProcess
 
 LIMITS = "\n[limits]\nstall_timeout_ms = 120_000\nmarket_data_stale_ms = 120_000\n"
@@ -23,7 +25,7 @@ LADDER = [
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("book")
-    with running_demo(directory / "data", write_demo(directory, append=LIMITS, market_data=True)) as running:
+    with running_venue(directory / "data", write_demo(directory, append=LIMITS, market_data=True)) as running:
         yield running
 
 
@@ -36,8 +38,7 @@ def type_lines(venue: RunningVenue, offset: int, session: str, lines: str, *opti
 
 
 def set_phase(venue: RunningVenue, phase: str) -> None:
-    location = "--data", str(venue.data), "--port-base", str(venue.port_base)
-    done = ordinal("admin", str(venue.config), "phase", phase, "BETA", *location)
+    done = run_admin(venue, "phase", phase, "BETA")
     assert (done.returncode, done.stderr) == (0, "")
 
 
@@ -48,7 +49,7 @@ async def test_book_is_shown_on_both_kinds_of_session(venue: RunningVenue, monke
     async with open_api(venue) as api:
         await api.wait_for("book", lambda book: book["asks"], symbol="ALFA")
     commands = "book ALFA\nbook ALFA 1\nbook NONE\n"
-    assert type_lines(venue, 1, "ACME-1", commands + "watch ALFA\n", "--http-port", str(venue.port_base + 80)) == [
+    assert type_lines(venue, 1, "ACME-1", commands + "watch ALFA\n", "--http-port", str(venue.http_port)) == [
         *LADDER,
         *LADDER[:3],
         "no instrument 'NONE'; GET /api/v1/instruments lists the symbols",
@@ -68,7 +69,7 @@ def test_http_port_comes_from_a_config_with_the_same_address(
     ]
     # The second gateway of this cluster has the venue's FIX port, and the monitor of its node has the HTTP port.
     text = (CONFIGS / "cluster.toml").read_text()
-    text = text.replace("= 9011", f"= {venue.port_base + 1}").replace("= 9081", f"= {venue.port_base + 80}")
+    text = text.replace("= 9011", f"= {venue.order_entry_port}").replace("= 9081", f"= {venue.http_port}")
     shutil.copytree(CONFIGS, tmp_path / "config")
     (tmp_path / "config" / "cluster.toml").write_text(text)
     monkeypatch.setenv("ORDINAL_CONFIG", str(tmp_path / "config" / "cluster.toml"))
@@ -84,7 +85,9 @@ def test_unreachable_api_names_the_option(venue: RunningVenue) -> None:
 
 
 def test_watch_follows_the_best_prices_trades_and_phases(venue: RunningVenue) -> None:
-    client = TerminalProcess("client", f"127.0.0.1:{venue.port_base + 3}", "--session", "BOLT-MD", "--password", "demo")
+    client = TerminalProcess(
+        "client", f"127.0.0.1:{venue.market_data_port}", "--session", "BOLT-MD", "--password", "demo"
+    )
     try:
         client.wait_for("BOLT-MD>")
         client.press("watch BETA", ENTER)

@@ -21,14 +21,9 @@ from ordinal.exchange.telemetry.log import structlog
 from ordinal.gateway.sessions.credentials import hashed_password
 from tests.kit.configs import CLUSTER, write_cluster
 from tests.kit.ports import free_port_base
-from tests.kit.running_demo import (
-    RunningVenue,
-    http,
-    ordinal,
-    running_demo,
-    wait_for,
-    wait_until_healthy,
-)
+from tests.kit.program import ordinal
+from tests.kit.running_venue import RunningVenue, http, running_venue
+from tests.kit.waiting import wait_for
 from tests.ordinal.monitor.console.traded_venue import trade
 
 AUDITOR = '[process.auditor]\nnode = "n3"\nruns = ["auditor:sym-1", "auditor:user-1", "auditor:clearing"]\n'
@@ -39,8 +34,8 @@ Run = Callable[..., str]
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("cluster")
-    with running_demo(directory / "data", write_cluster(directory, append=AUDITOR)) as venue:
-        wait_until_healthy(venue.port_base + 80)
+    with running_venue(directory / "data", write_cluster(directory, append=AUDITOR)) as venue:
+        venue.wait_until_healthy()
         yield venue
 
 
@@ -188,7 +183,7 @@ def test_trading_metrics_and_healthcheck(venue: RunningVenue) -> None:
         'ordinal_resting_orders{partition="sym-1"} 4.0',
         'ordinal_order_latency_seconds_count{gateway="gateway-1"} 5.0',
     }
-    wait_for(lambda: expected - set(http(venue.port_base + 80, "/metrics")[1].splitlines()), set())
+    wait_for(lambda: expected - set(venue.http("/metrics")[1].splitlines()), set())
     wait_for(lambda: ordinal("health", str(venue.data / "n2")).returncode, 0)
 
 
@@ -258,7 +253,7 @@ def test_messages_are_read_on_the_node_of_their_gateway(
 
 def test_commands_work_after_a_node_is_lost(run: Run, venue: RunningVenue) -> None:
     """Runs last. n1 has the server, the indexer, the ledger service and the monitor that commands try first."""
-    pids = {event["child"]: event["pid"] for event in venue.events() if event["event"] == "process started"}
+    pids = {event["child"]: event["pid"] for event in venue.events("process started")}
     for name in ("nats-n1", "n1"):
         os.kill(pids[name], signal.SIGKILL)
 

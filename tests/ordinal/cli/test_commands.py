@@ -7,8 +7,6 @@ import shlex
 import signal
 import socket
 import subprocess
-import time
-from collections.abc import Iterator
 from importlib.metadata import version
 from pathlib import Path
 
@@ -18,15 +16,9 @@ import trustme
 
 from ordinal.cli.app import run_command
 from tests.kit.configs import CONFIGS, DEMO, SCENARIOS, write_demo
-from tests.kit.running_demo import (
-    DEADLINE_S,
-    ORDINAL,
-    RunningVenue,
-    http,
-    ordinal,
-    running_demo,
-    wait_until_healthy,
-)
+from tests.kit.program import ORDINAL, ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S, wait_for
 
 ORDER_ENTRY = ("ACME-1", "ACME-2", "BOLT-1", "CRUX-1", "CRUX-2")
 DROP_COPIES = ("ACME-DC", "BOLT-DC", "CRUX-DC")
@@ -35,14 +27,8 @@ PARTITIONS = "sym-1, sym-2, user-1, user-2, command, state, session"
 NO_LOG = f"{Path.cwd()}/none/log: no venue log found; use --data to select another data directory"
 
 
-@pytest.fixture(scope="module")
-def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
-    with running_demo(tmp_path_factory.mktemp("commands") / "data") as venue:
-        yield venue
-
-
 def client(venue: RunningVenue, session: str, lines: str) -> tuple[int, list[str]]:
-    address = f"127.0.0.1:{venue.port_base + 1}"
+    address = f"127.0.0.1:{venue.order_entry_port}"
     done = ordinal("client", address, "--session", session, "--password", "demo", stdin=lines)
     return done.returncode, [re.sub(r"sym-(\d)-\d+", r"sym-\1-N", line) for line in done.stdout.splitlines()]
 
@@ -102,8 +88,8 @@ def test_terminal_replaces_queries_and_cancels_an_order_by_number(venue: Running
 
 
 def test_book_and_trace_are_the_same_after_the_venue_stops(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data") as venue:
-        address, data = f"127.0.0.1:{venue.port_base + 1}", str(venue.data)
+    with running_venue(tmp_path / "data") as venue:
+        address, data = f"127.0.0.1:{venue.order_entry_port}", str(venue.data)
         typed = "buy GAMA 7 @ 10.40\nsell GAMA 5 @ 10.55\nsell GAMA 20 @ 10.60\norders\n"
         done = ordinal("client", address, "--session", "ACME-1", "--password", "demo", stdin=typed)
         order_id = re.findall(r"OrderID (sym-2-\d+)", done.stdout)[-1]
@@ -133,8 +119,8 @@ def test_book_and_trace_are_the_same_after_the_venue_stops(tmp_path: Path) -> No
     ]
     assert [(sent["session"], sent["msg_seq_num"] > 1) for sent in traced[2]["sent"]] == [("ACME-1", True)]
     cl_ord_id = traced[0]["payload"]["cl_ord_id"]
-    assert ordinal("trace", CONFIG, cl_ord_id, "--data", data, "--json").stdout == running[1]
-    assert ordinal("trace", CONFIG, f"{order_id}-0", "--data", data).stdout.startswith(f"OrderID {order_id}, session ")
+    assert venue.run("trace", cl_ord_id, "--json").stdout == running[1]
+    assert venue.run("trace", f"{order_id}-0").stdout.startswith(f"OrderID {order_id}, session ")
     assert [line.split() for line in table.splitlines()] == [
         ["GAMA", "at", "position", str(after)],
         ["orders", "quantity", "bid", "ask", "quantity", "orders"],
@@ -147,16 +133,16 @@ def test_book_and_trace_are_the_same_after_the_venue_stops(tmp_path: Path) -> No
 
 
 def test_a_wrong_password_ends_the_terminal(venue: RunningVenue) -> None:
-    address = f"127.0.0.1:{venue.port_base + 1}"
+    address = f"127.0.0.1:{venue.order_entry_port}"
     done = ordinal("client", address, "--session", "CRUX-1", "--password", "wrong", stdin="")
     assert (done.returncode, done.stdout) == (1, "")
     assert done.stderr.startswith("the venue ended the session: ")
-    status = json.loads(ordinal("status", CONFIG, "--data", str(venue.data), "--json").stdout)
+    status = venue.report("status")
     assert "CRUX-1" in [rejected["session"] for rejected in status["rejected_logons"]]
 
 
 def test_disconnect_without_logout_is_explained(venue: RunningVenue) -> None:
-    address = f"127.0.0.1:{venue.port_base + 1}"
+    address = f"127.0.0.1:{venue.order_entry_port}"
     done = ordinal("client", address, "--session", "NOBODY", "--password", "demo", stdin="")
     assert (done.returncode, done.stdout, done.stderr) == (
         1,
@@ -174,7 +160,7 @@ def test_refused_connection_exits_with_3() -> None:
 
 def test_tls_to_a_plain_tcp_port_is_explained(venue: RunningVenue, tmp_path: Path) -> None:
     trustme.CA().cert_pem.write_to_path(tmp_path / "authority.pem")
-    address = f"127.0.0.1:{venue.port_base + 1}"
+    address = f"127.0.0.1:{venue.order_entry_port}"
     who = ("--session", "ACME-1", "--password", "demo", "--tls", str(tmp_path / "authority.pem"))
     why = f"{address}: connection closed during the TLS handshake; check that the venue's config has a [tls] table\n"
     script = str(SCENARIOS / "session" / "logon.fix")
@@ -183,7 +169,7 @@ def test_tls_to_a_plain_tcp_port_is_explained(venue: RunningVenue, tmp_path: Pat
 
 
 def test_status_has_processes_partitions_decoders_sessions_and_health(venue: RunningVenue) -> None:
-    status = json.loads(ordinal("status", CONFIG, "--data", str(venue.data), "--json").stdout)
+    status = venue.report("status")
     assert sorted(status) == [
         "clocks", "decoders", "halted", "health", "history", "installed_versions", "kill_switches", "ledgers",
         "partitions", "phases", "processes", "rejected_logons", "sessions",
@@ -219,25 +205,24 @@ def test_status_has_processes_partitions_decoders_sessions_and_health(venue: Run
 
 
 def test_health_metrics_and_console_answer(venue: RunningVenue) -> None:
-    status, live = http(venue.port_base + 80, "/health/live")
+    status, live = venue.http("/health/live")
     assert (status, json.loads(live)) == (200, {"status": "ok"})
-    wait_until_healthy(venue.port_base + 80)
-    status, metrics = http(venue.port_base + 80, "/metrics")
+    venue.wait_until_healthy()
+    status, metrics = venue.http("/metrics")
     assert status == 200
     assert 'ordinal_decoder_position{decoder="matcher",partition="sym-1",tag="a"}' in metrics
     assert 'ordinal_position{level="committed:1",partition="user-2"}' in metrics
     assert 'ordinal_health{status="ok"} 1.0' in metrics
-    status, console = http(venue.port_base + 80, "/")
+    status, console = venue.http("/")
     assert status == 200
     assert console.lower().startswith("<!doctype html>")
 
 
 def test_tail_shows_the_requested_records(venue: RunningVenue) -> None:
-    data = str(venue.data)
-    lines = ordinal("tail", CONFIG, "sym-1", "--data", data, "--to", "7", "--json").stdout.splitlines()
+    lines = venue.run("tail", "sym-1", "--to", "7", "--json").stdout.splitlines()
     records = [json.loads(line) for line in lines]
     assert [record["position"] for record in records] == list(range(7))
-    refdata = ordinal("tail", CONFIG, "sym-1", "--data", data, "--stream", "refdata", "--json").stdout.splitlines()
+    refdata = venue.run("tail", "sym-1", "--stream", "refdata", "--json").stdout.splitlines()
     kinds = [json.loads(line)["kind"] for line in refdata]
     assert kinds == [
         "limit_set",
@@ -248,13 +233,13 @@ def test_tail_shows_the_requested_records(venue: RunningVenue) -> None:
         *["limit_set"] * 4,
         *["session_configured"] * 5,
     ]
-    live = ordinal("tail", CONFIG, "sym-1", "--data", data, "--level", "sequenced", "--to", "7", "--json")
+    live = venue.run("tail", "sym-1", "--level", "sequenced", "--to", "7", "--json")
     assert live.stdout.splitlines() == lines
 
 
 def test_tail_last_shows_the_latest_records(venue: RunningVenue) -> None:
     def positions(*options: str) -> list[int]:
-        done = ordinal("tail", CONFIG, "sym-1", "--data", str(venue.data), "--json", *options)
+        done = venue.run("tail", "sym-1", "--json", *options)
         return [json.loads(line)["position"] for line in done.stdout.splitlines()]
 
     refdata = positions("--stream", "refdata")
@@ -273,7 +258,7 @@ def test_tail_last_shows_the_latest_records(venue: RunningVenue) -> None:
 
 
 def test_tail_of_an_unknown_stream_lists_the_streams(venue: RunningVenue) -> None:
-    wrong = ordinal("tail", CONFIG, "sym-1", "--data", str(venue.data), "--stream", "nope")
+    wrong = venue.run("tail", "sym-1", "--stream", "nope")
     assert (wrong.returncode, wrong.stdout) == (2, "")
     assert wrong.stderr.startswith("--stream: nope is not a stream of sym-1; allowed: clock, ")
 
@@ -290,18 +275,17 @@ def test_partition_missing_from_the_running_venue_is_an_error(
 
 
 def test_tail_follows_new_records(venue: RunningVenue) -> None:
-    data = str(venue.data)
     end = 20
-    followed = ordinal("tail", CONFIG, "sym-2", "--data", data, "--follow", "--to", str(end), "--json")
+    followed = venue.run("tail", "sym-2", "--follow", "--to", str(end), "--json")
     assert [json.loads(line)["position"] for line in followed.stdout.splitlines()] == list(range(end))
 
 
 def test_audit_passes_on_a_running_venue(venue: RunningVenue) -> None:
-    done = ordinal("audit", CONFIG, "--data", str(venue.data))
+    done = venue.run("audit")
     assert (done.returncode, done.stderr) == (0, "")
     assert {"sym-1 tape", "sym-2 tape"} <= {line.split(":")[0] for line in done.stdout.splitlines()}
     assert re.fullmatch(r"no difference in \d+ records", done.stdout.splitlines()[-1])
-    audited = json.loads(ordinal("audit", CONFIG, "sym-1", "--data", str(venue.data), "--json").stdout)
+    audited = venue.report("audit", "sym-1")
     # Matcher checkpoint streams are listed too, if a checkpoint has been taken.
     (tape,) = (entry for entry in audited["streams"] if entry["stream"] == "tape")
     assert (audited["difference"], sorted(tape)) == (
@@ -311,7 +295,7 @@ def test_audit_passes_on_a_running_venue(venue: RunningVenue) -> None:
 
 
 def test_status_of_a_healthy_venue_exits_with_0(venue: RunningVenue) -> None:
-    wait_until_healthy(venue.port_base + 80)
+    venue.wait_until_healthy()
     assert run_command(["status", CONFIG, "--data", str(venue.data)]) == 0
 
 
@@ -326,18 +310,18 @@ def test_an_interrupted_command_exits_with_1() -> None:
 
 
 def test_a_stopped_venue_is_read_from_its_log(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data") as venue:
         venue.stop()
     data = str(venue.data)
-    as_text, as_json = (ordinal("status", CONFIG, "--data", data, *form) for form in ((), ("--json",)))
+    as_text, as_json = (venue.run("status", *form) for form in ((), ("--json",)))
     assert (as_text.returncode, as_json.returncode) == (1, 1)
     status = json.loads(as_json.stdout)
     assert {process["state"] for process in status["processes"]} == {"stopped"}
     assert status["health"] == {"status": "failed", "checks": [], "reason": "the venue is not running"}
     end = next(p["levels"]["committed:1"] for p in status["partitions"] if p["name"] == "sym-1")
-    assert len(ordinal("tail", CONFIG, "sym-1", "--data", data).stdout.splitlines()) == end
-    assert ordinal("audit", CONFIG, "--data", data).returncode == 0
-    followed = ordinal("tail", CONFIG, "sym-1", "--data", data, "--follow")
+    assert len(venue.run("tail", "sym-1").stdout.splitlines()) == end
+    assert venue.run("audit").returncode == 0
+    followed = venue.run("tail", "sym-1", "--follow")
     assert (followed.returncode, followed.stderr) == (
         3, f"{data}: the venue is not running, so there is nothing to follow\n",
     )  # fmt: skip
@@ -468,27 +452,17 @@ def test_conformance_scripts_pass_and_are_recorded(venue: RunningVenue, tmp_path
 
 
 def test_hung_process_degrades_health(venue: RunningVenue) -> None:
-    wait_until_healthy(venue.port_base + 80)
-    hung = venue.pids()["matcher-a"]
-    os.kill(hung, signal.SIGSTOP)
-    try:
+    venue.wait_until_healthy()
+    with venue.paused("matcher-a"):
         # Its positions stall first, and then the status poll times out.
         wait_for_reason(venue, "matcher:sym-1:a", "matcher-a did not answer within 2 s")
-        status, answer = http(venue.port_base + 80, "/health/ready")
-    finally:
-        os.kill(hung, signal.SIGCONT)
+        status, answer = venue.http("/health/ready")
     assert (status, json.loads(answer)["status"]) == (200, "degraded")
-    wait_until_healthy(venue.port_base + 80)
+    venue.wait_until_healthy()
 
 
 def wait_for_reason(venue: RunningVenue, name: str, reason: str) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while True:
-        checks = json.loads(http(venue.port_base + 80, "/health/ready")[1])["checks"]
-        if reason in [check["reason"] for check in checks if check["name"] == name]:
-            return
-        assert time.monotonic() < deadline, checks
-        time.sleep(0.05)
+    wait_for(lambda: venue.reasons().get(name), reason)
 
 
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-"])

@@ -12,9 +12,10 @@ from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.gateway.http.tokens import hash_token
 from tests.kit.configs import DEMO
-from tests.kit.load.config import PORT_OFFSETS
-from tests.kit.ports import free_port_base
-from tests.kit.running_demo import ordinal, running_demo, wait_until_healthy
+from tests.kit.operations import run_admin
+from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.kit.program import ordinal
+from tests.kit.running_venue import running_venue
 
 
 def test_init_writes_a_valid_config_with_private_generated_passwords(
@@ -40,13 +41,13 @@ def test_standard_layout_runs_and_keeps_its_symbol_partitions(tmp_path: Path) ->
     config, data = tmp_path / "venue.toml", tmp_path / "data"
     written = config.read_text()
     config.write_text(written.replace('symbol = "BTC/USD"', 'symbol = "BTC/USD"\npartition = "sym-2"'))
-    with running_demo(data, config) as venue:
-        wait_until_healthy(venue.port_base + 80)
+    with running_venue(data, config) as venue:
+        venue.wait_until_healthy()
         config.write_text(written)
-        done = ordinal("admin", str(config), "reload", "--data", str(data))
+        done = run_admin(venue, "reload")
     remedy = "add [partition.sym-2] to the config\n"
     assert (done.returncode, done.stderr) == (2, f"{config}: partition.sym-2: missing, but the venue has it; {remedy}")
-    done = ordinal("audit", str(config), "--data", str(data))
+    done = venue.run("audit")
     assert done.returncode == 2
     assert done.stderr == f"{config}: partition.sym-2: missing, but the log has this partition; {remedy}"
     done = ordinal("run", str(config), "--data", str(data), "--port-base", str(free_port_base(PORT_OFFSETS)))

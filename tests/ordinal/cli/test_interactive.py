@@ -6,28 +6,19 @@ from pathlib import Path
 import pytest
 
 from tests.kit.configs import DEMO
-from tests.kit.running_demo import RunningVenue, ordinal, running_demo
-from tests.ordinal.cli.terminal import (
-    BACKSPACE,
-    CTRL_C,
-    ENTER,
-    LEFT,
-    UP,
-    TerminalProcess,
-)
+from tests.kit.operations import run_admin
+from tests.kit.program import ordinal
+from tests.kit.running_venue import RunningVenue
+from tests.ordinal.cli.terminal import BACKSPACE, CTRL_C, ENTER, LEFT, UP, TerminalProcess
 
 PROMPT = "ACME-1>"
 
 
-@pytest.fixture(scope="module")
-def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
-    with running_demo(tmp_path_factory.mktemp("terminal") / "data") as venue:
-        yield venue
-
-
 @pytest.fixture
 def client(venue: RunningVenue) -> Iterator[TerminalProcess]:
-    client = TerminalProcess("client", f"127.0.0.1:{venue.port_base + 1}", "--session", "ACME-1", "--password", "demo")
+    client = TerminalProcess(
+        "client", f"127.0.0.1:{venue.order_entry_port}", "--session", "ACME-1", "--password", "demo"
+    )
     try:
         client.wait_for("logged on as ACME-1", PROMPT)
         yield client
@@ -44,7 +35,7 @@ def test_line_editing_and_history_work_while_reports_arrive(client: TerminalProc
     assert "#2 accepted: sell 10 ALFA @ 10.49 day, OrderID sym-1-N" in client.wait_for("#2 accepted", PROMPT)
     client.press("buy BETA 1")
     client.wait_for("buy BETA 1")
-    address = f"127.0.0.1:{venue.port_base + 1}"
+    address = f"127.0.0.1:{venue.order_entry_port}"
     ordinal("client", address, "--session", "BOLT-1", "--password", "demo", stdin="buy ALFA 4 @ 10.49\n")
     traded = "#1 traded: sell 4 ALFA @ 10.49, 6 left, average 10.49, ExecID sym-1-N-1"
     assert traded in client.wait_for("#1 traded", PROMPT, "buy BETA 1")
@@ -65,7 +56,7 @@ def test_line_editing_and_history_work_while_reports_arrive(client: TerminalProc
 def test_terminal_is_restored_after_a_logout_by_the_venue(client: TerminalProcess, venue: RunningVenue) -> None:
     client.press("buy BETA 5 @ 8", ENTER, "buy BETA 6", ENTER, "half a li")
     client.wait_for("#1 accepted", "half a li")
-    ordinal("admin", str(DEMO), "session", "reset", "ACME-1", "--data", str(venue.data))
+    run_admin(venue, "session", "reset", "ACME-1")
     shown = client.wait_for("the venue ended the session", "ordinal run CONFIG", "\n")
     assert [line.split() for line in shown if line.startswith("1 ")] == [
         ["1", "buy", "5", "BETA", "8.00", "day", "5", "0.00", "sym-1-N"]

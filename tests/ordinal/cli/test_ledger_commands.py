@@ -2,9 +2,7 @@
 
 import asyncio
 import json
-import os
 import shlex
-import signal
 from pathlib import Path
 
 import pytest
@@ -17,7 +15,9 @@ from ordinal.exchange.records.ledger.transactions import Status
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.routes import ERROR_CODES, ROUTES
 from tests.kit.configs import CONFIGS, DEMO, LEDGER
-from tests.kit.running_demo import ROOT, ordinal, running_demo
+from tests.kit.operations import run_admin
+from tests.kit.running_venue import running_venue
+from tests.tidy.sources import ROOT
 
 
 class Commands:
@@ -55,7 +55,7 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
     pay = {"type": "transfer", "source": "a", "target": "b", "amount": "1", "asset": "GBP"}
     (tmp_path / "chain").write_text(json.dumps([pay, pay]))
     (tmp_path / "batch").write_text(json.dumps([{"operation": pay}, {"operation": pay | {"target": "nobody"}}]))
-    with running_demo(ledger.data, ledger.config) as venue:
+    with running_venue(ledger.data, ledger.config) as venue:
         for line in (
             *("asset GBP 2", "open a", "open b", "deposit a 1000 GBP --ref r", "deposit a 1000.00 GBP --ref r"),
             *("withdraw a 50 GBP", "hold h1 a b 123 GBP", "post h1 100 GBP", "hold h2 a b 5 GBP", "release h2"),
@@ -74,17 +74,14 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
         assert "too many decimal places" in ledger.run("deposit a 0.001 GBP", 2)
 
         ledger.config.write_text(LEDGER.read_text() + "[limits]\nledger_timeout_ms = 300")  # only the command sees it
-        os.kill(pid := venue.pids()["ledger"], signal.SIGSTOP)
-        try:
+        with venue.paused("ledger"):
             reference = ledger.run("deposit b 1000 GBP", 3).partition("repeat the command with ")[2]
-        finally:
-            os.kill(pid, signal.SIGCONT)
         ledger.config.write_text(LEDGER.read_text())
         ledger.run(f"deposit b 1000 GBP {reference}")
 
         assert asyncio.run(read_total(venue.port_base + 70, "demo")) == "1200.50"
         ledger.credentials.write_text(ledger.run("token b --account b"))
-        reloaded = ordinal("admin", str(ledger.config), "reload", "--data", str(ledger.data))
+        reloaded = run_admin(venue, "reload")
         assert reloaded.stdout == "tokens are now: b\n", reloaded.stderr
         assert asyncio.run(read_total(venue.port_base + 70, ledger.err.split()[-1])) == "1200.50"
         with pytest.raises(ApiError, match="unauthorized"):

@@ -14,6 +14,7 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.reference_data import SessionOptions, decode_reference_data
 from ordinal.gateway.limits import GatewayLimits
 from tests.kit.configs import DEMO, write_demo
+from tests.kit.operations import add_credentials
 from tests.ordinal.config.errors import config_errors
 
 ALFA = 'symbol = "ALFA"\npartition = "sym-1"\ntick = "0.01"\nlot = "1"\nlargest_order = 1000000'
@@ -350,8 +351,7 @@ def with_drop_copy(directory: Path, *keys: str, port: str = "drop_copy_port = 90
     file = write_demo(directory, ("drop_copy_port = 9002", port))
     file.write_text(file.read_text() + DROP_COPY + "\n".join(keys))
     password_hash = load_venue(DEMO).password_hashes["ACME-1"]
-    with (directory / "demo.credentials.toml").open("a") as credentials:
-        credentials.write(f'RISK-DC = "{password_hash}"\n')
+    add_credentials(directory, f'RISK-DC = "{password_hash}"\n')
     return file
 
 

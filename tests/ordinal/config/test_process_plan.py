@@ -11,6 +11,7 @@ from ordinal.exchange.hosting.process_config import load_process_config
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.address import SequencerAddress
 from tests.kit.configs import demo_venue, write_demo
+from tests.kit.operations import add_credentials
 
 DATA = Path("/venue")
 
@@ -138,8 +139,7 @@ def test_a_process_reaches_the_sequencer_by_socket_or_by_tcp_with_the_secret(tmp
         ('runs = ["gateway"]', 'runs = ["gateway"]\nsequencer_transport = "tcp"'),
     )
     secret = "s" * 32
-    with (tmp_path / "demo.credentials.toml").open("a") as credentials:
-        credentials.write(f'\n[secrets]\nsequencer = "{secret}"\n')
+    add_credentials(tmp_path, f'\n[secrets]\nsequencer = "{secret}"\n')
     plan = plan_processes(load_venue(file, port_base=9100), DATA)
     unix = "/venue/run/sequencer.streams.sock"
     assert plan["sequencer"].sequencers["sequencer"] == SequencerAddress(unix, "127.0.0.1", 9110, secret)

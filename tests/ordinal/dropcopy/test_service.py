@@ -12,7 +12,7 @@ from ordinal.dropcopy import service
 from ordinal.dropcopy.database.schema import source
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import InvalidInputError, RoleLockError
-from tests.kit.postgres import free_port
+from tests.kit.ports import free_port
 from tests.ordinal.dropcopy.rig import make_config
 
 

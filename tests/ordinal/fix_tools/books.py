@@ -3,7 +3,7 @@
 from ordinal.config.loader import load_venue
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.history.book import view_book
-from tests.kit.running_demo import RunningVenue
+from tests.kit.running_venue import RunningVenue
 
 Levels = list[tuple[str, int, int]]
 """Price, quantity and number of orders, best price first."""

@@ -4,7 +4,7 @@ import asyncio
 import os
 import signal
 import subprocess
-from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -20,17 +20,16 @@ from ordinal.fix_tools.bots.plan import plan_bots
 from ordinal.fix_tools.bots.run_bots import fund_accounts
 from ordinal.supervisor.supervision import pid_of
 from tests.kit.configs import DEMO, write_demo
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, ROOT, RunningVenue, admin, read_transactions, running_demo
+from tests.kit.operations import admin
+from tests.kit.running_venue import RunningVenue, read_transactions, running_venue
+from tests.kit.waiting import DEADLINE_S, until
 from tests.ordinal.fix_tools.books import read_book
+from tests.tidy.sources import ROOT
 
 SYMBOLS = ("BETA", "GAMA", "DLTA")
 
 
-async def wait_until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(DEADLINE_S):
-        while not condition():  # noqa: ASYNC110 - the condition depends on other processes
-            await asyncio.sleep(0.2)
+wait_until = partial(until, interval_s=0.2)
 
 
 def read_trades(venue: RunningVenue, symbol: str) -> list[Trade]:
@@ -100,14 +99,14 @@ def test_make_run_starts_the_bots_of_a_config_that_has_them(config: str, options
 
 async def test_funded_bots_trade_with_each_other_and_with_a_member(tmp_path: Path) -> None:
     config = write_demo(tmp_path, bots=True, clearing=True)
-    with running_demo(tmp_path / "data", config, None, "--bots") as venue:
+    with running_venue(tmp_path / "data", config, None, "--bots") as venue:
         assert "  bots             trading BETA, GAMA, DLTA\n" in venue.printed
         await wait_for_trading(venue, *SYMBOLS)
         await fund_accounts(plan_bots(load_venue(config), venue.data))
         transactions = read_transactions(venue)
         assert sum(entry.account == "@external" for it in transactions for entry in it.entries) == 3 * 4
         assert [alert for transaction in transactions for alert in transaction.details.alerts] == []
-        await (await logged_on(venue, "ACME-1")).order("lift", "buy 7 BETA 50.00")
+        await (await venue.logged_on("ACME-1")).order("lift", "buy 7 BETA 50.00")
         await wait_until(lambda: any(it.taker.participant == "ACME" for it in read_trades(venue, "BETA")))
         assert venue.stop() == 0
     trades = [trade for symbol in SYMBOLS for trade in read_trades(venue, symbol)]
@@ -120,7 +119,7 @@ async def test_funded_bots_trade_with_each_other_and_with_a_member(tmp_path: Pat
 @pytest.mark.long
 async def test_bots_survive_phases_and_kills_and_their_failure_leaves_the_venue_running(tmp_path: Path) -> None:
     config = write_demo(tmp_path, bots=True, append="[limits]\ncrashes_per_minute = 2\n")
-    with running_demo(tmp_path / "data", config, None, "--bots") as venue:
+    with running_venue(tmp_path / "data", config, None, "--bots") as venue:
         await wait_for_trading(venue, "GAMA")
         assert admin(venue, "instrument", "halt", "GAMA")[0] == 0
         await wait_until(lambda: count_events(venue, "bot order rejected", reason="INSTRUMENT_HALTED"))
@@ -136,7 +135,7 @@ async def test_bots_survive_phases_and_kills_and_their_failure_leaves_the_venue_
             if name == "bots":
                 await kill_bots(venue)
             else:
-                os.kill(venue.pids()[name], signal.SIGKILL)
+                venue.kill(name)
             await wait_until(lambda: count_events(venue, "process ready", child=name) == 2)  # noqa: B023
             await wait_for_trading(venue, *SYMBOLS)
         await kill_bots(venue)
@@ -148,15 +147,15 @@ async def test_bots_survive_phases_and_kills_and_their_failure_leaves_the_venue_
 @pytest.mark.long
 async def test_bots_find_a_distant_price_band_and_continue_there_after_a_restart(tmp_path: Path) -> None:
     config = write_demo(tmp_path, bots=True)
-    with running_demo(tmp_path / "data", config) as venue:
-        acme = await logged_on(venue, "ACME-1")
+    with running_venue(tmp_path / "data", config) as venue:
+        acme = await venue.logged_on("ACME-1")
         await acme.order("buy", "buy 1 DLTA 100.00")
         await acme.order("sell", "sell 1 DLTA 100.00")
         await wait_until(lambda: read_trades(venue, "DLTA"))
-    with running_demo(tmp_path / "data", config, None, "--bots") as venue:
+    with running_venue(tmp_path / "data", config, None, "--bots") as venue:
         await wait_for_trading(venue, "DLTA")
     rejects = count_events(venue, "bot order rejected", reason="PRICE_OUTSIDE_BAND")
-    with running_demo(tmp_path / "data", config, None, "--bots") as venue:
+    with running_venue(tmp_path / "data", config, None, "--bots") as venue:
         await wait_for_trading(venue, "DLTA")
     assert count_events(venue, "bot order rejected") == rejects > 0
     assert all(8000 < trade.price <= 10_000 for trade in read_trades(venue, "DLTA"))

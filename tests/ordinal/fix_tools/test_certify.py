@@ -11,17 +11,12 @@ import pytest
 
 from ordinal.errors import UnreachableError, UsageError
 from ordinal.fix_tools.certify import Certification, play_all, render_record
-from ordinal.fix_tools.transcript import (
-    Placeholders,
-    TranscriptError,
-    compare_messages,
-    frame_to_send,
-    read_transcript,
-)
+from ordinal.fix_tools.transcript import Placeholders, TranscriptError, compare_messages, frame_to_send, read_transcript
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from tests.kit.fix_client import framed
-from tests.kit.in_process_venue import until
-from tests.kit.running_demo import ordinal
+from tests.kit.ports import free_port
+from tests.kit.program import ordinal
+from tests.kit.waiting import until
 
 NAMES = {"SENDER": "US", "TARGET": "THEM", "PASSWORD": "secret", "VERSION": "FIX.4.4", "EMPTY": ""}
 PLACEHOLDERS = Placeholders(NAMES, 7, 4, 50)
@@ -93,13 +88,6 @@ def test_syntax_error_names_the_line(text: str, output: str) -> None:
     with pytest.raises(TranscriptError) as rejected:
         read_transcript(text)
     assert str(rejected.value) == output
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
 
 
 def is_in_use(port: int) -> bool:

@@ -9,8 +9,8 @@ import pytest
 from ordinal.errors import CheckFailedError
 from ordinal.fix_tools.certify import Certification, play_all
 from tests.kit.configs import CONFIGS, write_demo
-from tests.kit.fix_client import FixClient, values
-from tests.kit.running_demo import RunningVenue, running_demo
+from tests.kit.fix_client import values
+from tests.kit.running_venue import RunningVenue, running_venue
 
 CONFORMANCE = CONFIGS / "conformance" / "order-entry"
 
@@ -23,7 +23,7 @@ def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
         "ACME-2": 'mass_cancel = "participant"',
     }
     changes = [(f'comp_id = "{name}"', f'{text}\ncomp_id = "{name}"') for name, text in options.items()]
-    with running_demo(directory / "data", write_demo(directory, *changes)) as venue:
+    with running_venue(directory / "data", write_demo(directory, *changes)) as venue:
         yield venue
 
 
@@ -34,9 +34,7 @@ async def certify(venue: RunningVenue, session: str, script: Path, port: int = 1
 
 
 async def leave_order(venue: RunningVenue, session: str) -> None:
-    client = await FixClient.connect(venue.port_base + 1, session)
-    await client.log_on("98=0|108=30|141=Y|554=demo|8013=N|")
-    await client.frames(1)
+    client = await venue.logged_on(session, fields="8013=N|")
     await client.order("RESTING", "buy 1 ALFA 9.90")
     assert values(await client.frames(1), 39) == ["0"]
     await client.log_off()

@@ -1,10 +1,8 @@
 """`ordinal replay` against a running venue."""
 
-import json
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
@@ -13,7 +11,9 @@ import pytest
 
 from ordinal.cli.app import run_command
 from tests.kit.configs import CONFIGS, write_demo
-from tests.kit.running_demo import DEADLINE_S, ORDINAL, RunningVenue, ordinal, running_demo
+from tests.kit.program import ORDINAL, ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S, wait_for
 from tests.ordinal.fix_tools.books import Levels, read_book
 
 THROTTLE = ('comp_id = "CRUX-1"\n', 'comp_id = "CRUX-1"\nthrottle = true\n')
@@ -44,7 +44,7 @@ def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("replay")
     limits = "[limits]\nthrottle_orders = 5\nthrottle_burst = 5\nthrottle_window_ms = 60000\n"
     limits += "max_open_orders = 100_000\nrecords_per_s = 1_000_000\nmessages_per_s = 1_000_000\n"
-    with running_demo(directory / "data", write_demo(directory, THROTTLE, append=limits)) as running:
+    with running_venue(directory / "data", write_demo(directory, THROTTLE, append=limits)) as running:
         yield running
 
 
@@ -53,7 +53,7 @@ class Replayer:
 
     def __init__(self, venue: RunningVenue, directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
         self.file = directory / "ALFA_2024-03-01_34200000_57600000_message_5.csv"
-        self.options = ["--connect", f"127.0.0.1:{venue.port_base + 1}", "--cancel-open"]
+        self.options = ["--connect", f"127.0.0.1:{venue.order_entry_port}", "--cancel-open"]
         self._capsys = capsys
 
     def run(self, text: str, *options: str) -> tuple[int, list[str], str]:
@@ -76,7 +76,7 @@ def test_a_lobster_file_leaves_the_book_that_it_implies(venue: RunningVenue, rep
         "skipped 6", "1 cross trade", "1 halt indicator", "1 hidden execution", "1 order not open",
         "2 order not submitted in the file",
     ], "")  # fmt: skip
-    book = json.loads(ordinal("book", str(venue.config), "ALFA", "--json", "--data", str(venue.data)).stdout)
+    book = venue.report("book", "ALFA")
     # Order 11 would have 40 left if a partial cancel had cost it its priority.
     assert book["bids"] == [{"price": "10.00", "quantity": "25", "orders": 1}]
     assert book["asks"] == [{"price": "10.10", "quantity": "300", "orders": 1}]
@@ -168,7 +168,7 @@ def test_a_replay_that_cannot_work_stops(
 
 
 def test_a_replay_to_the_drop_copy_port_stops(venue: RunningVenue, replayer: Replayer) -> None:
-    options = ("--session", "ACME-DC", "--connect", f"127.0.0.1:{venue.port_base + 2}")
+    options = ("--session", "ACME-DC", "--connect", f"127.0.0.1:{venue.drop_copy_port}")
     code, _, error = replayer.run(HEADER + "0,new,,ALFA,buy,1,1\n", *options)
     assert (code, error.startswith("FILE: the venue rejected a message: NOT_ON_A_DROP_COPY")) == (1, True), error
 
@@ -184,10 +184,7 @@ def test_an_interrupted_replay_prints_its_summary(
     command = [ORDINAL, "replay", str(replayer.file), *replayer.options]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         try:
-            deadline = time.monotonic() + DEADLINE_S
-            while read_book(venue, "BETA")[0] != [(price, 1, 1)]:
-                assert time.monotonic() < deadline
-                time.sleep(0.1)
+            wait_for(lambda: read_book(venue, "BETA")[0], [(price, 1, 1)])
             os.kill(*((process.pid, signal.SIGINT) if victim == "replay" else (venue.pids()[victim], signal.SIGKILL)))
             out, err = process.communicate(timeout=DEADLINE_S)
         finally:

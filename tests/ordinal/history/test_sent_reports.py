@@ -5,10 +5,10 @@ from ordinal.history.trace import trace_order
 from tests.gateway.drop_copy.copies import set_desk_scope
 from tests.kit.configs import demo_venue
 from tests.kit.fix_client import numbers, values
-from tests.kit.in_process_venue import on_uvloop, until, venue
+from tests.kit.in_process_venue import venue
+from tests.kit.waiting import until
 
 
-@on_uvloop
 async def test_trace_has_the_numbers_of_reports_and_of_drop_copies() -> None:
     async with venue() as running:
         await running.set_scopes({"ACME-DC": ("ACME",)})

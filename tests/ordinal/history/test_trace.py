@@ -31,8 +31,8 @@ from ordinal.history.venue_log import observer_config, read_log
 from tests.exchange.streams.local.storage import sealed_log
 from tests.kit.configs import DEMO, demo_venue
 from tests.kit.logs import Writes, write_derived_log, write_log
+from tests.kit.program import ordinal
 from tests.kit.records import UNITS, new_order
-from tests.kit.running_demo import ordinal
 
 ACME, BOLT = "orders/ACME/ACME-1", "orders/BOLT/BOLT-1"
 BUY, SELL = Side.BUY, Side.SELL

@@ -2,11 +2,7 @@
 
 from prometheus_client import CollectorRegistry, generate_latest
 
-from ordinal.exchange.telemetry.status import (
-    CheckpointStatus,
-    KillSwitchStatus,
-    RejectedLogon,
-)
+from ordinal.exchange.telemetry.status import CheckpointStatus, KillSwitchStatus, RejectedLogon
 from ordinal.gateway.messages.rejects import CODES
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector

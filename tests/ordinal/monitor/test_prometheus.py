@@ -5,7 +5,6 @@ import json
 import os
 import re
 import shutil
-import signal
 import subprocess
 import time
 from collections.abc import Iterator
@@ -17,8 +16,10 @@ from urllib.parse import urlencode
 import pytest
 
 from tests.kit.configs import CONFIGS, write_demo
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import ROOT, RunningVenue, http, ordinal, running_demo, wait_for
+from tests.kit.operations import administer, edit_config
+from tests.kit.running_venue import RunningVenue, http, running_venue
+from tests.kit.waiting import wait_for
+from tests.tidy.sources import ROOT
 
 MONITORING = CONFIGS / "monitoring"
 RULES = (MONITORING / "alerts.yml").read_text()
@@ -52,7 +53,7 @@ def test_every_alert_has_a_runbook_entry_and_a_firing_case() -> None:
 def running_prometheus(directory: Path, venue: RunningVenue) -> Iterator[int]:
     """Run Prometheus on the shipped files, with the venue as its target and shorter intervals. Yield its port."""
     shutil.copytree(MONITORING, directory)
-    for name, old, new in (("prometheus.yml", ": 5s", ": 1s"), ("targets.yml", ":9080", f":{venue.port_base + 80}")):
+    for name, old, new in (("prometheus.yml", ": 5s", ": 1s"), ("targets.yml", ":9080", f":{venue.http_port}")):
         (directory / name).write_text((directory / name).read_text().replace(old, new))
     port = venue.port_base + PROMETHEUS_OFFSET
     options = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address=127.0.0.1:{port}"]
@@ -84,7 +85,7 @@ def has_data(port: int, expression: str) -> bool:
 
 async def trade(venue: RunningVenue, prefix: str) -> None:
     """Have four orders accepted and one rejected. 65 ALFA trade, and a bid remains in ALFA and in GAMA."""
-    acme = await logged_on(venue, "ACME-1")
+    acme = await venue.logged_on("ACME-1")
     orders = ("buy 100 ALFA 9.90", "sell 40 ALFA 9.90", "sell 25 ALFA 9.90", "buy 7 GAMA 1.00", "buy 1 ALFA 9.905")
     for number, terms in enumerate(orders):
         await acme.order(f"{prefix}{number}", terms)
@@ -133,9 +134,7 @@ def check_alerts(port: int) -> None:
 
 def check_replay_is_not_counted(port: int, venue: RunningVenue) -> None:
     """Kill both matchers. They have no checkpoint, so they replay the first round of trading."""
-    pids = venue.pids()
-    for name in ("matcher-a", "matcher-b"):
-        os.kill(pids[name], signal.SIGKILL)
+    venue.kill("matcher-a", "matcher-b")
     restarted = f'count(ordinal_process_start_time_seconds{{process=~"matcher-."}} > {time.time()}) == 2'
     wait_for(lambda: has_data(port, f"{restarted} and count(ordinal_resting_orders) == 2"), True)
     asyncio.run(trade(venue, "B"))
@@ -145,20 +144,14 @@ def check_replay_is_not_counted(port: int, venue: RunningVenue) -> None:
     assert query(port, "sum(resets(ordinal_orders_total[1h]))") == {"": 0}
 
 
-def administer(venue: RunningVenue, line: str) -> None:
-    options = ("--why", "test", "--data", str(venue.data), "--port-base", str(venue.port_base))
-    result = ordinal("admin", str(venue.config), *line.split(), *options)
-    assert result.returncode == 0, result.stderr
-
-
 def check_moved_instrument(port: int, venue: RunningVenue) -> None:
     """Move ALFA to another partition with a lot of 5, and trade there."""
     old, new = (
         f'"ALFA"\npartition = "{name}"\ntick = "0.01"\nlot = "{lot}"' for name, lot in (("sym-1", 1), ("sym-2", 5))
     )
-    venue.config.write_text(venue.config.read_text().replace(old, new))
+    edit_config(venue.config, (old, new))
     for line in ("instrument halt ALFA", "reload", "instrument resume ALFA"):
-        administer(venue, line)
+        administer(venue, *line.split(), "--why", "test")
     asyncio.run(trade(venue, "C"))
     wait_for(lambda: query(port, "ordinal_volume_total > 0", "partition"), {"sym-1": 130, "sym-2": 65})
     statuses = 'ordinal_instrument_status{symbol="ALFA"} == 1'
@@ -173,7 +166,7 @@ def test_prometheus_scrapes_the_venue_and_answers_every_query(tmp_path: Path) ->
         '\n[process.auditor]\nruns = ["auditor:sym-1"]\n\n[limits]\nstall_timeout_ms = 120_000\nhang_timeout_s = 120\n'
     )
     config = write_demo(tmp_path, append=added, clearing=True)
-    with running_demo(tmp_path / "data", config) as venue, running_prometheus(tmp_path / "prometheus", venue) as port:
+    with running_venue(tmp_path / "data", config) as venue, running_prometheus(tmp_path / "prometheus", venue) as port:
         # A rate needs a sample from before the events.
         for expression in ("count(ordinal_orders_total) == 4", "ordinal_order_latency_seconds_count"):
             wait_for(lambda expression=expression: has_data(port, expression), True)

@@ -8,7 +8,8 @@ from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.streams.api import SEQUENCED, ReadRun
 from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, TradingStatus
 from ordinal.monitor.trading import PartitionTotals, update_totals
-from tests.kit.in_process_venue import PARTITIONS, on_uvloop, until, venue
+from tests.kit.in_process_venue import PARTITIONS, venue
+from tests.kit.waiting import until
 
 
 def replica(tag: str, tape_end: int, orders: int, started: int = 1, rewinds: int = 0) -> DecoderHostStatus:
@@ -99,7 +100,6 @@ def test_volume_is_exact_and_gauges_follow_the_most_advanced_replica() -> None:
     assert totals["sym-1"].latest is None
 
 
-@on_uvloop
 async def test_a_replica_reports_no_tape_end_until_its_replay_is_complete() -> None:
     ends: list[int | None] = []
 

@@ -5,16 +5,19 @@ import signal
 import socket
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
 
 from ordinal.config.loader import load_venue
-from ordinal.supervisor.nats_server import find_server, write_server_config
-from tests.kit.configs import CLUSTER, CLUSTER_PORT_OFFSETS, write_cluster
-from tests.kit.ports import free_port_base
-from tests.kit.running_demo import DEADLINE_S, ORDINAL, ordinal, running_demo, wait_until_healthy
+from ordinal.supervisor.nats_server import write_server_config
+from tests.kit.configs import CLUSTER, write_cluster
+from tests.kit.nats_cluster import running_server
+from tests.kit.ports import CLUSTER_PORT_OFFSETS, free_port_base
+from tests.kit.program import ORDINAL, ordinal
+from tests.kit.running_venue import running_venue, wait_until_healthy
+from tests.kit.waiting import DEADLINE_S
 
 
 def trade(port: int, session: str, commands: str) -> list[str]:
@@ -24,7 +27,7 @@ def trade(port: int, session: str, commands: str) -> list[str]:
 
 
 def test_trial_trades_across_nodes_and_stops_in_order(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data", CLUSTER, None, "--bots") as venue:
+    with running_venue(tmp_path / "data", CLUSTER, None, "--bots") as venue:
         base = venue.port_base
         assert re.findall(r"FIX order entry +(\S+)", venue.printed) == [f"127.0.0.1:{base + it}" for it in (1, 11)]
         pids = re.findall(r"pid (\d+)", venue.printed)
@@ -43,15 +46,15 @@ def test_trial_trades_across_nodes_and_stops_in_order(tmp_path: Path) -> None:
         event for event in venue.events() if (event["process"], event["event"]) == ("cluster", "process stopped")
     ]
     assert [event["child"] for event in stopped] == ["bots", "n1", "n2", "n3", "nats-n1", "nats-n2", "nats-n3"]
-    assert {event["how"] for event in venue.events() if event["event"] == "process stopped"} == {"exit code 0"}
+    assert {event["how"] for event in venue.events("process stopped")} == {"exit code 0"}
     assert [pid for pid in pids if Path(f"/proc/{pid}").exists()] == []
-    published = [event for event in venue.events() if event["event"] == "reference data published"]
+    published = venue.events("reference data published")
     assert sorted(bool(event["records"]) for event in published if event["partition"] == "sym-1") == [
         False,
         False,
         True,
     ]
-    assert sorted(event["new"] for event in venue.events() if event["event"] == "venue open") == [False, False, True]
+    assert sorted(event["new"] for event in venue.events("venue open")) == [False, False, True]
 
 
 def test_trial_starts_nothing_if_a_server_port_is_taken(tmp_path: Path) -> None:
@@ -83,19 +86,13 @@ def test_node_gives_up_on_an_unreachable_cluster(tmp_path: Path) -> None:
     )
 
 
-@contextmanager
-def running_server(config: Path, base: int, node: str, data: Path) -> Iterator[subprocess.Popen[bytes]]:
-    file = write_server_config(load_venue(config, base), node, data / node)
-    with subprocess.Popen([find_server().path, "-c", file, "-l", file.with_suffix(".log")]) as server:
-        try:
-            yield server
-        finally:
-            server.kill()
+def node_server(config: Path, base: int, node: str, data: Path) -> AbstractContextManager[subprocess.Popen[bytes]]:
+    return running_server(write_server_config(load_venue(config, base), node, data / node))
 
 
 def test_node_with_another_secret_is_rejected(tmp_path: Path) -> None:
     config, base = write_cluster(tmp_path), free_port_base(CLUSTER_PORT_OFFSETS)
-    with running_server(config, base, "n1", tmp_path):
+    with node_server(config, base, "n1", tmp_path):
         credentials = tmp_path / "cluster.credentials.toml"
         credentials.write_text(credentials.read_text().replace("public-secret", "another-secret"))
         code, (line,) = start_error(config, base, tmp_path / "n1")
@@ -125,7 +122,7 @@ def running_node(base: int, node: str, data: Path) -> Iterator[None]:
 def test_each_node_starts_and_stops_alone_even_with_a_server_down(tmp_path: Path) -> None:
     base = free_port_base(CLUSTER_PORT_OFFSETS)
     with ExitStack() as stack:
-        servers = [stack.enter_context(running_server(CLUSTER, base, node, tmp_path)) for node in ("n1", "n2", "n3")]
+        servers = [stack.enter_context(node_server(CLUSTER, base, node, tmp_path)) for node in ("n1", "n2", "n3")]
         with running_node(base, "n2", tmp_path):  # has no matcher
             servers[0].kill()
         for node in ("n1", "n3"):  # n1 has neither its server nor a transactor

@@ -12,9 +12,8 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.supervisor.data_directory import prepare_data_dir
 from tests.kit.configs import CLUSTER, CONFIGS, DEMO, write_cluster, write_demo
-from tests.kit.load.config import PORT_OFFSETS
-from tests.kit.ports import free_port_base
-from tests.kit.running_demo import ORDINAL, ordinal
+from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.kit.program import ORDINAL, ordinal
 
 REMEDY = "a venue cannot change its engine, so choose another directory"
 

@@ -19,9 +19,11 @@ from ordinal.exchange.telemetry.status_socket import fetch_status
 from tests.kit.configs import DEMO
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import PASSWORD_HASH
-from tests.kit.load.config import PORT_OFFSETS
-from tests.kit.ports import free_port_base
-from tests.kit.running_demo import DEADLINE_S, ORDINAL, ROOT, running_demo
+from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.kit.program import ORDINAL
+from tests.kit.running_venue import running_venue
+from tests.kit.waiting import DEADLINE_S
+from tests.tidy.sources import ROOT
 
 SMALL_VENUE = """
 instrument = [{ symbol = "ALFA", tick = "1", lot = "1", largest_order = 1 }]
@@ -125,12 +127,12 @@ async def test_a_venue_that_ignores_sighup_outlives_its_terminal(tmp_path: Path)
 
 @pytest.mark.skipif(signal.getsignal(signal.SIGHUP) is signal.SIG_IGN, reason="the tests run under nohup")
 async def test_a_repeated_sighup_does_not_cut_the_shutdown_short(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data", write_small_venue(tmp_path)) as venue:
+    with running_venue(tmp_path / "data", write_small_venue(tmp_path)) as venue:
         async with asyncio.timeout(DEADLINE_S):
             while venue.process.poll() is None:
                 venue.process.send_signal(signal.SIGHUP)
                 await asyncio.sleep(0.005)
-    stopped = [(event["child"], event["how"]) for event in venue.events() if event["event"] == "process stopped"]
+    stopped = [(event["child"], event["how"]) for event in venue.events("process stopped")]
     assert stopped == [("gateway-1", "exit code 0"), ("decoders", "exit code 0"), ("sequencer", "exit code 0")]
 
 

@@ -19,9 +19,10 @@ from ordinal.exchange.streams.api import StreamClientError
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.supervisor import nats_server
 from ordinal.supervisor.nats_server import find_server, write_server_config
-from tests.kit.configs import CLUSTER_PORT_OFFSETS, EXTERNAL_SERVERS, NO_SERVERS, write_cluster
-from tests.kit.ports import free_port_base
-from tests.kit.running_demo import DEADLINE_S
+from tests.kit.configs import EXTERNAL_SERVERS, NO_SERVERS, write_cluster
+from tests.kit.nats_cluster import running_server
+from tests.kit.ports import CLUSTER_PORT_OFFSETS, free_port_base
+from tests.kit.waiting import DEADLINE_S
 
 TLS = '\n[jetstream]\nauthorities = "authority.pem"\ncertificate = "nats.pem"\nkey = "nats.pem"\n'
 
@@ -80,8 +81,7 @@ def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Venue]:
         for node in ("n1", "n2"):
             config = write_server_config(venue, node, directory / node)
             assert config.stat().st_mode & 0o777 == 0o600
-            command = [find_server().path, "-c", config, "-l", config.with_suffix(".log")]
-            servers.callback(servers.enter_context(subprocess.Popen(command)).kill)
+            servers.enter_context(running_server(config))
         yield venue
 
 

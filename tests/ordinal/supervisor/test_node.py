@@ -5,8 +5,6 @@ import os
 import select
 import signal
 import stat
-import time
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -14,14 +12,15 @@ import pytest
 from ordinal.exchange.operating_system import open_pidfd
 from ordinal.exchange.records.partitions import VENUE_PARTITIONS
 from tests.kit.configs import DEMO, write_demo
-from tests.kit.load.config import PORT_OFFSETS
 from tests.kit.local_streams import open_log
-from tests.kit.ports import free_port_base
-from tests.kit.running_demo import DEADLINE_S, RunningVenue, ordinal, running_demo, wait_until_healthy
+from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.kit.program import ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S, wait_until
 
 
 def test_a_venue_opens_prints_its_endpoints_and_stops_in_order(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data") as venue:
         base = venue.port_base
         assert venue.stop() == 0
     assert venue.printed == (
@@ -35,27 +34,27 @@ def test_a_venue_opens_prints_its_endpoints_and_stops_in_order(tmp_path: Path) -
         "  history          NEW VENUE: no earlier log was found, so IDs start again\n"
         "Ctrl-C stops it\n"
     )
-    started = [event["child"] for event in venue.events() if event["event"] == "process started"]
+    started = [event["child"] for event in venue.events("process started")]
     assert started == [
         "sequencer", "clock-a", "clock-b", "matcher-a", "matcher-b", "partitioner-a", "partitioner-b", "gateway-1",
         "monitor",
     ]  # fmt: skip
-    stopped = [event["child"] for event in venue.events() if event["event"] == "process stopped"]
+    stopped = [event["child"] for event in venue.events("process stopped")]
     assert [sorted(stopped[first:last]) for first, last in ((0, 1), (1, 3), (3, 5), (5, 7), (7, 8), (8, 9))] == [
         ["gateway-1"], ["partitioner-a", "partitioner-b"], ["matcher-a", "matcher-b"], ["clock-a", "clock-b"],
         ["monitor"], ["sequencer"],
     ]  # fmt: skip
-    assert {event["how"] for event in venue.events() if event["event"] == "process stopped"} == {"exit code 0"}
+    assert {event["how"] for event in venue.events("process stopped")} == {"exit code 0"}
 
 
 def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
     data = tmp_path / "data"
-    with running_demo(data) as venue:
+    with running_venue(data) as venue:
         venue.stop(signal.SIGINT)
     ends = {name: partition.end for name, partition in open_log(data).partitions.items()}
-    with running_demo(data) as venue:
+    with running_venue(data) as venue:
         venue.stop()
-        published = [event for event in venue.events() if event["event"] == "reference data published"]
+        published = venue.events("reference data published")
     assert [(event["partition"], event["records"], event["end"]) for event in published] == [
         ("sym-1", 18, 18), ("sym-2", 15, 15), ("sym-1", 0, 18), ("sym-2", 0, 15),
     ]  # fmt: skip
@@ -67,7 +66,7 @@ def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
 
 
 def test_changed_reference_data_is_rejected_before_any_port_opens(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data") as venue:
         venue.stop()
     changed = write_demo(tmp_path, ('tick = "0.01"', 'tick = "0.05"'))
     base = str(venue.port_base)
@@ -78,21 +77,21 @@ def test_changed_reference_data_is_rejected_before_any_port_opens(tmp_path: Path
         f"restore it, or start with --defer-changes, then run: ordinal admin {changed} reload"
     )
     assert "gateway-1" not in rejected.stderr
-    with running_demo(tmp_path / "data", changed, None, "--defer-changes") as venue:
-        deferred = [event for event in venue.events() if event["event"] == "change deferred until the next reload"]
+    with running_venue(tmp_path / "data", changed, None, "--defer-changes") as venue:
+        deferred = venue.events("change deferred until the next reload")
     assert [(event["key"], event["published"]) for event in deferred] == [("instrument[ALFA].tick", '"0.01"')]
 
 
 def test_killed_process_is_restarted(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data") as venue:
         before = venue.pids()
         for name in ("matcher-a", "sequencer", "gateway-1"):
             os.kill(before[name], signal.SIGKILL)
             while True:
-                process = venue.processes()[name]
-                if process["state"] == "running" and process["pid"] != before[name]:
+                process = venue.children()[name]
+                if process.state == "running" and process.pid != before[name]:
                     break
-            assert process["last_death"] == "signal SIGKILL"
+            assert process.last_death == "signal SIGKILL"
         assert [name for name, pid in venue.pids().items() if pid != before[name]] == [
             "sequencer", "matcher-a", "gateway-1",
         ]  # fmt: skip
@@ -100,32 +99,30 @@ def test_killed_process_is_restarted(tmp_path: Path) -> None:
 
 def test_hung_processes_are_restarted_and_those_waiting_for_them_are_not(tmp_path: Path) -> None:
     hung = ["sequencer", "clock-a", "matcher-a", "partitioner-a", "monitor"]
-    with running_demo(tmp_path / "data", write_demo(tmp_path, append="\n[limits]\nhang_timeout_s = 3\n")) as venue:
+    with running_venue(tmp_path / "data", write_demo(tmp_path, append="\n[limits]\nhang_timeout_s = 3\n")) as venue:
         before = venue.pids()
         for name in hung:
             os.kill(before[name], signal.SIGSTOP)
-        deadline = time.monotonic() + DEADLINE_S
-        while any(venue.pids()[name] == before[name] for name in hung) and time.monotonic() < deadline:
-            time.sleep(0.1)
-        wait_until_healthy(venue.port_base + 80)
-        killed = {event["child"]: event["reason"] for event in venue.events() if event["event"] == "process killed"}
+        wait_until(venue.pids, lambda pids: all(pids[name] != before[name] for name in hung))
+        venue.wait_until_healthy()
+        killed = {event["child"]: event["reason"] for event in venue.events("process killed")}
     assert killed == dict.fromkeys(hung, "unresponsive for 3 s (hang_timeout_s)")
 
 
 def test_a_data_path_longer_than_a_socket_address_works(tmp_path: Path) -> None:
     committer = '\n[process.committer-2]\nruns = ["committer"]\ndirectory = "second-disk"\n'
     config = write_demo(tmp_path, append=committer)
-    with running_demo(tmp_path / ("d" * 200), config) as venue:
-        wait_until_healthy(venue.port_base + 80)
+    with running_venue(tmp_path / ("d" * 200), config) as venue:
+        venue.wait_until_healthy()
         for command, *rest in (["status"], ["admin", "instrument", "halt", "ALFA", "--why", "test"]):
-            done = ordinal(command, str(config), *rest, "--data", str(venue.data))
+            done = venue.run(command, *rest)
             assert (done.returncode, done.stderr) == (0, "")
         assert {stat.S_IMODE(path.stat().st_mode) for path in venue.data.glob("run/*.sock")} == {0o600}
         assert venue.stop() == 0
 
 
 def test_every_process_dies_with_a_supervisor_that_is_killed(tmp_path: Path) -> None:
-    with running_demo(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data") as venue:
         watched = {open_pidfd(pid) for pid in venue.pids().values()}
         assert len(watched) == 9
         venue.process.kill()
@@ -134,7 +131,7 @@ def test_every_process_dies_with_a_supervisor_that_is_killed(tmp_path: Path) -> 
             assert select.select([process], [], [], DEADLINE_S)[0] == [process]
             os.close(process)
     # The lock, log and sockets can be reused immediately.
-    with running_demo(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data") as venue:
         assert venue.stop() == 0
 
 
@@ -152,13 +149,6 @@ def test_startup_failure_names_the_process(tmp_path: Path) -> None:
     assert [json.loads(line)["event"] for line in logged] == [
         "process started", "log cannot be used", "process failed", "venue stopping", "venue stopped",
     ]  # fmt: skip
-
-
-@pytest.fixture(scope="module")
-def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
-    """Run one venue for the tests that do not modify it."""
-    with running_demo(tmp_path_factory.mktemp("shared") / "data") as venue:
-        yield venue
 
 
 def test_data_directory_in_use_is_rejected(venue: RunningVenue) -> None:
@@ -200,14 +190,11 @@ def test_sockets_and_configs_are_owner_only(venue: RunningVenue) -> None:
 def test_a_venue_runs_without_linux_only_calls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ORDINAL_PORTABLE", "1")
     config = write_demo(tmp_path)
-    with running_demo(tmp_path / ("d" * 200), config) as venue:
+    with running_venue(tmp_path / ("d" * 200), config) as venue:
         killed = venue.pids()["sequencer"]
         os.kill(killed, signal.SIGKILL)
-        deadline = time.monotonic() + DEADLINE_S
-        while (process := venue.processes()["sequencer"])["state"] != "running" or process["pid"] == killed:
-            assert time.monotonic() < deadline, process
-            time.sleep(0.05)
-        wait_until_healthy(venue.port_base + 80)
+        wait_until(lambda: venue.children()["sequencer"], lambda it: it.state == "running" and it.pid != killed)
+        venue.wait_until_healthy()
         assert venue.stop() == 0
-    audit = ordinal("audit", str(config), "--data", str(venue.data))
+    audit = venue.run("audit")
     assert (audit.returncode, audit.stderr) == (0, "")

@@ -1,7 +1,6 @@
 """`ordinal admin reload` extends a running venue without disturbing trading."""
 
 import asyncio
-import json
 from itertools import pairwise
 from pathlib import Path
 
@@ -16,9 +15,9 @@ from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.supervisor.node import write_process_config
 from ordinal.supervisor.reload import reload
 from tests.kit.configs import CLEARING_DEMO, SYM_3, write_demo
-from tests.kit.fix_client import FixClient, trade_once, values
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import RunningVenue, admin, http, ordinal, running_demo, wait_until_healthy
+from tests.kit.fix_client import trade_once, values
+from tests.kit.operations import add_credentials, admin
+from tests.kit.running_venue import RunningVenue, running_venue
 
 AUDITOR = """
 [process.auditor]
@@ -51,8 +50,7 @@ def extend_config(config: Path) -> None:
     for tag in "ab":
         text = text.replace(f'"partitioner:sym-2:{tag}"', f'"partitioner:sym-2:{tag}", "partitioner:sym-3:{tag}"')
     config.write_text(text + SYM_3 + USER_3 + GATEWAY_2)
-    with (config.parent / "demo.credentials.toml").open("a") as credentials:
-        credentials.write(f'DUNE-1 = "{hashed_password("secret")}"\n')
+    add_credentials(config.parent, f'DUNE-1 = "{hashed_password("secret")}"\n')
 
 
 def test_documented_reload_example_is_valid(tmp_path: Path) -> None:
@@ -68,9 +66,9 @@ def test_documented_reload_example_is_valid(tmp_path: Path) -> None:
 async def test_reload_adds_partitions_a_member_and_a_gateway_during_trading(tmp_path: Path) -> None:
     # On a busy machine, restarting the partitioners can take long enough to count as a stall.
     config = write_demo(tmp_path, append=AUDITOR + "[limits]\nstall_timeout_ms = 120_000\n")
-    with running_demo(tmp_path / "data", config) as venue:
+    with running_venue(tmp_path / "data", config) as venue:
         before = {name: pid for name, pid in venue.pids().items() if name != "auditor"}
-        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+        acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
         await trade_once(acme, bolt, 0, "ALFA")
         extend_config(config)
         reloading = asyncio.create_task(asyncio.to_thread(admin, venue, "reload", "--why", "new market"))
@@ -91,28 +89,26 @@ async def test_reload_adds_partitions_a_member_and_a_gateway_during_trading(tmp_
         assert trades > 1
         assert {name: pid for name, pid in venue.pids().items() if name in before} == before
         assert venue.pids().keys() - before.keys() == {"auditor", "matcher-3a", "matcher-3b", "projector", "gateway-2"}
-        dune = await logged_on(venue, "DUNE-1", "secret")
+        dune = await venue.logged_on("DUNE-1", "secret")
         await trade_once(acme, dune, 1001, "HOTL")
         await trade_once(dune, bolt, 1002, "HOTL")
         await trade_once(bolt, dune, 1003, "ALFA")
-        crux = await FixClient.connect(venue.port_base + 3, "CRUX-1")
-        await crux.log_on("98=0|108=30|141=Y|554=demo|")
-        assert "35=A|" in (await crux.frames(1))[0]
+        crux = await venue.logged_on("CRUX-1", port=venue.port_base + 3)
         await trade_once(crux, dune, 1004, "HOTL")
         assert admin(venue, "reload") == (0, "nothing to change: the venue already matches the config\n")
-        wait_until_healthy(venue.port_base + 80)
-        names = {check["name"] for check in json.loads(http(venue.port_base + 80, "/health/ready")[1])["checks"]}
+        venue.wait_until_healthy()
+        names = {check["name"] for check in venue.health()["checks"]}
         assert names >= {"sym-3", "user-3", "matcher:sym-3:a", "partitioner:sym-3:b", "clock:sym-3:a", "gateway-2"}
         for member in (acme, bolt, dune, crux):
             await member.log_off()
         venue.stop()
-    with running_demo(tmp_path / "data", config) as venue:
-        dune = await logged_on(venue, "DUNE-1", "secret")
+    with running_venue(tmp_path / "data", config) as venue:
+        dune = await venue.logged_on("DUNE-1", "secret")
         await dune.order("D1", "buy 5 HOTL 1.05")
         assert values(await dune.frames(1), 150) == ["0"]
         dune.close()
         venue.stop()
-    audit = ordinal("audit", str(config), "--data", str(venue.data))
+    audit = venue.run("audit")
     assert audit.returncode == 0, audit.stdout + audit.stderr
     assert "user-3 sym-3/DUNE: " in audit.stdout
     assert "sym-3 projection/sym-3/hotl: 3 records match the replay of sym-3\n" in audit.stdout
@@ -120,14 +116,14 @@ async def test_reload_adds_partitions_a_member_and_a_gateway_during_trading(tmp_
 
 async def test_interrupted_reload_can_be_repeated(tmp_path: Path) -> None:
     config = write_demo(tmp_path)
-    with running_demo(tmp_path / "data", config) as venue:
+    with running_venue(tmp_path / "data", config) as venue:
         extend_config(config)
         plan = plan_processes(load_venue(config, venue.port_base), venue.data)
         write_process_config(plan["sequencer"])  # only the sequencer knows the new partitions
         code, output = admin(venue, "reload")
         assert (code, "participant[DUNE]" in output) == (0, True)
-        dune = await logged_on(venue, "DUNE-1", "secret")
-        bolt = await logged_on(venue, "BOLT-1")
+        dune = await venue.logged_on("DUNE-1", "secret")
+        bolt = await venue.logged_on("BOLT-1")
         await trade_once(dune, bolt, 1, "HOTL")
         for member in (dune, bolt):
             await member.log_off()
@@ -147,7 +143,7 @@ async def test_reload_requires_a_running_gateway(tmp_path: Path) -> None:
 @pytest.fixture(scope="module")
 def running(tmp_path_factory: pytest.TempPathFactory) -> RunningVenue:  # type: ignore[misc]
     directory = tmp_path_factory.mktemp("growth")
-    with running_demo(directory / "data", write_demo(directory)) as venue:
+    with running_venue(directory / "data", write_demo(directory)) as venue:
         yield venue
 
 

@@ -1,6 +1,5 @@
 """Instruments and sessions of a running venue change through `reload` and the operator commands."""
 
-import json
 from collections.abc import Iterator
 from unittest.mock import AsyncMock
 
@@ -12,8 +11,9 @@ from ordinal.errors import UsageError
 from ordinal.supervisor.reload import reload
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import summarize_reports, values
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import RunningVenue, admin, ordinal, records, running_demo, wait_for
+from tests.kit.operations import admin, edit_config
+from tests.kit.running_venue import RunningVenue, records, running_venue
+from tests.kit.waiting import wait_for
 
 UNCHANGED = "nothing to change: the venue already matches the config\n"
 SYM_3 = """[partition.sym-3]
@@ -33,23 +33,19 @@ def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("changes")
     no_expiry = 'day_end = "00:00"', ""
     config = write_demo(directory, no_expiry, append="[limits]\nstall_timeout_ms = 120_000\n", clearing=True)
-    with running_demo(directory / "data", config) as running:
+    with running_venue(directory / "data", config) as running:
         yield running
 
 
-def edit(venue: RunningVenue, old: str, new: str) -> None:
-    text = venue.config.read_text()
-    assert old in text
-    venue.config.write_text(text.replace(old, new, 1))
-
-
 async def test_tick_size_changes_only_during_a_halt(venue: RunningVenue) -> None:
-    acme = await logged_on(venue, "ACME-1")
+    acme = await venue.logged_on("ACME-1")
     await acme.order("T1", "buy 10 ALFA 9.91")
     assert summarize_reports(await acme.frames(1)) == [("0", "")]
     before = records(venue, "sym-1", "refdata")
-    edit(venue, '"ALFA"\npartition = "sym-1"\ntick = "0.01"', '"ALFA"\npartition = "sym-1"\ntick = "0.05"')
-    edit(venue, 'comp_id = "ACME-2"', 'comp_id = "ACME-2"\nthrottle = true')
+    edit_config(
+        venue.config, ('"ALFA"\npartition = "sym-1"\ntick = "0.01"', '"ALFA"\npartition = "sym-1"\ntick = "0.05"')
+    )
+    edit_config(venue.config, ('comp_id = "ACME-2"', 'comp_id = "ACME-2"\nthrottle = true'))
     error = (
         f'{venue.config}: instrument[ALFA].tick: changing "0.01" to "0.05" needs a halt and cancels 1 resting order; '
         f"first run: ordinal admin {venue.config} instrument halt ALFA --data {venue.data}\n"
@@ -78,11 +74,11 @@ async def test_tick_size_changes_only_during_a_halt(venue: RunningVenue) -> None
 async def test_interrupted_move_to_a_new_partition_is_completed(
     venue: RunningVenue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    acme = await logged_on(venue, "ACME-2")
+    acme = await venue.logged_on("ACME-2")
     await acme.order("M1", "buy 10 BETA 9.90")
     assert summarize_reports(await acme.frames(1)) == [("0", "")]
-    edit(venue, '"BETA"\npartition = "sym-1"', '"BETA"\npartition = "sym-3"')
-    edit(venue, "[[instrument]]", f"{SYM_3}[[instrument]]")
+    edit_config(venue.config, ('"BETA"\npartition = "sym-1"', '"BETA"\npartition = "sym-3"'))
+    edit_config(venue.config, ("[[instrument]]", f"{SYM_3}[[instrument]]"))
     assert admin(venue, "instrument", "halt", "BETA") == (0, "BETA halted: sym-1 position N\n")
     monkeypatch.setattr("ordinal.supervisor.reload.carry_cl_ord_ids", AsyncMock(side_effect=InterruptedError))
     with pytest.raises(InterruptedError):
@@ -97,7 +93,7 @@ async def test_interrupted_move_to_a_new_partition_is_completed(
 
 
 async def test_delisted_instrument_returns_only_by_command(venue: RunningVenue) -> None:
-    bolt = await logged_on(venue, "BOLT-1")
+    bolt = await venue.logged_on("BOLT-1")
     await bolt.order("D1", "buy 10 GAMA 9.90")
     assert summarize_reports(await bolt.frames(1)) == [("0", "")]
     async with connect_admin(load_venue(venue.config), venue.data, Attribution("ana", "")) as client:
@@ -119,7 +115,7 @@ async def test_delisted_instrument_returns_only_by_command(venue: RunningVenue) 
 
 def test_lot_that_the_ledger_cannot_book_is_rejected(venue: RunningVenue) -> None:
     before = venue.config.read_text()
-    edit(venue, '"sym-2"\ntick = "0.01"\nlot = "1"', '"sym-2"\ntick = "0.01"\nlot = "0.1"')
+    edit_config(venue.config, ('"sym-2"\ntick = "0.01"\nlot = "1"', '"sym-2"\ntick = "0.01"\nlot = "0.1"'))
     outcome = admin(venue, "reload")
     venue.config.write_text(before)
     problem = "1 decimals are finer than asset GAMA; allowed: at most 0, the scale of the asset"
@@ -127,7 +123,7 @@ def test_lot_that_the_ledger_cannot_book_is_rejected(venue: RunningVenue) -> Non
 
 
 def list_disabled(venue: RunningVenue) -> list[str]:
-    status = json.loads(ordinal("status", str(venue.config), "--data", str(venue.data), "--json").stdout)
+    status = venue.report("status")
     return [session["name"] for session in status["sessions"] if session["disabled"]]
 
 
@@ -135,11 +131,11 @@ async def test_session_is_disabled_then_removed_and_killed(venue: RunningVenue) 
     assert admin(venue, "session", "disable", "CRUX-2") == (0, "CRUX-2 disabled: sym-2 position N\n")
     wait_for(lambda: list_disabled(venue), ["CRUX-2"])  # a status poll omits a gateway that is slow to respond
     assert admin(venue, "session", "enable", "CRUX-2") == (0, "CRUX-2 enabled: sym-2 position N\n")
-    crux = await logged_on(venue, "CRUX-2")
+    crux = await venue.logged_on("CRUX-2")
     await crux.order("R1", "buy 10 DLTA 9.90")
     assert summarize_reports(await crux.frames(1)) == [("0", "")]
     table = next(part for part in venue.config.read_text().split("\n\n") if 'comp_id = "CRUX-2"' in part)
-    edit(venue, table, "")
+    edit_config(venue.config, (table, ""))
     credentials = venue.config.parent / "demo.credentials.toml"
     credentials.write_text("".join(line for line in credentials.read_text().splitlines(True) if "CRUX-2" not in line))
     plan = "session[CRUX-2] removed: logs out its client\ndry run: nothing was changed\n"

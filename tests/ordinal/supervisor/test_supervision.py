@@ -14,7 +14,7 @@ from msgspec import to_builtins
 from ordinal.exchange.telemetry.status import ProcessState
 from ordinal.supervisor.restarts import RestartPolicy
 from ordinal.supervisor.supervision import SupervisedProcess
-from tests.kit.in_process_venue import until
+from tests.kit.waiting import until
 
 STATUS_SERVER = """
     import asyncio, signal, sys

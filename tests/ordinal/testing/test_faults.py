@@ -2,15 +2,7 @@
 
 import pytest
 
-from ordinal.testing.faults import (
-    DelayReports,
-    Disconnect,
-    Fault,
-    FaultFilter,
-    FaultScript,
-    RejectOrder,
-    SkipReport,
-)
+from ordinal.testing.faults import DelayReports, Disconnect, Fault, FaultFilter, FaultScript, RejectOrder, SkipReport
 from tests.kit.fix_client import framed
 
 HEARTBEAT = framed("35=0|56=A|")

@@ -13,7 +13,7 @@ from ordinal.supervisor.node import lock_data_dir
 from ordinal.testing.faults import DelayReports, Disconnect, RejectOrder, SkipReport
 from ordinal.testing.venue import TemporaryVenue
 from tests.kit.fix_client import FixClient, numbers, values
-from tests.kit.running_demo import ROOT
+from tests.tidy.sources import ROOT
 
 
 async def log_on(port: int, comp_id: str, number: int = 1) -> FixClient:

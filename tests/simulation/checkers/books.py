@@ -11,9 +11,7 @@ from ordinal.exchange.records.ledger.credit import CREDIT
 from ordinal.exchange.records.platform.epochs import STREAM as EPOCHS
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.operator_commands import STREAM as OPERATOR
-from ordinal.exchange.records.trading.order_entry import (
-    GATEWAY_STREAMS,
-)
+from ordinal.exchange.records.trading.order_entry import GATEWAY_STREAMS
 from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from ordinal.exchange.records.trading.reference_data import decode_reference_data
 from tests.exchange.matching.oracle import SlowMatcher

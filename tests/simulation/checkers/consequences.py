@@ -17,13 +17,7 @@ from ordinal.exchange.records.trading.order_entry import (
     is_request,
     unwrap,
 )
-from ordinal.exchange.records.trading.trade_tape import (
-    MassStatusReported,
-    OrderCanceled,
-    OrderReplaced,
-    Report,
-    Trade,
-)
+from ordinal.exchange.records.trading.trade_tape import MassStatusReported, OrderCanceled, OrderReplaced, Report, Trade
 from ordinal.exchange.records.trading.user_feed import Fill
 from ordinal.gateway.sessions.delivery.dispatcher import recipients
 from tests.simulation.checkers.evidence import Evidence

@@ -36,7 +36,8 @@ from ordinal.exchange.streams.retention import Retention
 from tests.kit.clearing_partition import START_TIME
 from tests.kit.configs import LEDGER
 from tests.kit.disks import HeldDisk
-from tests.kit.local_streams import client, sequencer, until, written_size
+from tests.kit.local_streams import append, client, sequencer, written_size
+from tests.kit.waiting import until
 
 PARTITIONS = ("clearing", "command", "state")
 ACCESS = (*access_table(load_venue(LEDGER)), Access("other", "clearing", ("*",), ("*",)))
@@ -81,19 +82,19 @@ class LedgerVenue:
 
     async def stop_sequencer(self) -> None:
         """Stop the sequencer. If settling is suspended, the records since then are lost."""
-        loses_tail = not self._disk.may_sync.is_set()
+        loses_tail = self._disk.is_held()
         self.resume_settling()
         await self._stacks["sequencer"].aclose()
         if loses_tail:
             os.truncate(self._segment, self._settled_size)
 
     def suspend_settling(self) -> None:
-        self._disk.may_sync.clear()
+        self._disk.hold()
         self._segment = max(self.directory.glob("log/segment-*.log"))
         self._settled_size = written_size(self._segment)
 
     def resume_settling(self) -> None:
-        self._disk.may_sync.set()
+        self._disk.release()
 
     async def start_transactor(self) -> None:
         clients, make = await self._connect("clearing-a"), partial(Transactor, "clearing")
@@ -124,10 +125,9 @@ class LedgerVenue:
 
     async def publish(self, stream: str, *records: Payload) -> None:
         """Write to a stream of another process, and wait until the records are settled."""
-        publication = (await self._connect("other"))["clearing"].publication("clearing", stream, None, from_end=True)
-        await publication.wait_open()
-        publication.stage([encode(record) for record in records])
-        await publication.wait_settled()
+        await append(
+            (await self._connect("other"))["clearing"], "clearing", stream, [encode(record) for record in records]
+        )
 
     def retain(self, policy: str) -> None:
         """Archive or remove all sealed segments."""

@@ -27,7 +27,8 @@ from ordinal.exchange.streams.api import ReadGapError
 from ordinal.exchange.telemetry.log import logger
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue, transfers
 from tests.kit.clearing_partition import TRADE, funded
-from tests.kit.local_streams import client, until
+from tests.kit.local_streams import client
+from tests.kit.waiting import until
 
 
 def ids(page: Page) -> tuple[list[int], int | None]:

@@ -11,7 +11,7 @@ from ordinal.exchange.records.ledger.operations import Chain, Deposit, Leg, Open
 from ordinal.exchange.records.ledger.transactions import Status
 from ordinal.exchange.telemetry.status import LedgerIndexes
 from tests.exchange.ledger.service.harness import LedgerVenue, transfers
-from tests.kit.local_streams import until
+from tests.kit.waiting import until
 
 
 def outcomes(receipt: Receipt) -> list[tuple[int, str, str]]:

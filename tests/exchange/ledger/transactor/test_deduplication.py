@@ -18,10 +18,7 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.transactions import (
-    Status,
-    Transaction,
-)
+from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from tests.kit.clearing_partition import OPERATIONS, TRADE, TRADES, funded
 
 PAY = Transfer("A", "B", "USD", 100)

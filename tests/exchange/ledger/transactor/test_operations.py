@@ -23,13 +23,7 @@ from ordinal.exchange.records.ledger.operations import (
     Withdrawal,
 )
 from ordinal.exchange.records.ledger.trades import ParticipantListed
-from ordinal.exchange.records.ledger.transactions import (
-    AccountOpened,
-    Details,
-    Entry,
-    Status,
-    Transaction,
-)
+from ordinal.exchange.records.ledger.transactions import AccountOpened, Details, Entry, Status, Transaction
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from tests.kit.clearing_partition import OPERATIONS, START_TIME, TRADE, TRADES, funded
 

@@ -20,14 +20,14 @@ from ordinal.exchange.streams.jetstream.client import JetStreamClient
 from ordinal.exchange.streams.jetstream.history import JetStreamHistory
 from ordinal.exchange.streams.limits import StreamLimits
 from tests.kit.disks import HeldDisk
-from tests.kit.local_streams import ACCESS, client, sequencer, written_size
+from tests.kit.local_streams import ACCESS, client, sequencer, started, written_size
 from tests.kit.nats_cluster import NatsCluster
 
 STREAM = "orders/ACME/ACME-1"
 
 
 class Engine(Protocol):
-    """An engine that hosts partition sym-1, with the permissions of `harness.ACCESS`."""
+    """An engine that hosts partition sym-1, with the permissions of `local_streams.ACCESS`."""
 
     delivers_unsettled: bool
     """Whether readers can receive records that a crash may still lose."""
@@ -61,7 +61,7 @@ class LocalEngine:
             try:
                 yield
             finally:
-                loses_tail = not self._disk.may_sync.is_set()
+                loses_tail = self._disk.is_held()
                 self.resume_settling()
         if loses_tail:
             os.truncate(self._segment, self._settled_size)
@@ -73,12 +73,12 @@ class LocalEngine:
         return open_local_history(self._directory)
 
     def suspend_settling(self) -> None:
-        self._disk.may_sync.clear()
+        self._disk.hold()
         self._segment = max(self._directory.glob("log/segment-*.log"))
         self._settled_size = written_size(self._segment)
 
     def resume_settling(self) -> None:
-        self._disk.may_sync.set()
+        self._disk.release()
 
 
 class JetStreamEngine:
@@ -95,16 +95,8 @@ class JetStreamEngine:
             await self._cluster.create_log("sym-1")
             yield
 
-    @asynccontextmanager
-    async def client(self, process: str) -> AsyncIterator[StreamClient]:
-        connected = JetStreamClient(self._cluster.address(), process, ACCESS, StreamLimits())
-        connected.start()
-        try:
-            yield connected
-        finally:
-            await connected.close()
-            if connected.failed.done():
-                connected.failed.exception()
+    def client(self, process: str) -> AbstractAsyncContextManager[StreamClient]:
+        return started(JetStreamClient(self._cluster.address(), process, ACCESS, StreamLimits()))
 
     def history(self) -> History:
         return JetStreamHistory(self._cluster.address(), "observer", ("sym-1",))

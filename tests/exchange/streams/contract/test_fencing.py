@@ -7,7 +7,8 @@ import pytest
 from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.api import SEQUENCED, ClaimRejectedError, ClaimRejectReason, StreamClient
 from tests.exchange.streams.contract.engines import STREAM, Engine, own, reject_reason
-from tests.kit.local_streams import Recorder, until
+from tests.kit.local_streams import Recorder
+from tests.kit.waiting import until
 
 
 async def read_payloads(connection: StreamClient, count: int) -> list[bytes]:

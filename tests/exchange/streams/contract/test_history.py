@@ -3,10 +3,7 @@
 import pytest
 
 from ordinal.exchange.records.positions import End, Nanoseconds, Position, StreamPosition
-from ordinal.exchange.streams.api import (
-    SETTLED,
-    StreamClient,
-)
+from ordinal.exchange.streams.api import SETTLED, StreamClient
 from tests.exchange.streams.contract.engines import Engine
 from tests.kit.local_streams import Recorder
 

@@ -5,7 +5,8 @@ import pytest
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import SEQUENCED, SETTLED
 from tests.exchange.streams.contract.engines import Engine
-from tests.kit.local_streams import Recorder, until
+from tests.kit.local_streams import Recorder
+from tests.kit.waiting import until
 
 
 async def test_records_staged_during_an_outage_are_published_after_it(engine: Engine) -> None:

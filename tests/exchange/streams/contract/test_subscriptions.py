@@ -5,13 +5,10 @@ import asyncio
 import pytest
 
 from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.streams.api import (
-    SEQUENCED,
-    SETTLED,
-    StreamClientError,
-)
+from ordinal.exchange.streams.api import SEQUENCED, SETTLED, StreamClientError
 from tests.exchange.streams.contract.engines import Engine
-from tests.kit.local_streams import Recorder, until
+from tests.kit.local_streams import Recorder
+from tests.kit.waiting import until
 
 
 async def test_a_reader_may_begin_at_any_position_and_at_the_end(engine: Engine) -> None:

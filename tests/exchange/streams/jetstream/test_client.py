@@ -24,8 +24,9 @@ from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Difference, encode_attempt
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
-from tests.kit.local_streams import Recorder, until
+from tests.kit.local_streams import Recorder, started
 from tests.kit.nats_cluster import NatsCluster
+from tests.kit.waiting import until
 
 PROCESSES = ("one", "two", "three")
 ACCESS = [Access(process, "sym-1", ("*",), ("*",)) for process in PROCESSES]
@@ -43,13 +44,8 @@ class Venue:
     async def client(self, process: str, server: str = "n0", **limits: int) -> AsyncIterator[JetStreamClient]:
         await self.cluster.create_log("sym-1", self.name)
         client = JetStreamClient(self.cluster.address(self.name, server), process, ACCESS, StreamLimits(**limits))
-        client.start()
-        try:
+        async with started(client):
             yield client
-        finally:
-            await client.close()
-            if client.failed.done():
-                client.failed.exception()
 
     async def attempts(self) -> list[Attempt | None]:
         async with self.cluster.connection(self.name) as admin:

@@ -10,7 +10,8 @@ from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.access import Access, AccessTable
 from ordinal.exchange.streams.api import COMMITTED_1, StreamClient
 from ordinal.exchange.streams.local.sequencer import Sequencer
-from tests.kit.local_streams import ACCESS, Recorder, client, committer, open_log, sequencer, until, written_size
+from tests.kit.local_streams import ACCESS, Recorder, client, committer, open_log, sequencer, written_size
+from tests.kit.waiting import until
 
 EXTENDED_ACCESS = AccessTable(
     (*ACCESS, Access("writer", "sym-2", ("*",), ("*",)), Access("writer", "command", ("*",), ("*",)))

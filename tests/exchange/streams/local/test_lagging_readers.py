@@ -11,7 +11,8 @@ from ordinal.exchange.streams.local.appender import Appender
 from ordinal.exchange.streams.local.protocol.block import BlockReader, filter_block, make_run
 from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
 from tests.kit.disks import HeldDisk
-from tests.kit.local_streams import Recorder, client, sequencer, until
+from tests.kit.local_streams import Recorder, client, sequencer
+from tests.kit.waiting import until
 
 TAPE = "tape"
 
@@ -48,7 +49,7 @@ async def test_lagging_reader_is_served_while_sealed_segments_are_unsynced(tmp_p
     ):
         tape = writer.publication("sym-1", TAPE, None)
         await publish(writer, tape, 20)
-        disk.may_sync.clear()
+        disk.hold()
         try:
             for _ in range(40):
                 end = tape.next + 1
@@ -62,7 +63,7 @@ async def test_lagging_reader_is_served_while_sealed_segments_are_unsynced(tmp_p
             await until(lambda: all(reader.subscription.end == settled for reader in readers))
             assert running.rejected_peers == 0
         finally:
-            disk.may_sync.set()
+            disk.release()
         await until(lambda: all(reader.subscription.end == 61 for reader in readers))
         assert (observer.connections, running.rejected_peers) == (1, 0)
 

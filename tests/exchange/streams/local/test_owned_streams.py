@@ -9,7 +9,8 @@ from structlog.testing import capture_logs
 from ordinal.exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from tests.exchange.streams.contract.engines import STREAM, own, reject_reason
-from tests.kit.local_streams import client, sequencer, until
+from tests.kit.local_streams import client, sequencer
+from tests.kit.waiting import until
 
 
 async def own_with_retry(connection: StreamClient) -> ExclusivePublication:

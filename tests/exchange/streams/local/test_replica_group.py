@@ -8,7 +8,8 @@ from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.api import SEQUENCED
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.subscription import ReplicaGroup
-from tests.kit.local_streams import Recorder, client, sequencer, until
+from tests.kit.local_streams import Recorder, client, sequencer
+from tests.kit.waiting import until
 
 NO_PROGRESS_UPDATES = StreamLimits(level_interval_ms=600_000)
 

@@ -24,7 +24,8 @@ from ordinal.exchange.streams.local.protocol.wire import (
 )
 from ordinal.exchange.streams.local.sequencer_peer import Peer
 from tests.kit.disks import HeldDisk
-from tests.kit.local_streams import Recorder, address, client, sequencer, until
+from tests.kit.local_streams import Recorder, address, client, sequencer
+from tests.kit.waiting import until
 
 BINDING = (0, "streams", 0, b"\x93\x01\x01\xa4tape")
 
@@ -120,7 +121,7 @@ async def test_new_writer_waits_for_the_stream_end_to_settle(tmp_path: Path) -> 
         async with client(tmp_path, "writer") as first:
             writer = first.publication("sym-1", "orders/A/1", None, from_end=True)
             await until(lambda: writer.number is not None)
-            disk.may_sync.clear()
+            disk.hold()
             writer.stage([b"unsettled"])
             await until(lambda: running.appenders["sym-1"].end == 2)
         async with client(tmp_path, "gateway") as second:
@@ -128,7 +129,7 @@ async def test_new_writer_waits_for_the_stream_end_to_settle(tmp_path: Path) -> 
             await until(lambda: second.connected)
             await second.state("sym-1")  # processed after the OPEN request
             assert following.number is None
-            disk.may_sync.set()
+            disk.release()
             await until(lambda: following.number is not None)
             assert (following.next, following.settled) == (1, 1)
 

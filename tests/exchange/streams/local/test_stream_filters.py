@@ -18,7 +18,8 @@ from ordinal.exchange.streams.local.protocol.wire import (
     control_frame,
 )
 from ordinal.exchange.streams.local.sequencer import Sequencer
-from tests.kit.local_streams import Recorder, address, client, sequencer, until
+from tests.kit.local_streams import Recorder, address, client, sequencer
+from tests.kit.waiting import until
 
 
 class OrdersOnlyRecorder(Recorder):

@@ -21,19 +21,8 @@ from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
 from ordinal.gateway.fix.session.state import IllegalTriggerError
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.venue_session import create_session
-from tests.kit.wire import (
-    ORDER,
-    ORDER_ENTRY,
-    Venue,
-    at,
-    framed,
-    frames,
-    from_client,
-    from_venue,
-    soh,
-    text,
-    with_text,
-)
+from tests.kit.dictionaries import validate_frame
+from tests.kit.wire import ORDER, ORDER_ENTRY, Venue, at, framed, frames, from_client, from_venue, soh, text, with_text
 
 REPORT = soh("37=sym-1-7|17=sym-1-7-0|150=0|39=0|")
 
@@ -1118,6 +1107,4 @@ def test_session_messages_pass_quickfix_validation(dictionary: quickfix.DataDict
     wrote += venue.take()
     assert {frame.split("|")[2][3:] for frame in wrote} == set("A0124j35")
     for frame in wrote:
-        message = quickfix.Message(soh(frame).decode("latin-1"), dictionary, True)
-        dictionary.validate(message)
-        assert message.toString().count("\x01") == frame.count("|")
+        validate_frame(soh(frame), dictionary)

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.limits import Limits
 from ordinal.gateway.fix.session.events import LoggedOn, MessageRejected, ResendRequested
-from tests.kit.wire import ORDER, Venue, at, from_client, from_venue, soh, text
+from tests.kit.wire import ORDER, Venue, at, from_client, from_venue, soh, split_tags, text
 
 DUP = "43=Y|122=20260105-09:00:00.000000|"
 
@@ -302,7 +302,7 @@ def test_resends_cover_ranges_without_gap_or_overlap(
     for begin, end in asked:
         venue.feed(from_client("2", venue.session.next_in, f"7={begin}|16={end}|"))
     serve(venue, chunk)
-    answers = [dict(field.split("=", 1) for field in frame.split("|")[:-1]) for frame in venue.take()]
+    answers = [split_tags(frame) for frame in venue.take()]
     for begin, end in asked:
         following = begin
         while following <= (min(end, last) or last):

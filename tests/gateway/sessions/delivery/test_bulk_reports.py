@@ -4,11 +4,11 @@ import pytest
 
 from ordinal.gateway.sessions.replayer import Replayer
 from tests.kit.fix_client import values
-from tests.kit.in_process_venue import on_uvloop, until, venue
+from tests.kit.in_process_venue import venue
+from tests.kit.waiting import until
 
 
 @pytest.mark.parametrize(("orders", "expected_replays"), [(20, 0), (250, 2)])
-@on_uvloop
 async def test_large_mass_cancel_is_replayed_before_the_responses_to_later_requests(
     orders: int, expected_replays: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,7 +14,8 @@ from ordinal.exchange.streams.local.storage.scrubber import Scrubber
 from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, SegmentBytes, read_blocks, write_archive
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.kit.fix_client import FixClient, values
-from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import Venue, venue
+from tests.kit.waiting import until
 
 ORDERS = ["A0", "A1", "A2", "A3", "A4"]
 
@@ -52,7 +53,6 @@ def summarize(frames: list[str]) -> list[str]:
 
 
 @pytest.mark.parametrize("comp_id", ["ACME-1", "ACME-DC"])
-@on_uvloop
 async def test_only_accepted_damage_is_skipped_and_each_gap_is_announced(comp_id: str) -> None:
     async with sealed_reports() as (running, _):
         damage(running, "user-1", "sym-1/ACME", 1)
@@ -78,7 +78,6 @@ async def test_only_accepted_damage_is_skipped_and_each_gap_is_announced(comp_id
         (("session", "ACME-1", -4), "MsgSeqNum 4 to 4"),
     ],
 )
-@on_uvloop
 async def test_a_resend_replaces_only_the_lost_message(record: tuple[str, str, int], news: str) -> None:
     async with sealed_reports() as (running, before):
         damage(running, *record)
@@ -88,25 +87,21 @@ async def test_a_resend_replaces_only_the_lost_message(record: tuple[str, str, i
         assert summarize(await client.until("|11=A4|")) == ["A0", "A1", news, "A3", "A4"]
 
 
-@on_uvloop
 async def test_damage_to_another_stream_is_reported_and_stops_neither_gateway_nor_session() -> None:
     async with sealed_reports() as (running, _):
         damage(running, "sym-1", "tape", 2)
-        await running.stop_gateway()
-        await running.start_gateway()
+        await running.restart_gateway()
         client = await running.logged_on()
         assert summarize(await client.frames(5)) == ORDERS
         assert len(running.sequencer.status().damage) == 1
 
 
 @pytest.mark.parametrize("positions", [(-1,), (0, -1)], ids=["last state", "every state"])
-@on_uvloop
 async def test_accepted_loss_of_the_journal_tail_resets_the_session(positions: tuple[int, ...]) -> None:
     async with sealed_reports() as (running, before):
         for position in positions:
             damage(running, "session", "ACME-1", position)
-        client = await running.connect(number=before.number)
-        await client.log_on()
+        client = await running.logging_on(number=before.number)
         assert await client.until_closed() == []
         assert len(running.sequencer.status().damage) == 1
         accept(running)
@@ -119,7 +114,6 @@ async def test_accepted_loss_of_the_journal_tail_resets_the_session(positions: t
 
 
 @pytest.mark.parametrize("fault", ["block", "header", "truncated", "deleted", "archive"])
-@on_uvloop
 async def test_the_scrub_finds_damage_and_clears_it_after_a_restore(
     fault: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -146,7 +140,6 @@ async def test_the_scrub_finds_damage_and_clears_it_after_a_restore(
         assert summarize(await client.frames(5)) == ORDERS
 
 
-@on_uvloop
 async def test_history_removed_by_retention_is_not_damage(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ordinal.exchange.streams.local.storage.segment.CHUNK_BYTES", 1_024)
     monkeypatch.setattr("ordinal.exchange.streams.local.storage.damage._SEARCH_BYTES", 256)
@@ -159,7 +152,6 @@ async def test_history_removed_by_retention_is_not_damage(monkeypatch: pytest.Mo
         assert {(SEGMENT_HEADER_SIZE + offset) // 1_024 for offset, _, _ in found} == {0, 4, 5}
 
 
-@on_uvloop
 async def test_header_that_ends_in_removed_history_is_not_damage(monkeypatch: pytest.MonkeyPatch) -> None:
     async with sealed_reports() as (running, _):
         segment, following = running.sequencer.log.reader.segments[:2]

@@ -6,7 +6,8 @@ from ordinal.exchange.records.platform.session_journal import STATE_EVERY
 from ordinal.gateway.transport.fix_connection import PauseReason
 from tests.gateway.sessions.delivery.segments import remove, report_only_segments, reports_in_closed_segments
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
-from tests.kit.in_process_venue import on_uvloop, until, venue
+from tests.kit.in_process_venue import venue
+from tests.kit.waiting import until
 
 TIMES = re.compile(rb"\x0135=8\x01.*?\x0134=(\d+)\x0152=([^\x01]+)\x01(?:43=Y\x01122=([^\x01]+)\x01)?")
 
@@ -32,7 +33,6 @@ async def buy_in_both_partitions(client: FixClient, pairs: int) -> list[str]:
     return reports
 
 
-@on_uvloop
 async def test_resend_has_the_same_bytes_with_poss_dup_and_orig_sending_time() -> None:
     async with venue() as running:
         client = await running.logged_on()
@@ -55,7 +55,6 @@ async def test_resend_has_the_same_bytes_with_poss_dup_and_orig_sending_time() -
         assert len(first_sent) == 8
 
 
-@on_uvloop
 async def test_live_reports_wait_for_the_resend() -> None:
     async with venue(outbound_bytes=16_384) as running:
         acme = await running.logged_on(receive_buffer=4_096)
@@ -75,7 +74,6 @@ async def test_live_reports_wait_for_the_resend() -> None:
         assert [int(value) for value in values(await acme.frames(300), 14)] == list(range(2_001, 2_301))
 
 
-@on_uvloop
 async def test_concurrent_resend_requests_are_served_in_order() -> None:
     async with venue() as running:
         client = await running.logged_on()
@@ -86,7 +84,6 @@ async def test_concurrent_resend_requests_are_served_in_order() -> None:
         assert await client.frames(len(expected)) == as_resent(expected)
 
 
-@on_uvloop
 async def test_resend_waits_for_the_sequencer_instead_of_gap_filling() -> None:
     async with venue() as running:
         client = await running.logged_on()
@@ -101,7 +98,6 @@ async def test_resend_waits_for_the_sequencer_instead_of_gap_filling() -> None:
         assert numbers(await client.frames(1)) == [7]
 
 
-@on_uvloop
 async def test_resend_waits_for_a_record_to_be_republished() -> None:
     async with venue(logon_timeout_s=60) as running:  # so that no session timer flushes the output
         client = await running.logged_on()
@@ -121,7 +117,6 @@ async def test_resend_waits_for_a_record_to_be_republished() -> None:
         assert await client.frames(1) == as_resent(reports[1:])
 
 
-@on_uvloop
 async def test_removed_reports_are_replaced_by_a_news() -> None:
     async with venue(segment_bytes=1_000, block_bytes=1_000, record_bytes=1_000, recent_bytes=1) as running:
         client = await running.logged_on()
@@ -147,7 +142,6 @@ async def test_removed_reports_are_replaced_by_a_news() -> None:
         assert numbers((await client.until("|11=next|"))[-1:]) == [2 + len(reports)]
 
 
-@on_uvloop
 async def test_requests_whose_responses_were_removed_do_not_block_later_orders() -> None:
     limits = {"segment_bytes": 1_000, "block_bytes": 1_000, "record_bytes": 1_000, "recent_bytes": 1}
     async with venue(in_flight_orders=100, **limits) as running:
@@ -166,7 +160,6 @@ async def test_requests_whose_responses_were_removed_do_not_block_later_orders()
         assert values((await client.until("|11=next|"))[-1:], 150) == ["0"]
 
 
-@on_uvloop
 async def test_corrupt_reports_end_the_session_with_a_reason() -> None:
     async with venue(segment_bytes=1_000, block_bytes=1_000, record_bytes=1_000, recent_bytes=1) as running:
         client = await running.logged_on()
@@ -181,7 +174,6 @@ async def test_corrupt_reports_end_the_session_with_a_reason() -> None:
         assert running.fix_port().registry.rejections()["REPORTS_UNREADABLE"] == 1
 
 
-@on_uvloop
 async def test_removed_journal_records_are_announced_and_do_not_block_the_session() -> None:
     async with venue(segment_bytes=1_000, block_bytes=1_000, record_bytes=1_000, recent_bytes=1) as running:
         client = await running.logged_on()
@@ -212,7 +204,6 @@ def cancel_all(client: FixClient, number: int) -> bytes:
     return client.frame("q", f"11=M{number}|530=7|60={utc_now()}|")
 
 
-@on_uvloop
 async def test_reject_is_not_requeued_after_a_reset() -> None:
     async with venue() as running:
         client = await running.logged_on()
@@ -224,7 +215,6 @@ async def test_reject_is_not_requeued_after_a_reset() -> None:
         assert len(await client.heartbeat("NOTHING BEFORE")) == 1
 
 
-@on_uvloop
 async def test_second_reset_requeues_each_stored_message_once() -> None:
     async with venue(unsettled_seq_nums=40) as running:
         client = await running.logged_on()
@@ -235,15 +225,14 @@ async def test_second_reset_requeues_each_stored_message_once() -> None:
         client.vanish()
         await running.released()
         session, disk = running.session(), running.disk
-        disk.held = lambda: (
-            session.owned is not None and session.owned.fix.sequence_index == 3 and running.next_out() > 2
+        disk.hold(
+            lambda: session.owned is not None and session.owned.fix.sequence_index == 3 and running.next_out() > 2
         )
         client = await running.connect()
         await client.log_on("98=0|108=30|141=Y|554=demo|")
         assert len(await client.frames(1 + 30)) == 31
         client.vanish()
-        disk.held = lambda: False
-        disk.released.set()
+        disk.release()
         await running.released()
         client = await running.connect()
         await client.log_on("98=0|108=30|141=Y|554=demo|")
@@ -254,7 +243,6 @@ async def test_second_reset_requeues_each_stored_message_once() -> None:
         )
 
 
-@on_uvloop
 async def test_resend_request_is_served_between_requeued_messages() -> None:
     async with venue(unsettled_seq_nums=40) as running:
         client = await running.logged_on()
@@ -264,23 +252,21 @@ async def test_resend_request_is_served_between_requeued_messages() -> None:
         client.vanish()
         await running.released()
         session, disk = running.session(), running.disk
-        disk.held = lambda: (
-            session.owned is not None and session.owned.fix.sequence_index == 3 and running.next_out() > 2
+        disk.hold(
+            lambda: session.owned is not None and session.owned.fix.sequence_index == 3 and running.next_out() > 2
         )
         client = await running.connect()
         await client.log_on("98=0|108=30|141=Y|554=demo|")
         before = await client.frames(1 + 30)
         await client.send(client.frame("2", "7=2|16=2|"))
         await until(lambda: running.fix().resending)
-        disk.held = lambda: False
-        disk.released.set()
+        disk.release()
         after_release = await client.frames(1 + 20)
         (again,) = (frame for frame in after_release if "|43=Y|" in frame)
         assert numbers([again, *before, *(frame for frame in after_release if frame != again)]) == [2, *range(1, 52)]
         assert again != after_release[-1]
 
 
-@on_uvloop
 async def test_requeued_messages_respect_unsettled_seq_nums() -> None:
     async with venue(unsettled_seq_nums=40) as running:
         client = await running.logged_on()
@@ -289,14 +275,13 @@ async def test_requeued_messages_respect_unsettled_seq_nums() -> None:
         client.vanish()
         await running.released()
         session, disk = running.session(), running.disk
-        disk.held = lambda: (
-            session.owned is not None and session.owned.fix.sequence_index == 3 and running.next_out() > 2
+        disk.hold(
+            lambda: session.owned is not None and session.owned.fix.sequence_index == 3 and running.next_out() > 2
         )
         client = await running.connect()
         await client.log_on("98=0|108=30|141=Y|554=demo|")
         first = await client.frames(1 + 30)
         assert len(await client.heartbeat("NO MORE")) == 1
-        disk.held = lambda: False
-        disk.released.set()
+        disk.release()
         again = first[1:] + await client.frames(70)
         assert [frame.split("|97=Y|")[1] for frame in again] == [frame.split("|52=T|")[1] for frame in answers]

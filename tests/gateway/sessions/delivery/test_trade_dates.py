@@ -8,7 +8,8 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.phases import ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet, SessionOptions
 from tests.kit.fix_client import FixClient, values
-from tests.kit.in_process_venue import Venue, on_uvloop, until, venue
+from tests.kit.in_process_venue import Venue, venue
+from tests.kit.waiting import until
 
 NEW_YORK = ZoneOffsets("America/New_York", -5 * 3600)
 
@@ -32,7 +33,6 @@ async def take_dates(client: FixClient, count: int) -> list[str]:
     return [each.decode() for each in dates]
 
 
-@on_uvloop
 async def test_a_fill_keeps_its_trade_date_after_the_day_end_changes() -> None:
     day_1, day_2, day_3 = (date.today() + timedelta(days) for days in (2, 3, 4))  # a step that venue time follows
     async with venue() as running:
@@ -40,8 +40,7 @@ async def test_a_fill_keeps_its_trade_date_after_the_day_end_changes() -> None:
         set_time(running, day_1, 18)
         await running.command("sym-1", "refdata", [encode(CalendarSet(17 * 3600, NEW_YORK, initial=True))])
         running.copy_options = SessionOptions(dialect="extended")
-        await running.stop_gateway()
-        await running.start_gateway()
+        await running.restart_gateway()
         buyer, seller = await running.logged_on(), await running.logged_on("BOLT-1")
         await trade(buyer, seller, "first")
 

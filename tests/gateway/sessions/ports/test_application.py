@@ -12,7 +12,7 @@ from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from tests.kit.fix_client import values
-from tests.kit.in_process_venue import Venue, on_uvloop, venue
+from tests.kit.in_process_venue import Venue
 
 
 class Recorder(SessionHandler):
@@ -52,40 +52,35 @@ class Recorder(SessionHandler):
         self.calls.append("wait_settled")
 
 
-@on_uvloop
-async def test_application_without_reports_gets_its_callbacks_and_gap_fills() -> None:
-    async with venue() as running:
+async def test_application_without_reports_gets_its_callbacks_and_gap_fills(running: Venue) -> None:
+    application = Recorder(running)
+    client = await running.logged_on()
+    await client.order("A1", "buy 10 ALFA 9.90")
+    assert values(await client.frames(1), 148) == ["SEEN"]
+    await client.send(client.frame("2", "7=2|16=0|"))
+    gap_fill = await client.frames(1)
+    assert [values(gap_fill, tag) for tag in (34, 123, 36)] == [["2"], ["Y"], ["3"]]
+    client.close()
+    await running.released()
+    await running.fix_port().registry.wait_released()
+    assert application.calls == [
+        "validate_logon",
+        "prepare_logon",
+        "on_logon",
+        b"A1",
+        ConnectionEnd.LOST,
+        "wait_settled",
+    ]
+
+
+async def test_application_state_survives_failover_but_not_a_change_of_purpose(running: Venue) -> None:
+    recovered = []
+    for purpose in ("order_entry", "order_entry", "drop_copy"):
         application = Recorder(running)
+        running.session().entry = replace(running.session().entry, purpose=purpose)
         client = await running.logged_on()
+        recovered.append(application.recovered)
         await client.order("A1", "buy 10 ALFA 9.90")
-        assert values(await client.frames(1), 148) == ["SEEN"]
-        await client.send(client.frame("2", "7=2|16=0|"))
-        gap_fill = await client.frames(1)
-        assert [values(gap_fill, tag) for tag in (34, 123, 36)] == [["2"], ["Y"], ["3"]]
-        client.close()
-        await running.released()
-        await running.fix_port().registry.wait_released()
-        assert application.calls == [
-            "validate_logon",
-            "prepare_logon",
-            "on_logon",
-            b"A1",
-            ConnectionEnd.LOST,
-            "wait_settled",
-        ]
-
-
-@on_uvloop
-async def test_application_state_survives_failover_but_not_a_change_of_purpose() -> None:
-    async with venue() as running:
-        recovered = []
-        for purpose in ("order_entry", "order_entry", "drop_copy"):
-            application = Recorder(running)
-            running.session().entry = replace(running.session().entry, purpose=purpose)
-            client = await running.logged_on()
-            recovered.append(application.recovered)
-            await client.order("A1", "buy 10 ALFA 9.90")
-            await client.frames(1)
-            await running.kill_gateway()
-            await running.start_gateway()
-        assert recovered == [b"", b"A1", b""]
+        await client.frames(1)
+        await running.fail_over()
+    assert recovered == [b"", b"A1", b""]

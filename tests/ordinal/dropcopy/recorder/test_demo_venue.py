@@ -3,9 +3,8 @@
 import asyncio
 import re
 import sqlite3
-import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -13,9 +12,9 @@ import pytest
 
 from ordinal.dropcopy.database.store import Database
 from tests.kit.configs import write_demo
-from tests.kit.logons import until_open
-from tests.kit.running_demo import ordinal
-from tests.kit.venue_process import VenueProcess, kill_gateway, running_venue
+from tests.kit.fix_client import until_open
+from tests.kit.operations import administer
+from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.wire import framed, text
 from tests.ordinal.dropcopy.recorder.running import query, read_fill_ids, read_holes, read_source, recording, until
 from tests.ordinal.dropcopy.rig import IDENTITY
@@ -24,17 +23,11 @@ pytestmark = pytest.mark.long
 
 
 @pytest.fixture
-def scratch() -> Iterator[Path]:
-    with tempfile.TemporaryDirectory(prefix="ordinal-") as path:  # short enough for Unix sockets
-        yield Path(path)
-
-
-@pytest.fixture
 def database_url(tmp_path: Path) -> str:
     return f"sqlite:///{tmp_path}/dropcopy.db"
 
 
-async def trade(venue: VenueProcess, symbol: str = "ALFA", session: str = "ACME-1") -> None:
+async def trade(venue: RunningVenue, symbol: str = "ALFA", session: str = "ACME-1") -> None:
     """Give ACME two fills, a cancel reject and a mass cancel report."""
     acme, _ = await until_open(venue.order_entry_port, session, 1, "98=0|108=30|141=Y|554=demo|")
     name = time.time_ns()
@@ -46,11 +39,8 @@ async def trade(venue: VenueProcess, symbol: str = "ALFA", session: str = "ACME-
     acme.close()
 
 
-async def reset(venue: VenueProcess, config: Path) -> None:
-    done = await asyncio.to_thread(
-        ordinal, "admin", str(config), "session", "reset", "ACME-DC", "--data", str(venue.data)
-    )
-    assert done.returncode == 0
+async def reset(venue: RunningVenue) -> None:
+    await asyncio.to_thread(administer, venue, "session", "reset", "ACME-DC")
 
 
 async def expect_healed(database: Database, fills: int) -> None:
@@ -74,8 +64,7 @@ async def test_recorder_heals_without_an_operator(
     scratch: Path, database: Database, version: str, dialect: str
 ) -> None:
     config = write_demo(scratch, ('comp_id = "ACME-DC"', f'comp_id = "ACME-DC"\ndialect = "{dialect}"'))
-    with running_venue(scratch, config) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", config) as venue:
         address = f"127.0.0.1:{venue.drop_copy_port}"
         await trade(venue)
         async with recording(database, address, "ordinal", fix_version=version) as task:
@@ -88,10 +77,10 @@ async def test_recorder_heals_without_an_operator(
         await trade(venue)
         async with recording(database, address, "ordinal", fix_version=version, heartbeat_s=1):
             await expect_healed(database, 6)
-            await kill_gateway(venue)
+            venue.kill("gateway-1")
             await trade(venue)
             await expect_healed(database, 8)
-            await reset(venue, config)
+            await reset(venue)
             await trade(venue)
             await until(lambda: read_source(database).epoch == 2)
             await expect_healed(database, 10)
@@ -122,8 +111,7 @@ async def start_proxy(port: int, is_hidden: Callable[[str], bool]) -> asyncio.Se
 
 async def test_lost_fill_is_told_apart_from_events_outside_the_scope(scratch: Path, database: Database) -> None:
     config = write_demo(scratch, ('comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\nscope_sessions = ["ACME-1"]'))
-    with running_venue(scratch, config) as venue:
-        await venue.wait_until_open()
+    with running_venue(scratch / "data", config) as venue:
         proxy = await start_proxy(venue.drop_copy_port, re.compile(r"\|35=8\|.*\|150=F\|.*\|55=GAMA\|").search)
         async with proxy, recording(database, f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}", "ordinal"):
             for session in ("ACME-1", "ACME-2", "ACME-1"):
@@ -139,8 +127,7 @@ async def test_lost_fill_is_told_apart_from_events_outside_the_scope(scratch: Pa
 @pytest.mark.soak
 async def test_wiped_venue_needs_an_operator(scratch: Path, database: Database) -> None:
     for is_wiped in (False, True):
-        with running_venue(scratch, write_demo(scratch)) as venue:
-            await venue.wait_until_open()
+        with running_venue(scratch / "data", write_demo(scratch)) as venue:
             await trade(venue)
             now = time.time_ns()
             async with recording(database, f"127.0.0.1:{venue.drop_copy_port}", "ordinal"):

@@ -9,8 +9,10 @@ from pathlib import Path
 
 from pyarrow import parquet
 
-from tests.kit.postgres import free_port
-from tests.kit.running_demo import DEADLINE_S, ORDINAL, http
+from tests.kit.ports import free_port
+from tests.kit.program import ORDINAL
+from tests.kit.running_venue import http
+from tests.kit.waiting import DEADLINE_S
 
 
 class Deployment:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import quickfix
 
-from tests.kit.stock_quickfix import stock_dictionaries
+from tests.kit.dictionaries import SPECS
 
 
 @contextmanager
@@ -52,12 +52,12 @@ def populate(target: quickfix.FieldMap, fields: dict) -> quickfix.FieldMap:
 
 def main(directory: str, port: str, version: str) -> None:
     begin_string = "FIXT.1.1" if version == "FIX.5.0SP2" else version
-    dictionary = stock_dictionaries() / f"{version.replace('.', '')}.xml"
+    dictionary = SPECS / f"{version.replace('.', '')}.xml"
     lines = [
         "[DEFAULT]", "ConnectionType=acceptor", f"SocketAcceptPort={port}", "SocketAcceptHost=127.0.0.1",
         "SocketAcceptAddress=127.0.0.1", "SocketReuseAddress=Y", "NonStopSession=Y", f"FileStorePath={directory}/store",
         f"DataDictionary={dictionary}", f"AppDataDictionary={dictionary}", f"DefaultApplVerID={version}",
-        f"TransportDataDictionary={stock_dictionaries()}/FIXT11.xml",
+        f"TransportDataDictionary={SPECS}/FIXT11.xml",
         "[SESSION]", f"BeginString={begin_string}", "SenderCompID=XCHG", "TargetCompID=MEMBER",
     ]  # fmt: skip
     path = Path(directory) / "acceptor.cfg"

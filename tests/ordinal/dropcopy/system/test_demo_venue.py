@@ -13,8 +13,8 @@ import pytest
 from sqlalchemy import text
 
 from ordinal.dropcopy.database.store import Database
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import running_demo
+from tests.kit.running_venue import running_venue
+from tests.kit.wire import split_tags
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
 
@@ -26,17 +26,17 @@ PROGRESS = {
 
 @pytest.fixture
 def venue(tmp_path):
-    with running_demo(tmp_path / "venue") as venue:
+    with running_venue(tmp_path / "venue") as venue:
         yield venue
 
 
 async def test_first_trade_appears_in_positions(tmp_path, venue, database_url):
     url = None if database_url.startswith("sqlite") else database_url  # SQLite is the config's own database
-    with Deployment(tmp_path, CONFIG.read_text(), url, venue.port_base + 2) as member:
+    with Deployment(tmp_path, CONFIG.read_text(), url, venue.drop_copy_port) as member:
         member.start()
         member.wait_until_healthy()
-        await (await logged_on(venue, "ACME-1")).order("S", "sell 100 ALFA 10.50")
-        await (await logged_on(venue, "BOLT-1")).order("B", "buy 40 ALFA 10.50")
+        await (await venue.logged_on("ACME-1")).order("S", "sell 100 ALFA 10.50")
+        await (await venue.logged_on("BOLT-1")).order("B", "buy 40 ALFA 10.50")
         amounts = {"quantity": "-40", "average_price": "10.5", "realized_pnl": "0", "fees": "0", "fees_by_currency": {}}
         member.wait_for(member.positions, [{"account": "ACME", "symbol": "ALFA", **amounts}])
         assert member.stop("run", signal.SIGINT) == 0
@@ -49,7 +49,7 @@ async def test_first_trade_appears_in_positions(tmp_path, venue, database_url):
 async def test_books_equal_the_venues_after_random_kills(tmp_path, venue, database_url, kills, request):
     postgres = None if database_url.startswith("sqlite") else request.getfixturevalue("postgres")
     config = CONFIG.read_text() + '[reporting]\ndirectory = "copy"\n'
-    with Deployment(tmp_path, config, database_url, venue.port_base + 2) as member:
+    with Deployment(tmp_path, config, database_url, venue.drop_copy_port) as member:
         member.start("record")
         member.start("consume")
         member.wait_until_healthy()
@@ -104,13 +104,13 @@ def kill_at_random(member, database_url, postgres, kills):
 async def trade_until(venue, task):
     """Trade in both symbol partitions, and return ACME's fills as order entry reported them."""
     rng, fills = random.Random(0), []
-    acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+    acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
     while not task.done():
         terms = f"{rng.randint(1, 99)} {rng.choice(['ALFA', 'GAMA'])} 10.{rng.randint(10, 99)}"
         for client, side in zip((acme, bolt), rng.sample(["buy", "sell"], 2), strict=True):
             await client.order(f"O{len(fills)}", f"{side} {terms}")
         await bolt.until("|150=F|")
-        report = dict(field.split("=", 1) for field in (await acme.until("|150=F|"))[-1].split("|")[:-1])
+        report = split_tags((await acme.until("|150=F|"))[-1])
         side = "buy" if report["54"] == "1" else "sell"
         fills.append((report["17"], report["55"], side, int(report["32"]), Fraction(report["31"])))
         await asyncio.sleep(0.01)

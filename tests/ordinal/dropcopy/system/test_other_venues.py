@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.kit.postgres import free_port
+from tests.kit.ports import free_port
 from tests.ordinal.dropcopy.system.deployment import Deployment
 from tests.ordinal.dropcopy.system.quickfix_feed import running_feed
 

@@ -35,8 +35,8 @@ from tests.kit.configs import DEMO, demo_venue
 from tests.kit.decoders import rederive
 from tests.kit.local_streams import open_log
 from tests.kit.logs import Writes, write_log
+from tests.kit.program import ordinal
 from tests.kit.records import SYM_1_REFDATA, amend, new_order
-from tests.kit.running_demo import ordinal
 
 
 def order(number: int, side: Side, quantity: int) -> bytes:

@@ -1,23 +1,14 @@
 """The `auditor` role verifies published records while the venue runs, and reports its progress."""
 
-import json
-import os
-import signal
-import time
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
 from tests.kit.configs import write_demo
-from tests.kit.running_demo import (
-    DEADLINE_S,
-    RunningVenue,
-    http,
-    ordinal,
-    running_demo,
-    wait_until_healthy,
-)
+from tests.kit.program import ordinal
+from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import wait_until
 
 AUDITED = ("sym-1", "sym-2", "user-1", "user-2")
 
@@ -27,12 +18,12 @@ def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     scratch = tmp_path_factory.mktemp("audited")
     roles = ", ".join(f'"auditor:{partition}"' for partition in AUDITED)
     config = write_demo(scratch, append=f"\n[process.auditor-1]\nruns = [{roles}]\n\n[limits]\ncheckpoint_s = 2\n")
-    with running_demo(scratch / "data", config) as running:
+    with running_venue(scratch / "data", config) as running:
         yield running
 
 
 def status(venue: RunningVenue) -> Any:
-    return json.loads(ordinal("status", str(venue.config), "--data", str(venue.data), "--json").stdout)
+    return venue.report("status")
 
 
 def proved(venue: RunningVenue) -> dict[str, int]:
@@ -43,12 +34,10 @@ def proved(venue: RunningVenue) -> dict[str, int]:
 def test_auditor_catches_up_after_it_or_the_sequencer_is_killed(venue: RunningVenue) -> None:
     for name in ("auditor-1", "sequencer"):
         ends = {entry["name"]: entry["levels"]["sequenced"] for entry in status(venue)["partitions"]}
-        os.kill(venue.pids()[name], signal.SIGKILL)
-        deadline = time.monotonic() + DEADLINE_S
-        while not (reached := proved(venue)) or any(reached[name] <= ends[name] for name in AUDITED):
-            assert time.monotonic() < deadline, (reached, ends)
-    wait_until_healthy(venue.port_base + 80)
-    checks = json.loads(http(venue.port_base + 80, "/health/ready")[1])["checks"]
+        venue.kill(name)
+        wait_until(lambda: proved(venue), lambda it: it and all(it[name] > ends[name] for name in AUDITED))  # noqa: B023
+    venue.wait_until_healthy()
+    checks = venue.health()["checks"]
     assert [check["name"] for check in checks if check["name"].startswith("auditor")] == [
         f"auditor:{partition}" for partition in AUDITED
     ]

@@ -33,8 +33,9 @@ from ordinal.monitor.health import ReplicaStates, StateDifference
 from tests.exchange.decoding.echo_venue import EchoVenue, echo_replica, echo_venue
 from tests.kit.configs import demo_venue
 from tests.kit.decoders import encode_snapshot
-from tests.kit.local_streams import open_log, until
+from tests.kit.local_streams import append, open_log
 from tests.kit.records import amend, new_order
+from tests.kit.waiting import until
 
 REFDATA = [
     encode(InstrumentAdded("ALFA", (1, 2, 1, 0), 1_000_000)),
@@ -90,10 +91,7 @@ async def enter(venue: EchoVenue, number: int, side: Side, price: int) -> None:
 
 
 async def publish(venue: EchoVenue, stream: str, payloads: list[bytes], partition: str = "sym-1") -> None:
-    writer = venue.operator.publication(partition, stream, None, from_end=True)
-    await writer.wait_open()
-    writer.stage(payloads)
-    await writer.wait_settled()
+    await append(venue.operator, partition, stream, payloads)
 
 
 def state_differences(drivers: Replicas) -> list[StateDifference]:

@@ -2,10 +2,7 @@
 
 import csv
 import json
-import os
 import re
-import signal
-import time
 from pathlib import Path
 from typing import Any
 
@@ -13,8 +10,9 @@ from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.positions import End
 from ordinal.history.reporting.merged_tape import find_boundary
 from tests.kit.configs import DISTANT_DAY_END, SEQUENCER_2, SPREAD, write_demo
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, ordinal, running_demo
+from tests.kit.program import ordinal
+from tests.kit.running_venue import running_venue
+from tests.kit.waiting import wait_until
 
 
 def read_tag(frame: str, tag: int) -> str:
@@ -32,27 +30,19 @@ async def test_exports_of_a_running_and_a_stopped_venue_match_the_fix_reports(tm
     def export(directory: str, *options: str) -> Any:
         return run("export", "--out", str(tmp_path / directory), *options)
 
-    with running_demo(data, config) as venue:
-        acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+    with running_venue(data, config) as venue:
+        acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
         await acme.order("A1", "buy 10 GAMA 1.05")
         frames = await acme.frames(1)
         await bolt.order("B1", "sell 4 GAMA 1.00")
         frames += await bolt.frames(2) + await acme.frames(1)
-        deadline = time.monotonic() + DEADLINE_S
-        while (first := export("first"))["held_back"]:
-            assert time.monotonic() < deadline
+        first = wait_until(lambda: export("first"), lambda report: not report["held_back"])
         await acme.order("A2", "sell 3 ALFA 9.90")
         await acme.order("A3", "buy 3 ALFA 9.95")
         frames += await acme.frames(4)
 
-        sequencers = [pid for name, pid in venue.pids().items() if name.startswith("sequencer")]
-        for pid in sequencers:
-            os.kill(pid, signal.SIGSTOP)
-        try:
-            hung = ordinal("surveillance", str(config), "--data", str(data))
-        finally:
-            for pid in sequencers:
-                os.kill(pid, signal.SIGCONT)
+        with venue.paused("sequencer", "sequencer-2"):
+            hung = venue.run("surveillance")
         error = f"{data}: the venue is running, but no sequencer responds; see ordinal status\n"
         assert (hung.returncode, hung.stderr) == (3, error)
     second, full = export("second", "--after", first["end_cut"]), export("full")

@@ -7,14 +7,14 @@ import re
 import shutil
 import signal
 from collections.abc import AsyncIterator, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 from playwright.async_api import Page, WebSocketRoute, async_playwright, expect
 
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import DEADLINE_S, admin, running_demo
+from tests.kit.operations import admin
+from tests.kit.running_venue import running_venue
+from tests.kit.waiting import DEADLINE_S
 from tests.ordinal.monitor.console.traded_venue import HOSTILE, TradedVenue, traded_venue
 
 pytestmark = pytest.mark.long
@@ -71,18 +71,6 @@ async def expect_rows(page: Page, selector: str, *rows: str) -> None:
     await expect(page.locator(selector)).to_have_text(patterns, use_inner_text=True)
 
 
-@contextmanager
-def paused(traded: TradedVenue, *processes: str) -> Iterator[None]:
-    pids = [traded.venue.pids()[name] for name in processes]
-    for pid in pids:
-        os.kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        for pid in pids:
-            os.kill(pid, signal.SIGCONT)
-
-
 async def test_market_opens_on_the_instrument_that_trades(page: Page, traded: TradedVenue) -> None:
     await page.goto(traded.url)
     await expect(page.locator("h1")).to_have_text("BETA")
@@ -102,7 +90,7 @@ async def test_market_opens_on_the_instrument_that_trades(page: Page, traded: Tr
 async def test_market_follows_orders_and_halts(page: Page, traded: TradedVenue) -> None:
     await page.goto(f"{traded.url}/#/market?symbol=GAMA")
     await expect(page.locator(".asks")).to_have_text("No asks")
-    acme, crux = await logged_on(traded.venue, "ACME-2"), await logged_on(traded.venue, "CRUX-2")
+    acme, crux = await traded.venue.logged_on("ACME-2"), await traded.venue.logged_on("CRUX-2")
     for number, terms in enumerate(("sell 10 GAMA 100.00", "sell 20 GAMA 99.00", "sell 5 GAMA 101.00")):
         await acme.order(f"g{number}", terms)
     await expect_rows(page, ".asks .level", "101.00 5 35 1", "100.00 10 30 1", "99.00 20 20 1")
@@ -130,7 +118,7 @@ async def test_sequence_gap_loads_a_new_snapshot(page: Page, traded: TradedVenue
     await page.route_web_socket("**/stream", drop_updates)
     await page.goto(f"{traded.url}/#/market?symbol=DLTA")
     await expect(page.locator(".bids")).to_have_text("No bids")
-    member = await logged_on(traded.venue, "CRUX-1")
+    member = await traded.venue.logged_on("CRUX-1")
     await member.order("d", "buy 7 DLTA 5.00")
     await expect_rows(page, ".bids .level", "5.00 7 7 1")
     assert len(connections) >= 2
@@ -188,12 +176,12 @@ async def test_pipeline_shows_a_replica_carry_on(page: Page, traded: TradedVenue
     await page.goto(f"{traded.url}/#/pipeline")
     first, second = (f"[data-name='matcher:sym-1:{tag}']" for tag in "ab")
     await expect(page.locator(".board path.flowing").first).to_be_attached()
-    with paused(traded, "matcher-a"):
+    with traded.venue.paused("matcher-a"):
         await expect(page.locator(first)).to_contain_text("down")
         await expect(page.locator(f"{second}.ok td").first).to_have_text(re.compile("^[1-9]"))
         await expect(page.locator(".problems")).to_contain_text("matcher:sym-1:a matcher-a did not answer within 2 s")
         await expect(page.locator("#health")).to_contain_text("Degraded")
-    os.kill(traded.venue.pids()["matcher-a"], signal.SIGKILL)
+    traded.venue.kill("matcher-a")
     event = "matcher-a exited with signal SIGKILL; processing continues in matcher-b"
     await expect(page.locator(".events")).to_contain_text(event)
     await expect(page.locator(f"{first}.ok .restarts")).to_have_text("↻1")
@@ -206,7 +194,7 @@ async def test_market_shows_stale_data_and_reconnects(
     await page.goto(f"{traded.url}/#/market?symbol=BETA")
     feed, banner = page.locator(".feed"), page.locator("#offline")
     await expect(feed).to_contain_text("Live")
-    with paused(traded, "marketdata-a", "marketdata-b"):
+    with traded.venue.paused("marketdata-a", "marketdata-b"):
         await expect(feed).to_contain_text("Stale")
     await expect(feed).to_contain_text("Live")
     monitor = traded.venue.pids()["monitor"]
@@ -224,8 +212,8 @@ async def test_market_shows_stale_data_and_reconnects(
 
 
 async def test_venue_without_market_data_or_ledger(page: Page, tmp_path: Path, failed_requests: list[str]) -> None:
-    with running_demo(tmp_path / "data") as venue:
-        await page.goto(f"http://127.0.0.1:{venue.port_base + 80}")
+    with running_venue(tmp_path / "data") as venue:
+        await page.goto(f"http://127.0.0.1:{venue.http_port}")
         await expect(page.locator("main")).to_contain_text("This venue publishes no market data")
         await page.get_by_role("link", name="Ledger").click()
         await expect(page.locator("main")).to_contain_text("This venue has no ledger")

@@ -3,10 +3,10 @@
 import asyncio
 import json
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,10 +19,12 @@ from ordinal.monitor.console.log_queries import LogQueryRunner, OrdersQuery
 from ordinal.monitor.console.operator_responses import OrderList
 from ordinal.monitor.console.operator_routes import CONSOLE_ROUTES
 from tests.kit.configs import DEMO
-from tests.kit.load.config import PORT_OFFSETS
-from tests.kit.ports import free_port_base
-from tests.kit.running_demo import DEADLINE_S, ORDINAL, ROOT, http
+from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.kit.program import ORDINAL
+from tests.kit.running_venue import http
+from tests.kit.waiting import wait_until
 from tests.ordinal.monitor.console.traded_venue import HOSTILE, TradedVenue, traded_venue
+from tests.tidy.sources import ROOT
 
 STATIC = ROOT / "ordinal" / "monitor" / "console" / "static"
 
@@ -35,17 +37,12 @@ def traded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TradedVenue]:
 
 def get_when(port: int, path: str, is_done: Callable[[Any], object]) -> Any:
     """Repeat a request until it succeeds with a body that satisfies `is_done`."""
-    deadline = time.monotonic() + DEADLINE_S
-    while True:
-        status, text = http(port, f"/api/v1/operator/{path}")
-        if status == 200 and is_done(json.loads(text)):
-            return json.loads(text)
-        assert time.monotonic() < deadline, text
-        time.sleep(0.1)
+    request = partial(http, port, f"/api/v1/operator/{path}")
+    return json.loads(wait_until(request, lambda it: it[0] == 200 and is_done(json.loads(it[1])))[1])
 
 
 def get(traded: TradedVenue, path: str, is_done: Callable[[Any], object] = bool) -> Any:
-    return get_when(traded.venue.port_base + 80, path, is_done)
+    return get_when(traded.venue.http_port, path, is_done)
 
 
 def test_sessions_have_sequence_numbers_and_rejected_logons_are_grouped(traded: TradedVenue) -> None:
@@ -104,7 +101,7 @@ def test_balances(traded: TradedVenue) -> None:
     ],
 )
 def test_bad_request_is_explained(traded: TradedVenue, path: str, status: int, message: str) -> None:
-    found, text = http(traded.venue.port_base + 80, f"/api/v1/operator/{path}")
+    found, text = traded.venue.http(f"/api/v1/operator/{path}")
     assert (found, json.loads(text)["message"][: len(message)]) == (status, message)
 
 

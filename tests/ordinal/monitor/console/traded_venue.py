@@ -8,8 +8,7 @@ from typing import NamedTuple
 
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient, values
-from tests.kit.logons import logged_on
-from tests.kit.running_demo import RunningVenue, running_demo, wait_until_healthy
+from tests.kit.running_venue import RunningVenue, running_venue
 
 HOSTILE = "<img/src=x/onerror=alert(1)>"
 
@@ -26,14 +25,14 @@ class TradedVenue(NamedTuple):
 @contextmanager
 def traded_venue(directory: Path) -> Iterator[TradedVenue]:
     """Leave BETA with bids of 60 at 9.90 and 1,500 at 9.80, an ask of 70 at 10.10, and one trade of 40 at 9.90."""
-    with running_demo(directory / "data", write_demo(directory, market_data=True, clearing=True)) as venue:
+    with running_venue(directory / "data", write_demo(directory, market_data=True, clearing=True)) as venue:
         order_ids = asyncio.run(trade(venue))
-        wait_until_healthy(venue.port_base + 80)
-        yield TradedVenue(venue, f"http://127.0.0.1:{venue.port_base + 80}", order_ids[0], order_ids[-1])
+        venue.wait_until_healthy()
+        yield TradedVenue(venue, f"http://127.0.0.1:{venue.http_port}", order_ids[0], order_ids[-1])
 
 
 async def trade(venue: RunningVenue) -> list[str]:
-    acme, bolt = await logged_on(venue, "ACME-1"), await logged_on(venue, "BOLT-1")
+    acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
     order_ids = []
     for member, cl_ord_id, terms in (
         (acme, HOSTILE, "buy 100 BETA 9.90"),
@@ -48,7 +47,7 @@ async def trade(venue: RunningVenue) -> list[str]:
         await member.until("|150=F|")
         await member.log_off()
     for _ in range(2):
-        stranger = await FixClient.connect(venue.port_base + 1, HOSTILE)
+        stranger = await FixClient.connect(venue.order_entry_port, HOSTILE)
         await stranger.log_on()
         await stranger.until_closed()
     return order_ids

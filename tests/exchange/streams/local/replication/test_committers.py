@@ -15,7 +15,8 @@ from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, LogLostError
 from ordinal.exchange.streams.local.storage.disk import Disk
 from tests.kit.disks import DeferredDisk, FullDisk, HeldDisk
-from tests.kit.local_streams import Recorder, client, committer, publish, sequencer, tape_of, until, written_size
+from tests.kit.local_streams import Recorder, client, committer, publish, sequencer, tape_of, written_size
+from tests.kit.waiting import until
 
 LIMITS = StreamLimits(segment_bytes=1000, block_bytes=300, record_bytes=200)
 
@@ -33,14 +34,14 @@ async def test_record_settles_once_settle_level_committers_have_synced(tmp_path:
         for reader in readers.values():
             reader.subscribe(observer)
         await readers[SETTLED].until(2)
-        disk.may_sync.clear()
+        disk.hold()
         tape = writer.publication("sym-1", "tape", None)
         tape.stage([b"B"])
         await readers[COMMITTED_1].until(3)
         appender = running.appenders["sym-1"]
         assert (appender.sequenced, appender.committed, appender.settled, tape.settled) == (3, [3, 2], 2, 1)
         assert [len(readers[level].records) for level in (2, SETTLED)] == [2, 2]
-        disk.may_sync.set()
+        disk.release()
         await until(lambda: tape.settled == 2)
         assert await readers[SETTLED].until(3) == await readers[2].until(3) == readers[COMMITTED_1].records
         assert appender.committed == [3, 3]
@@ -71,7 +72,7 @@ async def test_unsynced_backlog_is_replicated_within_the_frame_limit(tmp_path: P
         pass
     async with sequencer(data, limits, disk, committers=("two",)) as running, client(data, "writer") as writer:
         tape = await publish(writer, b"A")
-        disk.may_sync.clear()
+        disk.hold()
         try:
             for _ in range(30):
                 tape.stage([b"x" * 100_000])
@@ -80,7 +81,7 @@ async def test_unsynced_backlog_is_replicated_within_the_frame_limit(tmp_path: P
                 await until(lambda: follower.log.synced == running.log.end)
             assert running.log.unsynced > 3_000_000
         finally:
-            disk.may_sync.set()
+            disk.release()
 
 
 async def test_lost_log_is_restored_from_a_committer_at_level_2(tmp_path: Path) -> None:
@@ -104,14 +105,14 @@ async def test_committer_progress_resets_when_its_disk_is_replaced(tmp_path: Pat
         async with committer(data, "two"):
             tape = await publish(writer, b"A")
             await until(lambda: appender.committed == [2, 2])
-            disk.may_sync.clear()
+            disk.hold()
             tape.stage([b"B"])
             await until(lambda: appender.end == 3)
             await until(lambda: running.status().committers["two"].position == running.log.end)
         shutil.rmtree(tmp_path / "two")
         async with committer(data, "two", DeferredDisk(), limits):
             await until(lambda: running.status().committers["two"].position == 0)
-            disk.may_sync.set()
+            disk.release()
             await until(lambda: appender.committed[0] == 3)
             assert appender.committed == [3, 2]
 

@@ -9,7 +9,8 @@ from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.storage.retainer import Retainer
 from ordinal.exchange.streams.local.storage.segment import CHUNK_BYTES
 from ordinal.exchange.streams.retention import Retention
-from tests.kit.local_streams import client, open_log, sequencer, until
+from tests.kit.local_streams import client, open_log, sequencer
+from tests.kit.waiting import until
 
 LIMITS = StreamLimits(segment_bytes=3 * CHUNK_BYTES, recent_bytes=CHUNK_BYTES)
 SEALED = 3

@@ -16,7 +16,8 @@ from ordinal.exchange.streams.local.storage.segment import CHUNK_BYTES, SegmentB
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE, Retention
 from ordinal.exchange.telemetry.status import RetentionStatus
 from tests.exchange.streams.local.storage.sealed_log import LIMITS, SEALED, files, read_all, retain, write
-from tests.kit.local_streams import Recorder, client, open_log, sequencer, until
+from tests.kit.local_streams import Recorder, client, open_log, sequencer
+from tests.kit.waiting import until
 
 
 async def test_archived_history_reads_back_unchanged(tmp_path: Path) -> None:

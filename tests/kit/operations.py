@@ -1,0 +1,41 @@
+"""Operator actions on a venue of real processes: `ordinal admin` commands, and the edits that `reload` applies.
+
+Tests add instruments and sessions, and give operator commands, through this module.
+"""
+
+import re
+from pathlib import Path
+from subprocess import CompletedProcess
+from typing import Any
+
+from tests.kit.configs import replace_once
+from tests.kit.running_venue import RunningVenue
+
+
+def run_admin(venue: RunningVenue, *arguments: str, by: str = "ana", **options: Any) -> CompletedProcess[str]:
+    """Run an admin command. `options` are those of `ordinal`."""
+    return venue.run("admin", *arguments, "--by", by, **options)
+
+
+def admin(venue: RunningVenue, *arguments: str, stdin: str | None = None) -> tuple[int, str]:
+    """Run an admin command. Return its exit code and output, with positions replaced by N."""
+    done = run_admin(venue, *arguments, stdin=stdin)
+    return done.returncode, re.sub(r"position \d+", "position N", done.stdout + done.stderr)
+
+
+def administer(venue: RunningVenue, *arguments: str, **options: Any) -> str:
+    """Run an admin command that must succeed, and return its stdout."""
+    done = run_admin(venue, *arguments, **options)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def edit_config(config: Path, *replacements: tuple[str, str], append: str = "") -> None:
+    """Apply each (old, new) replacement to a config file once."""
+    config.write_text(replace_once(config.read_text(), *replacements) + append)
+
+
+def add_credentials(directory: Path, text: str) -> None:
+    """Append to the credentials that `write_demo` wrote. Their last table is `[passwords]`."""
+    with (directory / "demo.credentials.toml").open("a") as credentials:
+        credentials.write(text)

@@ -1,0 +1,49 @@
+"""Runs the `ordinal` program, from this source tree or from a patched copy."""
+
+import compileall
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.kit.waiting import DEADLINE_S
+from tests.tidy.sources import PACKAGES, ROOT
+
+ORDINAL = str(Path(sys.executable).with_name("ordinal"))
+
+
+def checkout(directory: Path, *changes: tuple[str, str, str]) -> Path:
+    """Copy the sources to `directory` and apply (file, old, new) patches. Pass the result as `sources`."""
+    for package in PACKAGES:
+        shutil.copytree(
+            ROOT / package, directory / package, symlinks=True, ignore=shutil.ignore_patterns("__pycache__")
+        )
+    for name, old, new in changes:
+        file = directory / name
+        text = file.read_text()
+        assert text.count(old) == 1, f"{name} has {old!r} {text.count(old)} times"
+        file.write_text(text.replace(old, new))
+    compileall.compile_dir(directory, quiet=1)  # compile once instead of in every process
+    return directory
+
+
+def environment(sources: Path | None) -> dict[str, str]:
+    """Return the environment for running the checkout `sources`, or this source tree if it is None."""
+    return {**os.environ} if sources is None else os.environ | {"PYTHONPATH": str(sources)}
+
+
+def ordinal(*arguments: str, stdin: str | None = None, sources: Path | None = None) -> subprocess.CompletedProcess[str]:
+    """Run `ordinal` to completion."""
+    return subprocess.run(
+        [ORDINAL, *arguments], input=stdin, capture_output=True, text=True, timeout=DEADLINE_S, check=False,
+        env=environment(sources),
+    )  # fmt: skip
+
+
+def assert_audit_passes(config: Path, data: Path, hash_seed: str = "random") -> str:
+    """Assert that the audit passes with the given PYTHONHASHSEED, and return its output."""
+    command, seeded = [ORDINAL, "audit", config, "--data", data], os.environ | {"PYTHONHASHSEED": hash_seed}
+    audit = subprocess.run(command, capture_output=True, text=True, timeout=2 * DEADLINE_S, check=False, env=seeded)
+    assert audit.returncode == 0, audit.stdout + audit.stderr
+    return audit.stdout

@@ -1,0 +1,279 @@
+"""A venue of real processes, started with `ordinal run` or `ordinal run-cluster`."""
+
+import asyncio
+import json
+import os
+import signal
+import subprocess
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, Self
+
+import msgspec
+
+from ordinal.exchange.hosting.engine import open_local_history
+from ordinal.exchange.record_text import describe_payload
+from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
+from ordinal.exchange.telemetry.status import ChildStatus, NodeStatus, StatusDocument
+from ordinal.exchange.telemetry.status_socket import fetch_status, read_status
+from tests.kit.configs import DEMO
+from tests.kit.fix_client import FixClient
+from tests.kit.ports import (
+    CLUSTER_PORT_OFFSETS,
+    DROP_COPY_OFFSET,
+    HOST,
+    HTTP_OFFSET,
+    LEDGER_OFFSET,
+    MARKET_DATA_OFFSET,
+    ORDER_ENTRY_OFFSET,
+    PORT_OFFSETS,
+    free_port_base,
+)
+from tests.kit.program import ORDINAL, environment, ordinal
+from tests.kit.waiting import DEADLINE_S, POLL_S, wait_until
+
+_LAST_LINE = "Ctrl-C stops it\n"
+_LOG_TAIL_BYTES = 3_000
+
+
+class VenueError(RuntimeError):
+    """The venue did not start, or one of its processes did not recover."""
+
+
+class RunningVenue:
+    """Starts a venue on free ports, without waiting for it. As a context manager, it stops the venue on exit.
+
+    `log` is the file with its stderr. `sources` selects a patched checkout, `program` another `ordinal` command, and
+    `detached` gives the venue its own process session.
+    """
+
+    host = HOST
+
+    def __init__(
+        self,
+        data: Path,
+        config: Path = DEMO,
+        sources: Path | None = None,
+        *options: str,
+        program: Sequence[str] = (ORDINAL,),
+        detached: bool = False,
+        log: Path | None = None,
+    ) -> None:
+        self.data = data
+        self.config = config
+        is_cluster = 'engine = "jetstream"' in config.read_text()
+        self.port_base = free_port_base(CLUSTER_PORT_OFFSETS if is_cluster else PORT_OFFSETS)
+        self.order_entry_port = self.port_base + ORDER_ENTRY_OFFSET
+        self.drop_copy_port = self.port_base + DROP_COPY_OFFSET
+        self.market_data_port = self.port_base + MARKET_DATA_OFFSET
+        self.http_port = self.port_base + HTTP_OFFSET
+        self.ledger_url = f"http://{HOST}:{self.port_base + LEDGER_OFFSET}"
+        self.log = log or data.with_name(f"{data.name}.log")
+        self._output = self.log.with_suffix(".out")
+        command = [*program, "run-cluster" if is_cluster else "run", str(config), *options]
+        command += ["--data", str(data), "--port-base", str(self.port_base)]
+        with self._output.open("wb") as stdout, self.log.open("ab") as stderr:
+            self.process = subprocess.Popen(
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=stdout,
+                stderr=stderr,
+                env=environment(sources),
+                start_new_session=detached,
+            )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def stop(self, number: int = signal.SIGTERM) -> int:
+        """Stop the venue with a signal and return its exit code. Kill it and raise TimeoutExpired if it hangs."""
+        self.process.send_signal(number)
+        try:
+            return self.process.wait(DEADLINE_S)
+        finally:
+            self.process.kill()  # the other processes exit with their supervisor
+            self.process.wait()
+
+    # --- output
+
+    @property
+    def printed(self) -> str:
+        """The standard output so far."""
+        return self._output.read_text()
+
+    def wait_for_banner(self) -> None:
+        """Wait until the start-up banner is complete. Raise VenueError with the log tail on failure."""
+        end = time.monotonic() + DEADLINE_S
+        while _LAST_LINE not in self.printed:
+            if self.process.poll() is not None or time.monotonic() > end:
+                raise VenueError(f"the venue is not open:\n{self.log_tail()}")
+            time.sleep(0.01)
+
+    def log_tail(self) -> str:
+        """Return the end of the log."""
+        return self.log.read_bytes()[-_LOG_TAIL_BYTES:].decode(errors="replace")
+
+    def events(self, name: str = "") -> list[dict[str, Any]]:
+        """Return the logged events, or only those with this name."""
+        events = [json.loads(line) for line in self.log.read_text().splitlines() if line.startswith("{")]
+        return [event for event in events if name in ("", event["event"])]
+
+    # --- processes
+
+    async def status(self, process: str) -> StatusDocument:
+        """Fetch a process's status. Raise OSError, TimeoutError or ValueError if it does not respond."""
+        return await fetch_status(self.data / "run" / f"{process}.sock")
+
+    async def is_ready(self, process: str) -> bool:
+        """Return whether a process responds and is ready."""
+        with suppress(OSError, ValueError):
+            return (await self.status(process)).ready
+        return False
+
+    async def _fetch_children(self) -> list[ChildStatus]:
+        # Not fetch_status: the document of an older baseline has no `type` field.
+        return msgspec.json.decode(await read_status(self.data / "run" / "node.sock"), type=NodeStatus).processes
+
+    def children(self) -> dict[str, ChildStatus]:
+        """Return the supervisor's status of each process, by name."""
+        with ThreadPoolExecutor(1) as thread:  # an async test already has a running loop
+            return {child.name: child for child in thread.submit(asyncio.run, self._fetch_children()).result()}
+
+    def pids(self) -> dict[str, int]:
+        """Return each supervised process's pid, by name."""
+        return {name: child.pid for name, child in self.children().items()}
+
+    async def processes(self) -> dict[str, int]:
+        """Return the pids of the running processes and of the supervisor, `node`, without blocking the event loop."""
+        found = {child.name: child.pid for child in await self._fetch_children() if child.pid is not None}
+        return found | {"node": self.process.pid}
+
+    async def wait_until_open(self, without: str = "") -> None:
+        """Wait until every process except `without` is running. Raise VenueError with the log tail on failure."""
+        end = time.monotonic() + DEADLINE_S
+        while time.monotonic() < end and self.process.poll() is None:
+            await asyncio.sleep(POLL_S)
+            with suppress(OSError, ValueError):
+                if all(child.state == "running" for child in await self._fetch_children() if child.name != without):
+                    return
+        raise VenueError(f"the venue is not open:\n{self.log_tail()}")
+
+    def kill(self, *names: str) -> None:
+        """Send SIGKILL to processes, which the supervisor then restarts."""
+        pids = self.pids()
+        for name in names:
+            os.kill(pids[name], signal.SIGKILL)
+
+    @contextmanager
+    def paused(self, *names: str) -> Iterator[None]:
+        """Suspend processes with SIGSTOP."""
+        pids = self.pids()
+        for name in names:
+            os.kill(pids[name], signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            for name in names:
+                os.kill(pids[name], signal.SIGCONT)
+
+    # --- the monitor
+
+    def http(self, path: str) -> tuple[int, str]:
+        """Request a path from the monitor. See the function `http`."""
+        return http(self.http_port, path)
+
+    def health(self) -> dict[str, Any]:
+        """Return the monitor's health document."""
+        return json.loads(self.http("/health/ready")[1])
+
+    def reasons(self) -> dict[str, str]:
+        """Return the reason of each health check by its name. That of a healthy check is empty."""
+        return {check["name"]: check["reason"] for check in self.health()["checks"]}
+
+    def wait_until_healthy(self) -> None:
+        """See the function `wait_until_healthy`."""
+        wait_until_healthy(self.http_port)
+
+    # --- commands
+
+    def run(self, command: str, *arguments: str, **options: Any) -> subprocess.CompletedProcess[str]:
+        """Run a command on the venue's config and data directory. `options` are those of `ordinal`."""
+        return ordinal(command, str(self.config), *arguments, "--data", str(self.data), **options)
+
+    def output(self, command: str, *arguments: str, **options: Any) -> str:
+        """Run a command that must succeed, and return its stdout."""
+        done = self.run(command, *arguments, **options)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def report(self, command: str, *arguments: str, **options: Any) -> Any:
+        """Run a command with `--json`, and return the document, whatever the exit code."""
+        return json.loads(self.run(command, *arguments, "--json", **options).stdout)
+
+    # --- members
+
+    async def logged_on(self, comp_id: str, password: str = "demo", fields: str = "", port: int = 0) -> FixClient:
+        """Log on with a sequence reset, by default for order entry. Any pending reports follow."""
+        client = await FixClient.connect(port or self.order_entry_port, comp_id)
+        await client.log_on(f"98=0|108=30|141=Y|554={password}|{fields}")
+        assert "35=A|" in (await client.frames(1))[0]
+        return client
+
+    async def logged_on_again(self, before: FixClient, password: str = "demo") -> FixClient:
+        """Log on with the next sequence numbers. NextExpectedMsgSeqNum(789) acknowledges the messages so far."""
+        client = await FixClient.connect(self.order_entry_port, before.comp_id, before.number)
+        await client.log_on(f"98=0|108=30|554={password}|789={before.last_received() + 1}|")
+        assert "35=A|" in (await client.frames(1))[0]
+        return client
+
+
+@contextmanager
+def running_venue(
+    data: Path, config: Path = DEMO, sources: Path | None = None, *options: str
+) -> Iterator[RunningVenue]:
+    """Start a venue and wait until it is open. Stop it on exit unless the test already has."""
+    with RunningVenue(data, config, sources, *options) as venue:
+        venue.wait_for_banner()
+        yield venue
+
+
+def http(port: int, path: str) -> tuple[int, str]:
+    """Return the monitor's HTTP status and body. The status is 0 if it is not listening."""
+    try:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=DEADLINE_S) as answer:
+            return answer.status, answer.read().decode()
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code, error.read().decode()
+    except OSError as error:
+        return 0, str(error)
+
+
+def wait_until_healthy(port: int) -> None:
+    """Poll a monitor until health is ok. It needs a few rounds to see positions advance."""
+    wait_until(lambda: http(port, "/health/ready"), lambda it: it[0] == 200 and json.loads(it[1])["status"] == "ok")
+
+
+def records(venue: RunningVenue, partition: str, stream: str) -> list[tuple[int, str, dict[str, Any]]]:
+    """Return the position, kind and fields of each record in a stream."""
+    found = (record for record in open_local_history(venue.data).records(partition) if record.stream == stream)
+    return [(record.position, *describe_payload(record.payload)) for record in found]
+
+
+def read_transactions(venue: RunningVenue) -> list[Transaction]:
+    records = open_local_history(venue.data).stream_records("clearing", "transactions")
+    return [decode_transaction(record.payload) for record in records]
+
+
+def read_totals(venue: RunningVenue) -> dict[str, int | str]:
+    """Return ACME's totals in minor units."""
+    entries = (entry for transaction in read_transactions(venue) for entry in transaction.entries)
+    return {entry.asset: entry.total for entry in entries if entry.account == "ACME"}
