@@ -5,11 +5,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
+import simplefix
 from rich.table import Table
 from rich.text import Text
 
 from ordinal.exchange.record_text import printable
-from ordinal.gateway.fix.codec.fields import Fields, encode_fields, timestamp_text
+from ordinal.gateway.fix.codec.fields import Fields, timestamp_text
 from ordinal.gateway.fix.dictionary.tags import (
     NEW_ORDER_SINGLE,
     ORDER_CANCEL_REPLACE_REQUEST,
@@ -350,7 +351,10 @@ def describe_reject(fields: Fields) -> Text:
 
 def encode_body(*fields: tuple[bytes, str]) -> bytes:
     """Encode the fields, omitting empty ones. The session adds the header and the trailer."""
-    return encode_fields(*((tag, value.encode("latin-1", "replace")) for tag, value in fields))
+    message = simplefix.FixMessage()
+    for tag, value in fields:
+        message.append_pair(tag, value.encode("latin-1", "replace") or None)
+    return bytes(message.encode(raw=True))
 
 
 def _time(wall: int) -> str:
