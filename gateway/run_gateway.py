@@ -11,8 +11,7 @@ from ordinal.exchange.hosting.cpu_wake_ups import keep_awake_while_busy
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process import Stop, add_partitions, freeze_memory, run_process, sequencer_status, serve
 from ordinal.exchange.hosting.process_config import GatewayEntry, ProcessConfig, SessionEntry
-from ordinal.exchange.market_data.feed import MarketDataFeed
-from ordinal.exchange.market_data.limits import MarketDataLimits
+from ordinal.exchange.market_data.feed import MarketDataFeed, MarketDataLimits
 from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.platform.epochs import RecordsLost
@@ -27,8 +26,7 @@ from ordinal.gateway.drop_copy.application import DropCopyApplication
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.market_data.application import MarketDataApplication
-from ordinal.gateway.message_log.limits import MessageLogLimits
-from ordinal.gateway.message_log.writer import MessageLog
+from ordinal.gateway.message_log.writer import MessageLog, MessageLogLimits
 from ordinal.gateway.messages.value_texts import TradeDates
 from ordinal.gateway.operator_reader import OperatorReader, wait_for_reference_data
 from ordinal.gateway.order_entry.admission import ELECTION_TIMEOUT_S, STALL_CHECK_MS

@@ -7,10 +7,10 @@ snapshot taken at any other time joins the next update exactly.
 import asyncio
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
 from functools import partial
 
 from ordinal.exchange.decoding.checkpoints.restore import restore_latest_part
-from ordinal.exchange.market_data.limits import MarketDataLimits
 from ordinal.exchange.market_data.state import STATE_PART, InstrumentState, MarketState, decode_state
 from ordinal.exchange.market_data.updates import InstrumentUpdate, apply_records
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
@@ -36,6 +36,16 @@ Listener = Callable[[Mapping[str, InstrumentUpdate]], None]
 
 _MAX_PENDING_RECORDS = 10_000
 """A backlog of this size is published without waiting for the conflation interval."""
+
+
+@dataclass(frozen=True, slots=True)
+class MarketDataLimits:
+    """Each name gives its unit."""
+
+    conflation_ms: int = 100
+    """Minimum interval between updates. Changes to a price level within it are netted. Every trade is sent."""
+    market_data_stale_ms: int = 5_000
+    """Age of a partition's latest market data record at which subscribers are notified that its books are stale."""
 
 
 class MarketDataFeed:

@@ -4,6 +4,7 @@ import asyncio
 import errno
 import shutil
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
 
@@ -18,7 +19,6 @@ from ordinal.gateway.message_log.files import (
     log_directory,
     logs_directory,
 )
-from ordinal.gateway.message_log.limits import MessageLogLimits
 from ordinal.gateway.message_log.redaction import Redactor
 
 _WRITE_INTERVAL_S = 0.1
@@ -31,6 +31,23 @@ _MAX_HELD_BYTES = 65_536
 MESSAGE_LOG_MARKET_DATA_BYTES = 16_777_216
 """Maximum size of the log of a market data session. The oldest files are deleted."""
 log = logger()
+
+
+@dataclass(frozen=True, slots=True)
+class MessageLogLimits:
+    """Limits on the disk space and memory that one gateway uses for its message logs."""
+
+    message_log_bytes: int = 268_435_456
+    """Maximum size of the log of an order-entry or drop-copy session. The oldest files are deleted."""
+
+    message_log_logon_bytes: int = 4_194_304
+    """Maximum size of each log of unauthenticated connections. The oldest files are deleted."""
+
+    message_log_queue_bytes: int = 33_554_432
+    """Maximum data that waits for the disk. Further data is dropped, counted and logged."""
+
+    message_log_free_bytes: int = 268_435_456
+    """Free disk space that is left for the sequenced log. Below it, data is dropped, counted and logged."""
 
 
 class MessageLog:

@@ -8,8 +8,7 @@ from contextlib import AsyncExitStack
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process import add_partitions
 from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.market_data.feed import Listener, MarketDataFeed
-from ordinal.exchange.market_data.limits import MarketDataLimits
+from ordinal.exchange.market_data.feed import Listener, MarketDataFeed, MarketDataLimits
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.telemetry.log import logger

@@ -10,7 +10,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from ordinal.admin.operator_peer import OperatorPeer
-from ordinal.config.assets import resolve_scales
+from ordinal.config.checks import resolve_scales
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, ConfigError, ConfigErrors
 from ordinal.exchange.ledger.limits import LedgerLimits

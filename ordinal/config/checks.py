@@ -1,9 +1,10 @@
-"""Cross-table config validation: references, role placement, ports, durability and limits."""
+"""Cross-table config validation: references, role placement, ports, durability, bots and assets."""
 
 import re
 import ssl
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from decimal import Decimal
 from ipaddress import ip_address
 
 from ordinal.config.drop_copy_scopes import build_scope_record
@@ -25,10 +26,11 @@ from ordinal.exchange.hosting.decoders import DECODERS
 from ordinal.exchange.hosting.process_config import CLOCK
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
 from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.ledger.trades import DEFAULT_QUOTE_SCALE
 from ordinal.exchange.records.partitions import PartitionKind, Ticks, select_by_ticks
 from ordinal.exchange.records.platform.projection import kind_of_projection
 from ordinal.exchange.records.trading import market_data
-from ordinal.exchange.records.trading.reference_data import CONFIG
+from ordinal.exchange.records.trading.reference_data import CONFIG, Listing
 from ordinal.exchange.records.trading.user_feed import user_stream
 from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.exchange.streams.limits import StreamLimits
@@ -37,6 +39,8 @@ from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.sessions.reset_schedule import ResetSchedule
 
 CREDIT_NEEDS_RISK_DECODER = "true requires partition.clearing and the risk decoder; add the role risk:clearing:a"
+_MIN_PRICE_TICKS = 20
+_MAX_SIZE_LOTS = 10**9
 
 
 def check_names(venue: Venue, errors: ConfigErrors) -> None:
@@ -380,3 +384,65 @@ def check_session_reset(venue: Venue, errors: ConfigErrors) -> None:
         errors.add(
             "venue.session_reset", f"{format_value(venue.session_reset)} is not allowed; allowed: {reason_of(error)}"
         )
+
+
+def check_bots(venue: Venue, errors: ConfigErrors) -> None:
+    """Check that each bot has an order-entry session and a participant of its own, and that its instruments exist."""
+    bots = venue.bots
+    if bots is None:
+        return
+    if venue.tls is not None:
+        errors.add("bots", "not allowed with [tls], because bots connect by plain TCP; remove one of the two tables")
+    owners = {session.comp_id: session.participant for session in venue.sessions if session.purpose == "order_entry"}
+    for key, names in (("makers", bots.makers), ("takers", bots.takers)):
+        for name in names:
+            check_one_of(f"bots.{key}", name, owners, errors)
+    for participant, count in Counter(owners[name] for name in (*bots.makers, *bots.takers) if name in owners).items():
+        if count > 1:
+            errors.add("bots", f"{count} bots of participant {participant} would self-trade; allowed: one each")
+    if not venue.bot_instruments:
+        errors.add("bots.instrument", "missing; allowed: at least one [[bots.instrument]]")
+    instruments = {instrument.symbol: instrument for instrument in venue.instruments}
+    ticks = {instrument.symbol: Decimal(instrument.tick) for instrument in venue.instruments}
+    seen = set()
+    for table in venue.bot_instruments:
+        key = f"bots.instrument[{table.symbol}]"
+        check_one_of(f"{key}.symbol", table.symbol, ticks, errors)
+        if table.symbol in seen:
+            errors.add(f"{key}.symbol", "used twice; allowed: one table per instrument")
+        seen.add(table.symbol)
+        if table.size is not None and table.symbol in instruments:
+            check_quantity(f"{key}.size", table.size, instruments[table.symbol], _MAX_SIZE_LOTS, errors)
+        if Decimal(table.price) < (lowest := _MIN_PRICE_TICKS * ticks.get(table.symbol, 0)):
+            errors.add(f"{key}.price", f'"{table.price}" leaves no room for bids; allowed: {lowest} or more')
+        if Decimal(table.volatility) > Decimal(table.price) / 20:
+            errors.add(f"{key}.volatility", f'"{table.volatility}" is not allowed; allowed: up to 5 % of the price')
+
+
+def check_assets(venue: Venue, errors: ConfigErrors) -> None:
+    """Check that the ledger can book the quantities of every configured instrument exactly."""
+    declared = {asset.name: asset.scale for asset in venue.assets}
+    if venue.has_ledger:
+        resolve_scales(declared, [instrument.to_record() for instrument in venue.instruments], errors)
+    elif declared:
+        errors.add("asset", "unused; applies only to a venue with [partition.clearing]")
+
+
+def resolve_scales(declared: Mapping[str, int], instruments: Sequence[Listing], errors: ConfigErrors) -> dict[str, int]:
+    """Return the scale of each declared asset and each asset of `instruments`, by name.
+
+    An undeclared asset gets the decimals of its finest lot, and at least 2 if it is a quote asset. An instrument that
+    the ledger could not book exactly is added to `errors`.
+    """
+    implied: dict[str, int] = {}
+    for instrument in instruments:
+        key, base, quote = f"instrument[{instrument.symbol}]", instrument.base_asset, instrument.quote_asset
+        _, _, lot, decimals = instrument.units
+        implied[base] = max(implied.get(base, 0), decimals)
+        implied[quote] = max(implied.get(quote, 0), DEFAULT_QUOTE_SCALE)
+        if base == quote:
+            errors.add(f"{key}.quote", f'"{quote}" is also the base asset; allowed: two different assets')
+        if base in declared and lot * 10 ** declared[base] % 10**decimals:
+            problem = f"{decimals} decimals are finer than asset {base}"
+            errors.add(f"{key}.lot", f"{problem}; allowed: at most {declared[base]}, the scale of the asset")
+    return {**implied, **declared}

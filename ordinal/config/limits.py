@@ -10,13 +10,13 @@ from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.exchange.hosting.process_config import LimitTable, SupervisionLimits
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.market_data.limits import MarketDataLimits
+from ordinal.exchange.market_data.feed import MarketDataLimits
 from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.message_log.limits import MessageLogLimits
+from ordinal.gateway.message_log.writer import MessageLogLimits
 
 KEYS: dict[type, tuple[str, ...]] = {
     StreamLimits: (

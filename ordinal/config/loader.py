@@ -17,9 +17,9 @@ from typing import Any, TypeVar
 import argon2
 from pydantic import ValidationError
 
-from ordinal.config.assets import check_assets
-from ordinal.config.bots import check_bots
 from ordinal.config.checks import (
+    check_assets,
+    check_bots,
     check_durability,
     check_names,
     check_plain_tcp,

@@ -6,8 +6,7 @@ from collections.abc import Mapping
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process import Stop
 from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.market_data.feed import MarketDataFeed
-from ordinal.exchange.market_data.limits import MarketDataLimits
+from ordinal.exchange.market_data.feed import MarketDataFeed, MarketDataLimits
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from tests.exchange.market_data.subscriber import Book, SubscriberBook
 

@@ -4,8 +4,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from ordinal.exchange.market_data.feed import MarketDataFeed, _PartitionReader, select_updates
-from ordinal.exchange.market_data.limits import MarketDataLimits
+from ordinal.exchange.market_data.feed import MarketDataFeed, MarketDataLimits, _PartitionReader, select_updates
 from ordinal.exchange.market_data.state import InstrumentState, MarketState
 from ordinal.exchange.market_data.updates import apply_records
 from ordinal.exchange.records.codec import encode
