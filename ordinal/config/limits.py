@@ -26,6 +26,7 @@ KEYS: dict[type, tuple[str, ...]] = {
         "log_free_bytes",
         "scrub_bytes_per_s",
         "history_s",
+        "owner_grace_ms",
     ),
     CheckpointLimits: ("checkpoint_records", "checkpoint_s"),
     GatewayLimits: (

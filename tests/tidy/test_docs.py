@@ -1,37 +1,38 @@
 """The documentation matches the code: commands, links, limits, config keys and packages."""
 
 import math
-import pytest
 import re
-from dataclasses import asdict
-from dataclasses import fields
+from dataclasses import asdict, fields
 from importlib import import_module
 from operator import attrgetter
+from pathlib import Path
+from types import ModuleType
+
+import pytest
+from pydantic import BaseModel
+
 from ordinal.cli.app import app
 from ordinal.config import tables as venue_tables
-from ordinal.config.limits import DEFAULTS
-from ordinal.config.limits import KEYS
-from ordinal.config.tables import BotInstrumentTable
-from ordinal.config.tables import BotsTable
-from ordinal.config.tables import CredentialsTables
-from ordinal.config.tables import DurabilityTable
-from ordinal.config.tables import InstrumentTable
-from ordinal.config.tables import JetStreamTable
-from ordinal.config.tables import NodeTable
-from ordinal.config.tables import ParticipantTable
-from ordinal.config.tables import PartitionTable
-from ordinal.config.tables import ProcessTable
-from ordinal.config.tables import ProjectionTable
-from ordinal.config.tables import SessionTable
-from ordinal.config.tables import TlsTable
-from ordinal.config.tables import VenueTable
+from ordinal.config.limits import DEFAULTS, KEYS
+from ordinal.config.tables import (
+    BotInstrumentTable,
+    BotsTable,
+    CredentialsTables,
+    DurabilityTable,
+    InstrumentTable,
+    JetStreamTable,
+    NodeTable,
+    ParticipantTable,
+    PartitionTable,
+    ProcessTable,
+    ProjectionTable,
+    SessionTable,
+    TlsTable,
+    VenueTable,
+)
 from ordinal.dropcopy import config as drop_copy_tables
 from ordinal.exchange.ledger.service.limits import LedgerApiLimits
-from pathlib import Path
-from pydantic import BaseModel
-from tests.tidy.sources import PACKAGES
-from tests.tidy.sources import ROOT
-from types import ModuleType
+from tests.tidy.sources import PACKAGES, ROOT
 
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 _COMMAND = re.compile(r"\bordinal ([a-z][a-z-]*)")
