@@ -67,6 +67,7 @@ def measure(options: Options) -> dict[str, Any]:
             cases[name][1].write_bytes(msgpack.packb(encoded))
         if options.baseline:
             cases = {BASELINE: (check_out(options.baseline, Path(checkout)), cases[PLAIN][1]), **cases}
+            _check_baseline(options.baseline, *cases[BASELINE])
         for number in range(options.rounds):
             for name in reversed(cases) if number % 2 else cases:
                 elapsed, outputs[name] = _time_matcher(*cases[name])
@@ -76,11 +77,19 @@ def measure(options: Options) -> dict[str, Any]:
     return {"commit": options.baseline, "seconds": dict(seconds), "outputs": outputs}
 
 
+def _check_baseline(commit: str, tree: Path, file: Path) -> None:
+    """Exit unless the baseline's matcher can read the input, which has the record formats of this commit."""
+    # Without this file, the installed matcher would be loaded and compared with itself.
+    has_matcher = (tree / "ordinal/exchange/matching/matcher.py").exists()
+    if not has_matcher or _time_matcher(tree, file)[1] != _time_matcher(ROOT, file)[1]:
+        raise SystemExit(
+            f"BASELINE={commit} has other record formats or matching rules, so it cannot run the same input; "
+            "name a later commit, or use ONLY=latency, which sends FIX messages"
+        )
+
+
 def _time_matcher(tree: Path, file: Path) -> tuple[float, int]:
-    # An older baseline has no `ordinal` package, and that name would load the installed matcher in its place.
-    has_one_name = (tree / "ordinal").is_dir()
-    module = "ordinal.exchange.matching.matcher" if has_one_name else "exchange.symbol_partition.matching.matcher"
-    command = [sys.executable, "-P", str(Path(__file__).with_name("timed_matcher.py")), module, str(file)]
+    command = [sys.executable, "-P", str(Path(__file__).with_name("timed_matcher.py")), str(file)]
     seconds, outputs = subprocess.check_output(command, env=os.environ | {"PYTHONPATH": str(tree)}).split()
     return float(seconds), int(outputs)
 

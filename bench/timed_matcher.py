@@ -1,4 +1,4 @@
-"""Prints the CPU seconds that a matcher needs for recorded input: `python timed_matcher.py MODULE FILE`.
+"""Prints the CPU seconds that a matcher needs for recorded input: `python timed_matcher.py FILE`.
 
 It imports nothing from `bench`, so that PYTHONPATH can select the matcher of another commit.
 """
@@ -6,17 +6,18 @@ It imports nothing from `bench`, so that PYTHONPATH can select the matcher of an
 import gc
 import sys
 import time
-from importlib import import_module
 from pathlib import Path
 
 import msgpack
 
+from ordinal.exchange.matching.matcher import Matcher
 
-def main(module: str, file: Path) -> None:
+
+def main(file: Path) -> None:
     """Apply the file's set-up records, then time its other records. Also print the number of their outputs."""
     gc.disable()  # as in a matcher's process
     set_up, timed = msgpack.unpackb(file.read_bytes())
-    apply = import_module(module).Matcher("sym-1").apply
+    apply = Matcher("sym-1").apply
     for position, (stream, payload) in enumerate(set_up):
         apply(position, stream, position, position, position, payload)
     outputs, started = 0, time.process_time()
@@ -26,4 +27,4 @@ def main(module: str, file: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], Path(sys.argv[2]))
+    main(Path(sys.argv[1]))

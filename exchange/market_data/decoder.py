@@ -203,9 +203,14 @@ class MarketDataDecoder:
         self._end_event(record.transact_time)  # such as at the response that follows the cancels of a mass cancel
         if isinstance(record, ListingChanged):  # its `refdata` record precedes the cancels in the old units
             definition = InstrumentDefined(
-                record.symbol, record.units, record.max_order_qty, record.price_band_bps, record.base_asset,
-                record.quote_asset, record.min_notional,
-            )  # fmt: skip
+                symbol=record.symbol,
+                units=record.units,
+                max_order_qty=record.max_order_qty,
+                price_band_bps=record.price_band_bps,
+                base_asset=record.base_asset,
+                quote_asset=record.quote_asset,
+                min_notional=record.min_notional,
+            )
             self._emit(InstrumentRedefined(definition, record.cause, record.transact_time, record.phase))
         elif isinstance(record, AuctionIndicated) and record.symbol in self.state.instruments:
             outcome = record.price, record.volume, record.surplus, record.surplus_side

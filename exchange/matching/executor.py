@@ -6,7 +6,6 @@ Orders match in price-time priority and trade at the resting order's price. The 
 from collections.abc import Sequence
 
 from msgspec import structs
-from msgspec.structs import force_setattr
 
 from ordinal.exchange.matching.instrument import Instrument, find_price_bound
 from ordinal.exchange.matching.market import Market
@@ -22,7 +21,7 @@ from ordinal.exchange.matching.order_types import (
     STOP,
     STOP_TYPES,
 )
-from ordinal.exchange.matching.order_validation import validate_market_state
+from ordinal.exchange.matching.order_validation import validate_halt_and_band
 from ordinal.exchange.matching.quotas import REFILL_RECORDS, VISITS_PER_RECORD, Work
 from ordinal.exchange.matching.self_trade import (
     FILL_OR_KILL_ORDERS,
@@ -122,35 +121,31 @@ class Executor:
             self.rest(instrument, order, traded)
 
     def enter_plain(self, instrument: Instrument, order: Order, request: NewOrder) -> None:
-        """Accept and execute a new plain Day or GTC order. This is `write_accepted` and `execute`, but faster."""
-        own, opposite = instrument.sides[order.attributes.side]
+        """Accept and execute a new plain order. This is `write_accepted` and `execute`, but faster."""
+        attributes = order.attributes
+        own, opposite = instrument.sides[attributes.side]
         if (opposite.icebergs or instrument.volatility_auction_s) and opposite.is_marketable(order.price):
-            self._tape.write_accepted(order, instrument.units, request, rests=False)
+            self._tape.write_accepted(order, request)
             self.execute(order)
-        elif fills := opposite.match(order.price, order.leaves):
-            self._tape.write_accepted(order, instrument.units, request, rests=False)
-            self._apply_fills(instrument, order, fills)
-            if order.leaves:
-                self.rest(instrument, order)
-        else:
-            self._tape.write_accepted(order, instrument.units, request, rests=True)
-            market = self._market
-            force_setattr(order.attributes, "symbol", instrument.symbol)  # see `rest`
-            market.participants[order.participant].add_live(order)
-            if market.budgets:
-                market.reserve(order, 0, order.leaves)
+            return
+        fills = opposite.match(order.price, order.leaves)
+        is_immediate = attributes.time_in_force == IMMEDIATE_OR_CANCEL
+        if not fills and not is_immediate:
+            self._tape.write_accepted(order, request, (order.price, order.leaves))
+            self._register(order)
             own.add(order)
+            return
+        self._tape.write_accepted(order, request)
+        if fills:
+            self._apply_fills(instrument, order, fills)
+        if order.leaves and is_immediate:
+            self._cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
+        elif order.leaves:
+            self.rest(instrument, order)
 
     def rest(self, instrument: Instrument, order: Order, traded: int = 0) -> None:
-        """Register an incoming order as live, reserve its credit, `place` it and end its event."""
-        market, attributes = self._market, order.attributes
-        # Share the instrument's equal string. The decoded one would cost 64 bytes per resting order.
-        force_setattr(attributes, "symbol", instrument.symbol)
-        market.participants[order.participant].add_live(order)
-        if market.budgets:
-            market.reserve(order, 0, order.leaves)
-        if attributes.options is not None:
-            market.track_expiry(order)
+        """Make an incoming order live, `place` it and end its event."""
+        self._register(order)
         self.place(instrument, order, traded)
         self._tape.end_entry(order)
 
@@ -206,20 +201,24 @@ class Executor:
             order_type = MARKET if order.attributes.order_type == STOP else LIMIT
             order.attributes = structs.replace(order.attributes, order_type=order_type)
             self._tape.write_triggered(order)
-            if instrument.auction is not None or validate_market_state(order.attributes.price, instrument) is None:
+            if instrument.auction is not None or validate_halt_and_band(order.attributes.price, instrument) is None:
                 self.execute(order)
             else:
                 self._cancel_remainder(order, CancelReason.STOP_OUTSIDE_BAND)
         instrument.has_stops = instrument.waiting.has_stops()
 
-    def replace(self, order: Order, attributes: OrderAttributes, requester: Requester) -> None:
-        """Give a live order new attributes and the requester's ClOrdID. The quantity must cover its fills."""
+    def replace(self, order: Order, attributes: OrderAttributes, requester: Requester, is_plain: bool) -> None:
+        """Give a live order new attributes and the requester's ClOrdID. The quantity must cover its fills.
+
+        `is_plain` allows a shortcut for a limit order without options in continuous trading.
+        """
+        instrument = self._market.instruments[attributes.symbol]
         ids, side = self._market.participants[order.participant], order.level.side
         orig_cl_ord_id, keeps_priority = order.cl_ord_id, order.keeps_priority(attributes)
         leaves = attributes.quantity - order.cum_qty
         displayed = order.displayed if attributes.options is not None and not isinstance(side, OrderQueue) else 0
-        if (auction := self._market.instruments[attributes.symbol].auction) is not None:
-            note_replace(auction, order)
+        if instrument.auction is not None:
+            note_replace(instrument.auction, order)
         ids.retire(order, None, self._market.remembered_orders)
         if self._market.budgets:
             self._market.reserve(order, order.leaves, leaves if keeps_priority else 0)
@@ -235,10 +234,16 @@ class Executor:
                 self._market.track_expiry(order)
             if displayed and order.max_floor:
                 side.show(order, min(displayed, order.max_floor))
-        report = self._tape.write_replaced(order, requester, orig_cl_ord_id, keeps_priority)
+        enters_anew = not keeps_priority
+        if enters_anew and is_plain and not instrument.sides[attributes.side][1].is_marketable(order.price):
+            # The order cannot trade. Resting it before the report saves `end_entry` from encoding that again.
+            self._register(order)
+            side.add(order)
+            enters_anew = False
+        report = self._tape.write_replaced(order, requester, orig_cl_ord_id, keeps_priority, enters_anew)
         if not leaves:
             self._remember(order, report)
-        elif not keeps_priority:
+        elif enters_anew:
             self.execute(order)
 
     def cancel(
@@ -265,6 +270,15 @@ class Executor:
         self._expire(ending)
         for order in self._market.live_orders():
             self._tape.write_restated(order)
+
+    def _register(self, order: Order) -> None:
+        """Make an incoming order live, reserve its credit and track its expiry."""
+        market = self._market
+        market.participants[order.participant].add_live(order)
+        if market.budgets:
+            market.reserve(order, 0, order.leaves)
+        if order.attributes.options is not None:
+            market.track_expiry(order)
 
     def _expire(self, orders: Sequence[Order]) -> None:
         for order in orders:

@@ -75,7 +75,7 @@ class Instrument:
         "units",
         "volatility_auction_s",
         "waiting",
-    )  # fmt: skip
+    )
 
     def __init__(self, symbol: str, units: Units, max_order_qty: int, price_band: int | None) -> None:
         self.symbol = symbol

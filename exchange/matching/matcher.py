@@ -18,7 +18,7 @@ from ordinal.exchange.matching.handlers.credit import CreditHandler
 from ordinal.exchange.matching.handlers.listings import ListingHandler
 from ordinal.exchange.matching.handlers.mass_requests import MassRequestHandler
 from ordinal.exchange.matching.handlers.operator_commands import AmendmentHandler, OperatorHandler
-from ordinal.exchange.matching.handlers.orders import OrderHandler, OrdersInScope, PossDupHandler, StatusHandler
+from ordinal.exchange.matching.handlers.orders import OrderHandler, OrdersInScope
 from ordinal.exchange.matching.handlers.phases import PhaseHandler
 from ordinal.exchange.matching.instrument import Instrument
 from ordinal.exchange.matching.market import Market, OrderSource
@@ -67,7 +67,7 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 
-VERSION = 7
+VERSION = 8
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
 _IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, BUDGETS, market_data.STREAM, "streams")
@@ -92,9 +92,7 @@ class Matcher:
         self._executor = executor = Executor(market, tape)
         self._credit = CreditHandler(market, tape)
         self._orders = OrderHandler(market, tape, executor, self._credit)
-        self._status = StatusHandler(market, tape)
         self._mass_requests = MassRequestHandler(market, tape, executor)
-        self._poss_dups = PossDupHandler(market, self._orders, self._status)
         self._connections = ConnectionStateHandler(market, tape, executor)
         self._amendments = AmendmentHandler(partition, market, tape)
         self._phases = PhaseHandler(market, tape, executor)
@@ -167,7 +165,7 @@ class Matcher:
         elif isinstance(record, ReplaceOrder):
             self._orders.on_replace(source, record, now - event_time)
         elif isinstance(record, StatusRequest):
-            self._status.on_request(source, record)
+            self._orders.on_status(source, record)
         elif isinstance(record, InvalidOrder | InvalidRequest):
             self._orders.on_invalid(source, record)
         elif isinstance(record, MassCancel):
@@ -177,11 +175,11 @@ class Matcher:
         elif isinstance(record, ScopedStatusRequest):
             scope = OrdersInScope(frozenset(record.accounts), frozenset(record.sessions))
             if isinstance(record.request, StatusRequest):
-                self._status.on_request(source, record.request, scope)
+                self._orders.on_status(source, record.request, scope)
             else:
                 self._mass_requests.on_status(source, record.request, scope)
         elif isinstance(record, PossDupRequest):
-            self._poss_dups.on_request(source, record, now, now - event_time)
+            self._orders.on_poss_dup(source, record, now - event_time)
         elif record is None:
             self._tape.write_input_rejected(stream)
         else:
@@ -193,7 +191,7 @@ class Matcher:
     ) -> Outputs:
         """Return the reject for a quarantined record; see ordinal.exchange.decoding.decoder.Decoder."""
         outputs = self._tape.begin(position, now)
-        write_quarantine_reject(self._market, self._tape, stream, payload)
+        _write_quarantine_reject(self._market, self._tape, stream, payload)
         if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
             # A replica that did not crash on this tick has already published the heartbeat.
             outputs.append(self._acknowledge_tick(stream_position, now))
@@ -267,9 +265,10 @@ class Matcher:
         return self._to_heartbeats, encode(heartbeat.MatcherHeartbeat(tick, now))
 
 
-def write_quarantine_reject(market: Market, tape: TapeWriter, stream: str, payload: bytes) -> None:
-    """Write the tape record that rejects a quarantined record. Never raises, and changes no state.
+def _write_quarantine_reject(market: Market, tape: TapeWriter, stream: str, payload: bytes) -> None:
+    """Reject a quarantined record without running the handler that it may have crashed.
 
+    Never raises, and changes no state.
     An unreadable request, or a record that is not a member request, yields an InputRejected, which has no recipient.
     """
     if stream == operator_commands.STREAM:
@@ -290,9 +289,16 @@ def _reject_request(tape: TapeWriter, source: OrderSource, request: SessionRecor
         # Do not echo the price or quantity, which could crash the readers of the reject too.
         attributes = request.attributes
         request = InvalidOrder(
-            request.sequence_index, request.msg_seq_num, request.route, request.cl_ord_id, attributes.account,
-            attributes.symbol, attributes.side, RejectReason.QUARANTINED, "",
-        )  # fmt: skip
+            sequence_index=request.sequence_index,
+            msg_seq_num=request.msg_seq_num,
+            route=request.route,
+            cl_ord_id=request.cl_ord_id,
+            account=attributes.account,
+            symbol=attributes.symbol,
+            side=attributes.side,
+            reject_reason=RejectReason.QUARANTINED,
+            detail="",
+        )
     if any(isinstance(field, str) and max(field, default="") > "\xff" for field in structs.astuple(request)):
         return False  # gateways write Latin-1, and could not echo other text
     match request:

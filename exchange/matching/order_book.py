@@ -32,9 +32,20 @@ class Order:
     """
 
     __slots__ = (
-        "attributes", "cl_ord_id", "leaves", "level", "next", "notional", "participant", "peak", "position", "prev",
-        "price", "route", "session",
-    )  # fmt: skip
+        "attributes",
+        "cl_ord_id",
+        "leaves",
+        "level",
+        "next",
+        "notional",
+        "participant",
+        "peak",
+        "position",
+        "prev",
+        "price",
+        "route",
+        "session",
+    )
 
     prev: Order
     next: Order
@@ -389,8 +400,13 @@ class WaitingOrders:
         self.at_the_close = OrderQueue(1)
         """At-the-close orders before the closing auction."""
         self.queues = (
-            self.buy_stops, self.sell_stops, self.triggered, self.market_buys, self.market_sells, self.at_the_close,
-        )  # fmt: skip
+            self.buy_stops,
+            self.sell_stops,
+            self.triggered,
+            self.market_buys,
+            self.market_sells,
+            self.at_the_close,
+        )
         """Snapshots identify a queue by its index here."""
 
     def add_stop(self, order: Order) -> None:

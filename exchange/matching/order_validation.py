@@ -18,7 +18,6 @@ from ordinal.exchange.matching.order_types import (
     MARKET_TO_LIMIT,
     RESTING,
     STOP,
-    STOP_LIMIT,
     STOP_TYPES,
     TIMES_IN_FORCE,
 )
@@ -104,7 +103,7 @@ def validate_replace_attributes(
     return validate_order_attributes(LIMIT, GOOD_TILL_CANCEL, price, quantity, instrument)
 
 
-def validate_market_state(price: int | None, instrument: Instrument) -> RejectReason | None:
+def validate_halt_and_band(price: int | None, instrument: Instrument) -> RejectReason | None:
     """Check the halt and price band. Return the reject reason, or None. The band does not apply to a market order."""
     if instrument.phase is _HALTED:
         return RejectReason.INSTRUMENT_HALTED
@@ -113,7 +112,7 @@ def validate_market_state(price: int | None, instrument: Instrument) -> RejectRe
     return None
 
 
-def validate_phase(attributes: OrderAttributes, phase: TradingPhase) -> RejectReason | None:
+def _validate_phase(attributes: OrderAttributes, phase: TradingPhase) -> RejectReason | None:
     """Return why the phase does not accept an otherwise valid order, or None."""
     if phase not in ACCEPTED:
         return RejectReason.MARKET_CLOSED if phase is TradingPhase.CLOSED else RejectReason.INSTRUMENT_HALTED
@@ -125,8 +124,27 @@ def validate_phase(attributes: OrderAttributes, phase: TradingPhase) -> RejectRe
     return None
 
 
-def validate_terms(attributes: OrderAttributes, named: OrderOptions, now: int, today: int) -> RejectReason | None:
-    """Check that an order's options fit its type and time in force. Return the reject reason, or None.
+def check_min_qty(
+    attributes: OrderAttributes, named: OrderOptions, instrument: Instrument, is_replace: bool
+) -> Reject | None:
+    """Return a reject if an order may not have its MinQty(110), otherwise None. See `validate_options` for `named`."""
+    min_qty = (attributes.options or NO_OPTIONS).min_qty
+    if not min_qty:
+        return None
+    _, _, lot_mantissa, lot_decimals = instrument.units
+    field = f"MinQty(110)={decimal_text(min_qty * lot_mantissa, lot_decimals).decode()}"
+    # Smaller orders could not trade with a resting minimum, so the book could become crossed.
+    can_rest = attributes.order_type not in (MARKET, STOP) and attributes.time_in_force in RESTING
+    has_entered = is_replace and attributes.order_type not in STOP_TYPES  # a minimum applies only on entry
+    if can_rest or has_entered or attributes.time_in_force in _AUCTION_ONLY:
+        return Reject(RejectReason.UNSUPPORTED_TERM, f"{field} on an order that can rest; omit it or send an IOC order")
+    if named.min_qty > attributes.quantity:
+        return Reject(RejectReason.UNSUPPORTED_TERM, f"{field}; send a multiple of the lot size, at most OrderQty(38)")
+    return None
+
+
+def validate_options(attributes: OrderAttributes, named: OrderOptions, now: int, today: int) -> RejectReason | None:
+    """Check that the options other than MinQty fit the type and time in force. Return the reject reason, or None.
 
     `named` holds the options in the request. Those that a replace keeps are not checked against the time or the
     quantity again. `now` is in nanoseconds UTC, and `today` is the trading day as YYYYMMDD.
@@ -134,12 +152,6 @@ def validate_terms(attributes: OrderAttributes, named: OrderOptions, now: int, t
     options = attributes.options or NO_OPTIONS
     order_type, time_in_force = attributes.order_type, attributes.time_in_force
     if options.post_only and (order_type != LIMIT or time_in_force not in RESTING):
-        return RejectReason.UNSUPPORTED_TERM
-    if options.min_qty and time_in_force not in RESTING | IMMEDIATE:
-        return RejectReason.UNSUPPORTED_TERM
-    if order_type == STOP_LIMIT and options.min_qty and time_in_force in RESTING:  # an IOC order that was replaced
-        return RejectReason.UNSUPPORTED_TERM
-    if order_type in STOP_TYPES and named.min_qty > attributes.quantity:
         return RejectReason.UNSUPPORTED_TERM
     if bool(options.expire_time) + bool(options.expire_date) != (time_in_force == GOOD_TILL_DATE):
         return RejectReason.INVALID_EXPIRY
@@ -154,9 +166,9 @@ def validate_terms(attributes: OrderAttributes, named: OrderOptions, now: int, t
     return RejectReason.INVALID_MAX_FLOOR if named.max_floor > attributes.quantity else None
 
 
-def validate_entry(attributes: OrderAttributes, instrument: Instrument) -> RejectReason | None:
+def validate_against_market(attributes: OrderAttributes, instrument: Instrument) -> RejectReason | None:
     """Check a valid order against the phase, the band and the book. Return the reject reason, or None."""
-    reason = validate_phase(attributes, instrument.phase)
+    reason = _validate_phase(attributes, instrument.phase)
     if reason is not None or instrument.phase is not TradingPhase.CONTINUOUS:
         return reason
     options, price = attributes.options or NO_OPTIONS, attributes.price
@@ -166,7 +178,7 @@ def validate_entry(attributes: OrderAttributes, instrument: Instrument) -> Rejec
         return None if last is None or sign * last < sign * options.stop_price else RejectReason.STOP_PRICE_REACHED
     if attributes.order_type == MARKET_TO_LIMIT:
         return RejectReason.NO_OPPOSITE_ORDERS if price is None else None
-    reason = validate_market_state(price, instrument)
+    reason = validate_halt_and_band(price, instrument)
     if reason is None and options.post_only and price is not None:
         _, opposite = instrument.sides[attributes.side]
         best = opposite.best()
@@ -194,7 +206,9 @@ def check_min_notional(attributes: OrderAttributes, instrument: Instrument) -> R
     return Reject(RejectReason.NOTIONAL_TOO_SMALL, _describe(instrument, value, instrument.min_notional))
 
 
-def check_notional(limits: ParticipantLimitsSet, attributes: OrderAttributes, instrument: Instrument) -> Reject | None:
+def check_max_notional(
+    limits: ParticipantLimitsSet, attributes: OrderAttributes, instrument: Instrument
+) -> Reject | None:
     """Return a reject if the value of the order's total quantity exceeds the maximum, otherwise None."""
     if limits.max_notional is None:
         return None

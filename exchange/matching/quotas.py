@@ -80,7 +80,8 @@ class Quotas(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
         if participant not in self.usage:
             self.usage[participant] = [Usage(0, now) for _ in Work]
         usage = self.usage[participant][work]
-        if now != usage.time:  # the records of one block share their time
-            elapsed = max(0, now - usage.time)
-            usage.debt, usage.time = max(0, usage.debt - elapsed), now
+        if now > usage.time:  # the records of one block share their time
+            debt = usage.debt - (now - usage.time)
+            usage.debt = debt if debt > 0 else 0  # faster than `max`, and this runs for every order
+        usage.time = now
         return usage

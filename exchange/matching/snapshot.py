@@ -4,7 +4,6 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 
 import msgspec
-from msgspec import structs
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.matching.budgets import Budget, Budgets
@@ -235,18 +234,17 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
     instrument.protection, instrument.reference_price = state.protection, state.reference_price
     instrument.volatility_auction_s = state.volatility_auction_s
     for saved in state.orders:
-        order = _restore_order(market, instrument, saved)
+        order = _restore_order(market, saved)
         side, _ = instrument.sides[order.attributes.side]
         side.add(order)
         if order.position in state.peaks:
             side.show(order, state.peaks[order.position])
     for index, key, saved in state.waiting:
-        instrument.waiting.queues[index].append(_restore_order(market, instrument, saved), key)
+        instrument.waiting.queues[index].append(_restore_order(market, saved), key)
     instrument.has_stops = instrument.waiting.has_stops()
 
 
-def _restore_order(market: Market, instrument: Instrument, saved: OrderSnapshot) -> Order:
-    structs.force_setattr(saved.attributes, "symbol", instrument.symbol)  # one string for all orders
+def _restore_order(market: Market, saved: OrderSnapshot) -> Order:
     order = Order(saved.participant, saved.session, saved.route, saved.position, saved.cl_ord_id, saved.attributes)
     order.price, order.leaves, order.notional = saved.price, saved.leaves, int(saved.notional)
     market.participants[order.participant].add_live(order)

@@ -98,6 +98,7 @@ class TapeWriter:
 
     The writer assigns the ordinals, and so the ExecIDs. A response carries the route of its request, and a change to an
     order carries the order's. A method that can report a terminal order returns the payload, for the ClOrdID history.
+    The frequent records are built with positional arguments, which are faster than keywords.
     """
 
     def __init__(self, partition: str, instruments: Mapping[str, Instrument], window: TradeWindow) -> None:
@@ -121,15 +122,15 @@ class TapeWriter:
 
     # Changes to orders
 
-    def write_accepted(self, order: Order, units: Units, request: NewOrder, rests: bool) -> None:
-        """Write an OrderAccepted. `rests` is whether the whole order joins the book, which replaces `end_entry`.
+    def write_accepted(self, order: Order, request: NewOrder, display: Display | None = None) -> None:
+        """Write an OrderAccepted. Give `display` if the whole order joins the book, in place of calling `end_entry`.
 
         This runs for every order, so it inlines `_order_fields` and `_append`.
         """
         self._last = record = OrderAccepted(
             self.cause, self._ordinal, self.now, order.participant, order.session, order.route, order.position,
-            order.cl_ord_id, order.attributes, units, 0, order.leaves, 0, request.sequence_index, request.msg_seq_num,
-            display=(order.price, order.leaves) if rests else None, ends_event=rests,
+            order.cl_ord_id, order.attributes, request.units, 0, order.leaves, 0, request.sequence_index,
+            request.msg_seq_num, display=display, ends_event=display is not None,
         )  # fmt: skip
         self._outputs.append((self._destination, encode(record)))
         self._ordinal += 1
@@ -172,13 +173,15 @@ class TapeWriter:
         )  # fmt: skip
         return self._append(record)
 
-    def write_replaced(self, order: Order, requester: Requester, orig_cl_ord_id: str, keeps_priority: bool) -> bytes:
-        """Write an OrderReplaced for an order that has its new attributes. If it loses priority, it enters anew."""
+    def write_replaced(
+        self, order: Order, requester: Requester, orig_cl_ord_id: str, keeps_priority: bool, enters_anew: bool
+    ) -> bytes:
+        """Write an OrderReplaced for an order that has its new attributes. `enters_anew` if it has yet to execute."""
         fields = self._order_fields(order, order.leaves)
-        display = _find_display(order) if keeps_priority else None
+        display = None if enters_anew else _find_display(order)
         return self._append(
             OrderReplaced(
-                *fields, requester, orig_cl_ord_id, keeps_priority, display=display, ends_event=keeps_priority
+                *fields, requester, orig_cl_ord_id, keeps_priority, display=display, ends_event=not enters_anew
             )
         )
 
@@ -257,9 +260,17 @@ class TapeWriter:
         if isinstance(request, NewOrder) and echoed.symbol in self._instruments:
             attributes, units = request.attributes, request.units
         record = OrderRejected(
-            *self._response_fields(source, request), request.cl_ord_id, echoed.account, echoed.symbol, echoed.side,
-            attributes, units, reject.reason, reject.detail, b"" if isinstance(request, NewOrder) else request.amounts,
-        )  # fmt: skip
+            *self._response_fields(source, request),
+            cl_ord_id=request.cl_ord_id,
+            account=echoed.account,
+            symbol=echoed.symbol,
+            side=echoed.side,
+            attributes=attributes,
+            units=units,
+            reject_reason=reject.reason,
+            detail=reject.detail,
+            amounts=b"" if isinstance(request, NewOrder) else request.amounts,
+        )
         self._append(record)
 
     def write_change_rejected(
@@ -303,9 +314,14 @@ class TapeWriter:
     def write_connection_state(self, participant: str, session: str, connection: ConnectionState) -> None:
         """Write a ConnectionStateReported."""
         record = ConnectionStateReported(
-            *self._header(), participant, session, b"", connection.fencing_token, connection.canceled_for,
-            connection.canceled_good_till_cancel,
-        )  # fmt: skip
+            *self._header(),
+            participant=participant,
+            session=session,
+            route=b"",
+            fencing_token=connection.fencing_token,
+            canceled_for=connection.canceled_for,
+            good_till_cancel=connection.canceled_good_till_cancel,
+        )
         self._append(record)
 
     def write_phase(self, instrument: Instrument) -> None:
@@ -322,9 +338,16 @@ class TapeWriter:
     def write_listing(self, instrument: Instrument) -> None:
         """Write a ListingChanged with the instrument's current settings."""
         record = ListingChanged(
-            *self._header(), instrument.symbol, instrument.phase, instrument.units, instrument.max_order_qty,
-            instrument.price_band, instrument.base_asset, instrument.quote_asset, instrument.min_notional,
-        )  # fmt: skip
+            *self._header(),
+            symbol=instrument.symbol,
+            phase=instrument.phase,
+            units=instrument.units,
+            max_order_qty=instrument.max_order_qty,
+            price_band_bps=instrument.price_band,
+            base_asset=instrument.base_asset,
+            quote_asset=instrument.quote_asset,
+            min_notional=instrument.min_notional,
+        )
         self._append(record)
 
     def write_trade_amended(self, record: TradeAmended) -> None:

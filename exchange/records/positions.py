@@ -28,17 +28,6 @@ Epoch = NewType("Epoch", int)
 Nanoseconds = NewType("Nanoseconds", int)
 """An instant: nanoseconds since 1970-01-01 UTC."""
 
-Ticks = NewType("Ticks", int)
-"""A price as a number of the instrument's ticks."""
-
-Lots = NewType("Lots", int)
-"""A quantity as a number of the instrument's lots."""
-
-MsgSeqNum = NewType("MsgSeqNum", int)
-"""A FIX sequence number, from 1 (FIX 4.4 vol. 2, MsgSeqNum(34))."""
-
-SequenceIndex = NewType("SequenceIndex", int)
-"""Increases each time a FIX session's sequence numbers are reset. With a MsgSeqNum, it identifies a message."""
 
 Destination = tuple[str, str]
 """A partition and a stream in it."""

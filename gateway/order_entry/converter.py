@@ -419,7 +419,7 @@ def _build_change_request(
     )
     price = listing.ticks[fields[Tag.PRICE]] if has_price else None
     quantity = listing.lots[fields[Tag.ORDER_QTY]] if Tag.ORDER_QTY in fields else None
-    options = None if is_plain else listing.option_values.add_to(instructions, fields, is_replace=True)
+    options = None if is_plain else listing.option_values.add_to(instructions, fields)
     account = _get_text(fields, Tag.ACCOUNT)
     return ReplaceOrder(*shared, account, side, order_type, time_in_force, quantity, price, listing.units, options)
 

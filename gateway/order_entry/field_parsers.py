@@ -124,8 +124,6 @@ _POST_ONLY: Final = b"6"
 _EXEC_INSTS: Final = frozenset((b"1", b"5", _POST_ONLY))
 """Not held (1) and held (5) are instructions to a broker, and have no effect."""
 _STOP_TYPES: Final = (b"3", b"4")
-_RESTING_TYPES: Final = (b"2", b"4", b"K")  # limit, stop limit and market to limit
-_RESTING_TIMES_IN_FORCE: Final = (b"0", b"1", b"6")  # day, GTC and GTD
 _NO_OPTIONS: Final = OrderOptions()
 
 
@@ -172,9 +170,9 @@ class ValueParser:
         self._stop_prices = UnitParser(tick_mantissa, tick_decimals, STOP_PRICE_REJECTIONS)
         self._max_floors = UnitParser(lot_mantissa, lot_decimals, MAX_FLOOR_REJECTIONS)
 
-    def add_to(self, options: OrderOptions | None, fields: Fields, is_replace: bool = False) -> OrderOptions | None:
+    def add_to(self, options: OrderOptions | None, fields: Fields) -> OrderOptions | None:
         """Add these to the instructions of an otherwise valid order or replace. Raises InvalidTermError."""
-        min_qty = self._parse_min_qty(fields, is_replace) if Tag.MIN_QTY in fields else 0
+        min_qty = self._parse_min_qty(fields[Tag.MIN_QTY]) if Tag.MIN_QTY in fields else 0
         time = _parse_expire_time(fields[Tag.EXPIRE_TIME]) if Tag.EXPIRE_TIME in fields else 0
         date = _parse_expire_date(fields[Tag.EXPIRE_DATE]) if Tag.EXPIRE_DATE in fields else 0
         stop_price = self._parse_stop_price(fields) if Tag.STOP_PX in fields else 0
@@ -190,21 +188,11 @@ class ValueParser:
             max_floor=max_floor,
         )
 
-    def _parse_min_qty(self, fields: Fields, is_replace: bool) -> int:
-        text = fields[Tag.MIN_QTY]
+    def _parse_min_qty(self, text: bytes) -> int:
         if ZERO.fullmatch(text):
             return 0
-        # A replace may repeat the minimum of an untriggered stop, which only the matcher knows.
-        may_repeat = is_replace and fields[Tag.ORD_TYPE] in _STOP_TYPES
-        can_rest = (
-            fields[Tag.ORD_TYPE] in _RESTING_TYPES and fields.get(Tag.TIME_IN_FORCE, b"0") in _RESTING_TIMES_IN_FORCE
-        )
-        if can_rest and not may_repeat:
-            # Smaller orders could not trade with a resting minimum, so the book could become crossed.
-            raise _build_unsupported(b"MinQty(110)=%b on an order that can rest; omit it or send an IOC order", text)
         with suppress(InvalidTermError):
-            if may_repeat or self._lots[text] <= self._lots[fields.get(Tag.ORDER_QTY, text)]:
-                return self._lots[text]
+            return self._lots[text]
         raise _build_unsupported(b"MinQty(110)=%b; send a multiple of the lot size, at most OrderQty(38)", text)
 
     def _parse_stop_price(self, fields: Fields) -> int:

@@ -37,9 +37,14 @@ class Activity:
             return
         self._quiet_until[alert.reason] = transaction.time + _ALERT_INTERVAL_NS
         log.warning(
-            "clearing alert", kind=alert.reason.name.lower(), transaction=transaction.id, account=alert.account,
-            asset=alert.asset, reason=alert.text, suppressed=self._suppressed.pop(alert.reason, 0),
-        )  # fmt: skip
+            "clearing alert",
+            kind=alert.reason.name.lower(),
+            transaction=transaction.id,
+            account=alert.account,
+            asset=alert.asset,
+            reason=alert.text,
+            suppressed=self._suppressed.pop(alert.reason, 0),
+        )
 
 
 class ComputeFollower:

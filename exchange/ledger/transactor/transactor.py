@@ -180,9 +180,17 @@ class Transactor:
         builder.check_balanced()  # only a defect can fail this, and then the replica must stop
         status, details = outcome
         transaction = Transaction(
-            next_transaction_id(self.ledger.state.last_id, operation), builder.time, stream, stream_position, "", "",
-            operation, status, tuple(builder.entries), details,
-        )  # fmt: skip
+            id=next_transaction_id(self.ledger.state.last_id, operation),
+            time=builder.time,
+            source=stream,
+            source_position=stream_position,
+            reference="",
+            submitter="",
+            operation=operation,
+            status=status,
+            entries=tuple(builder.entries),
+            details=details,
+        )
         self.ledger.apply(transaction)
         return self._destination, encode(transaction)
 

@@ -190,9 +190,16 @@ class AmendmentHandler:
             leaves, status = 0, OrdStatus.CANCELED if removed and status is OrdStatus.FILLED else status
             ids.amend_terminal_order(position, AmendedTotals(cum_qty, notional, status))
         state = TradeHalf(
-            order.participant, order.session, order.route, position, order.cl_ord_id, order.attributes, cum_qty, leaves,
-            notional,
-        )  # fmt: skip
+            participant=order.participant,
+            session=order.session,
+            route=order.route,
+            order_position=position,
+            cl_ord_id=order.cl_ord_id,
+            attributes=order.attributes,
+            cum_qty=cum_qty,
+            leaves_qty=leaves,
+            notional=notional,
+        )
         return state, status
 
     def _resolve_forgotten(self, order_position: int) -> ResolvedOrder:

@@ -15,7 +15,6 @@ from ordinal.exchange.matching.market import MILLISECOND, Market, OrderSource
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import (
     DAY,
-    FILL_OR_KILL,
     GOOD_TILL_CANCEL,
     GOOD_TILL_DATE,
     IMMEDIATE_OR_CANCEL,
@@ -25,20 +24,20 @@ from ordinal.exchange.matching.order_types import (
     MARKET_TO_LIMIT,
     STOP,
     STOP_LIMIT,
-    STOP_TYPES,
 )
 from ordinal.exchange.matching.order_validation import (
     NO_OPTIONS,
     build_reject,
     can_stay_open,
+    check_max_notional,
     check_min_notional,
-    check_notional,
-    validate_entry,
+    check_min_qty,
+    validate_against_market,
+    validate_halt_and_band,
     validate_listing,
-    validate_market_state,
+    validate_options,
     validate_order_attributes,
     validate_replace_attributes,
-    validate_terms,
 )
 from ordinal.exchange.matching.quotas import ORDER_RECORDS, Work
 from ordinal.exchange.matching.tape_writer import TapeWriter
@@ -63,13 +62,24 @@ from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
 _ORDERS = Work.ORDERS
 _CONTINUOUS = TradingPhase.CONTINUOUS
 _DELISTED = TradingPhase.DELISTED
-_PLAIN_TIMES_IN_FORCE = frozenset({DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL, FILL_OR_KILL})
+_PLAIN_TIMES_IN_FORCE = frozenset({DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL})
 
 _TYPES_BEFORE_TRIGGER = {MARKET: STOP, LIMIT: STOP_LIMIT}
 
 
+class OrdersInScope(NamedTuple):
+    """The orders visible to a drop-copy session: those with one of these accounts or from one of these sessions."""
+
+    accounts: frozenset[str]
+    sessions: frozenset[str]
+
+    def includes(self, order: Order) -> bool:
+        """Return whether the order is in scope."""
+        return order.session in self.sessions or order.attributes.account in self.accounts
+
+
 class OrderHandler:
-    """Validates the requests that enter or change one order.
+    """Validates the requests that enter, change or ask about one order.
 
     `delay` is the time in nanoseconds from the gateway's receipt of a request to its sequencing. `stale` is whether it
     is a resent request that is too old to execute.
@@ -100,10 +110,10 @@ class OrderHandler:
         order = Order(
             source.participant, source.session, request.route, self._tape.cause, request.cl_ord_id, attributes
         )
-        if is_plain and attributes.time_in_force <= GOOD_TILL_CANCEL:
+        if is_plain:
             self._executor.enter_plain(instrument, order, request)
         else:
-            self._tape.write_accepted(order, instrument.units, request, rests=False)
+            self._tape.write_accepted(order, request)
             self._executor.execute(order)
         if instrument.has_stops:
             self._executor.run_stops(instrument)
@@ -124,7 +134,7 @@ class OrderHandler:
         """Replace an order, or reject the request."""
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
         if target is not None:
-            request = drop_repeats(request, target.order.attributes)
+            request = _drop_repeats(request, target.order.attributes)
         reject = (
             self._validate_request(source, request.cl_ord_id, delay, stale)
             or self._validate_replace(request, target)
@@ -136,9 +146,10 @@ class OrderHandler:
         assert target is not None
         order, instrument = target.order, self._market.instruments[request.symbol]
         attributes = _merge_attributes(order, request)
-        reject = self._validate_change(order, attributes, request, instrument)
+        is_plain = _is_plain(attributes, instrument)
+        reject = self._validate_change(order, attributes, request, instrument, is_plain)
         if reject is None:
-            self._executor.replace(order, attributes, _accept_change(source, request, order))
+            self._executor.replace(order, attributes, _accept_change(source, request, order), is_plain)
             if instrument.has_stops:
                 self._executor.run_stops(instrument)
         else:
@@ -158,6 +169,39 @@ class OrderHandler:
         else:
             target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
             self._reject_change(source, request, target, reject)
+
+    def on_status(self, source: OrderSource, request: StatusRequest, scope: OrdersInScope | None = None) -> None:
+        """Report an order's status, without consuming a ClOrdID. An order outside `scope` is reported as unknown."""
+        target = resolve_order(source.ids, request.cl_ord_id, request.order_position)
+        by_order_id = request.order_position is not None  # OrderID is sufficient: symbol and side are ignored
+        if source.ids is None:
+            self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_PARTICIPANT)
+        elif not by_order_id and request.symbol not in self._market.instruments:
+            self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_SYMBOL)
+        elif target is None and not by_order_id and scope is None and is_moved_order(source.ids, request.cl_ord_id):
+            self._tape.write_status_unknown(source, request, RejectReason.ORDER_MOVED)
+        elif target is None or (scope is not None and not scope.includes(target.order)):
+            self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_ORDER)
+        elif not by_order_id and not target.matches(request.symbol, request.side):
+            self._tape.write_status_unknown(source, request, RejectReason.ORDER_MISMATCH)
+        else:
+            self._tape.write_status(source, request, target)
+
+    def on_poss_dup(self, source: OrderSource, poss_dup: PossDupRequest, delay: int) -> None:
+        """Execute a resent order or replace at most once, and only if it is not stale."""
+        request = poss_dup.request
+        canceled_at = self._market.connections.canceled_at(source.participant, source.session)
+        stale = _is_stale(poss_dup, self._tape.now, canceled_at)
+        is_known = poss_dup.poss_resend and resolve_order(source.ids, request.cl_ord_id, None) is not None
+        if is_known and isinstance(request, NewOrder | InvalidOrder):
+            # PossResend(97)=Y on a known order gets its status, not a second order (FIX 4.4 vol. 2, PossResend).
+            self.on_status(source, _build_status_request(request))
+        elif isinstance(request, NewOrder):
+            self.on_new_order(source, request, delay, stale)
+        elif isinstance(request, ReplaceOrder):
+            self.on_replace(source, request, delay, stale)
+        else:
+            self.on_invalid(source, request, stale)
 
     def _validate_request(
         self, source: OrderSource, cl_ord_id: str, delay: int = 0, stale: bool = False, is_cancel: bool = False
@@ -195,21 +239,21 @@ class OrderHandler:
             return build_reject(reason, instrument, None, None)
         account, quantity, price = attributes.account, attributes.quantity, attributes.price
         reason = validate_order_attributes(attributes.order_type, attributes.time_in_force, price, quantity, instrument)
-        if not is_plain:
-            reason = reason or self._validate_terms(attributes, attributes.options)
+        if reason is None and not is_plain and (reject := self._check_options(attributes, attributes.options)):
+            return reject
         if reason is None and account is not None and not self._market.accounts.allows(source.participant, account):
             return Reject(RejectReason.UNKNOWN_ACCOUNT, account)
         if reason is None and not is_plain:
-            reason = validate_entry(attributes, instrument)
+            reason = validate_against_market(attributes, instrument)
         elif reason is None and not instrument.lowest_price <= (price or 0) <= instrument.highest_price:
-            reason = validate_market_state(price, instrument)
+            reason = validate_halt_and_band(price, instrument)
         if reason is not None:
             return build_reject(reason, instrument, quantity, price)
         if instrument.min_notional is not None and (reject := check_min_notional(attributes, instrument)):
             return reject
         max_open_orders = self._market.max_open_orders
         if self._market.limits and (limits := self._market.limits.get(source.participant)):
-            if reject := check_notional(limits, attributes, instrument):
+            if reject := check_max_notional(limits, attributes, instrument):
                 return reject
             max_open_orders = limits.max_open_orders or max_open_orders
         assert source.ids is not None
@@ -220,25 +264,27 @@ class OrderHandler:
             self._credit.check(source.participant, attributes) if source.participant in self._market.budgets else None
         )
 
-    def _validate_terms(self, attributes: OrderAttributes, named: OrderOptions | None) -> RejectReason | None:
+    def _check_options(
+        self, attributes: OrderAttributes, named: OrderOptions | None, is_replace: bool = False
+    ) -> Reject | None:
         named, now = named or NO_OPTIONS, self._tape.now
-        return validate_terms(attributes, named, now, self._market.day.find_date(now) if named.expire_date else 0)
+        if reject := check_min_qty(attributes, named, self._market.instruments[attributes.symbol], is_replace):
+            return reject
+        reason = validate_options(attributes, named, now, self._market.day.find_date(now) if named.expire_date else 0)
+        return None if reason is None else Reject(reason)
 
     def _validate_change(
-        self, order: Order, attributes: OrderAttributes, request: ReplaceOrder, instrument: Instrument
+        self, order: Order, attributes: OrderAttributes, request: ReplaceOrder, instrument: Instrument, is_plain: bool
     ) -> Reject | None:
         """Check the attributes that a replace would give a live order."""
-        named = request.options
-        if named is not None and named.min_qty and attributes.order_type not in STOP_TYPES:
-            return Reject(RejectReason.UNSUPPORTED_TERM)  # a minimum applies on entry, which has passed
-        if _is_plain(attributes, instrument):
-            reason = validate_market_state(attributes.price, instrument)
-        elif reason := self._validate_terms(attributes, named):
-            return Reject(reason)
+        if is_plain:
+            reason = validate_halt_and_band(attributes.price, instrument)
+        elif reject := self._check_options(attributes, request.options, is_replace=True):
+            return reject
         elif attributes.order_type == MARKET_TO_LIMIT:
-            reason = validate_entry(structs.replace(attributes, order_type=LIMIT), instrument)
+            reason = validate_against_market(structs.replace(attributes, order_type=LIMIT), instrument)
         else:
-            reason = validate_entry(attributes, instrument)
+            reason = validate_against_market(attributes, instrument)
         # A replace that keeps time priority adds nothing to the book, so the phase, band and limits do not apply.
         if reason is not None and not order.keeps_priority(attributes):
             return build_reject(reason, instrument, request.quantity, request.price)
@@ -249,7 +295,7 @@ class OrderHandler:
                 return reject
         market, participant = self._market, order.participant
         limits = market.limits.get(participant)
-        reject = None if limits is None else check_notional(limits, attributes, instrument)
+        reject = None if limits is None else check_max_notional(limits, attributes, instrument)
         if reject is not None and not order.keeps_priority(attributes):
             return reject
         return self._credit.check(participant, attributes, order) if participant in market.budgets else None
@@ -277,7 +323,7 @@ class OrderHandler:
 
 
 def _is_plain(attributes: OrderAttributes, instrument: Instrument) -> bool:
-    """Return whether an order can skip the checks of order_validation.py for options. This only saves time."""
+    """Return whether an order can take the shortcuts in validation and execution. They only save time."""
     return (
         attributes.options is None
         and attributes.order_type == LIMIT
@@ -309,7 +355,7 @@ def _merge_attributes(order: Order, request: ReplaceOrder) -> OrderAttributes:
     current, options = order.attributes, request.options
     time_in_force = current.time_in_force if request.time_in_force is None else request.time_in_force
     if options is not None or current.options is not None:
-        options = merge_options(current.options, options, time_in_force)
+        options = _merge_options(current.options, options, time_in_force)
     return structs.replace(
         current,
         side=request.side,
@@ -331,7 +377,7 @@ def _accept_change(source: OrderSource, request: ChangeRequest, order: Order) ->
     return Requester(source.session, request.sequence_index, request.msg_seq_num, request.cl_ord_id)
 
 
-def drop_repeats(request: ReplaceOrder, current: OrderAttributes) -> ReplaceOrder:
+def _drop_repeats(request: ReplaceOrder, current: OrderAttributes) -> ReplaceOrder:
     """Return a replace without the values that the order already has, and with the order's type for a synonym.
 
     Clients resend the whole order to change one field, and the other fields must not be checked as new instructions.
@@ -352,7 +398,7 @@ def drop_repeats(request: ReplaceOrder, current: OrderAttributes) -> ReplaceOrde
     )
 
 
-def merge_options(current: OrderOptions | None, named: OrderOptions | None, time_in_force: int) -> OrderOptions | None:
+def _merge_options(current: OrderOptions | None, named: OrderOptions | None, time_in_force: int) -> OrderOptions | None:
     """Return the options after a replace. It keeps those that it omits, except an expiry that no longer applies."""
     if current is None:
         return None if named == NO_OPTIONS else named
@@ -363,67 +409,6 @@ def merge_options(current: OrderOptions | None, named: OrderOptions | None, time
     return None if merged == NO_OPTIONS else merged
 
 
-class OrdersInScope(NamedTuple):
-    """The orders visible to a drop-copy session: those with one of these accounts or from one of these sessions."""
-
-    accounts: frozenset[str]
-    sessions: frozenset[str]
-
-    def includes(self, order: Order) -> bool:
-        """Return whether the order is in scope."""
-        return order.session in self.sessions or order.attributes.account in self.accounts
-
-
-class StatusHandler:
-    """Reports an order's status. No state changes and no ClOrdID is consumed."""
-
-    def __init__(self, market: Market, tape: TapeWriter) -> None:
-        self._market = market
-        self._tape = tape
-
-    def on_request(self, source: OrderSource, request: StatusRequest, scope: OrdersInScope | None = None) -> None:
-        """Respond to a status request. An order outside `scope` is reported as unknown."""
-        target = resolve_order(source.ids, request.cl_ord_id, request.order_position)
-        by_order_id = request.order_position is not None  # OrderID is sufficient: symbol and side are ignored
-        if source.ids is None:
-            self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_PARTICIPANT)
-        elif not by_order_id and request.symbol not in self._market.instruments:
-            self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_SYMBOL)
-        elif target is None and not by_order_id and scope is None and is_moved_order(source.ids, request.cl_ord_id):
-            self._tape.write_status_unknown(source, request, RejectReason.ORDER_MOVED)
-        elif target is None or (scope is not None and not scope.includes(target.order)):
-            self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_ORDER)
-        elif not by_order_id and not target.matches(request.symbol, request.side):
-            self._tape.write_status_unknown(source, request, RejectReason.ORDER_MISMATCH)
-        else:
-            self._tape.write_status(source, request, target)
-
-
-class PossDupHandler:
-    """Executes a possible duplicate at most once, and only if it is not stale."""
-
-    def __init__(self, market: Market, orders: OrderHandler, status: StatusHandler) -> None:
-        self._market = market
-        self._orders = orders
-        self._status = status
-
-    def on_request(self, source: OrderSource, poss_dup: PossDupRequest, now: int, delay: int) -> None:
-        """Pass the wrapped request to its handler. `now` is the sequencing time; see OrderHandler for `delay`."""
-        stale = is_stale(poss_dup, now, self._market.connections.canceled_at(source.participant, source.session))
-        match request := poss_dup.request:
-            case NewOrder() | InvalidOrder() if poss_dup.poss_resend and resolve_order(
-                source.ids, request.cl_ord_id, None
-            ):
-                # PossResend(97)=Y on a known order gets its status, not a second order (FIX 4.4 vol. 2, PossResend).
-                self._status.on_request(source, _build_status_request(request))
-            case NewOrder():
-                self._orders.on_new_order(source, request, delay, stale)
-            case ReplaceOrder():
-                self._orders.on_replace(source, request, delay, stale)
-            case _:
-                self._orders.on_invalid(source, request, stale)
-
-
 def _build_status_request(order: NewOrder | InvalidOrder) -> StatusRequest:
     echoed = order.attributes if isinstance(order, NewOrder) else order
     return StatusRequest(
@@ -431,8 +416,12 @@ def _build_status_request(order: NewOrder | InvalidOrder) -> StatusRequest:
     )
 
 
-def is_stale(poss_dup: PossDupRequest, now: int, canceled_at: int) -> bool:
+def _is_stale(poss_dup: PossDupRequest, now: int, canceled_at: int) -> bool:
     """Return whether a request was first sent too long ago, or before a cancel on disconnect.
+
+    An old request must not execute when a FIX engine resends it automatically: the market may have moved, or the member
+    may consider its orders canceled. A request's age is measured on the member's clock alone, which set both timestamps
+    (FIX 4.4 vol. 2, OrigSendingTime).
 
     `canceled_at` is the time of the session's last cancel on disconnect, or 0. `now` is the sequencing time, used to
     correct for a member clock that runs ahead of the venue's.

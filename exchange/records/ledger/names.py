@@ -5,9 +5,6 @@ from typing import Annotated
 
 import msgspec
 
-SYSTEM_PREFIX = "@"
-"""Begins the names of the accounts that the ledger itself creates."""
-
 EXTERNAL = "@external"
 """The other side of every deposit and withdrawal. Its balance is minus the net amount deposited."""
 

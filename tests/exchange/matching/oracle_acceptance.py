@@ -51,7 +51,7 @@ def validate_combination(
         yield RejectReason.UNSUPPORTED_TERM
     if terms.min_qty and (time_in_force in AUCTION_ONLY or named.min_qty > order.quantity):
         yield RejectReason.UNSUPPORTED_TERM
-    if terms.min_qty and order_type == STOP_LIMIT and time_in_force in LASTING:
+    if terms.min_qty and order_type not in (MARKET, STOP) and time_in_force in LASTING:
         yield RejectReason.UNSUPPORTED_TERM
     if bool(terms.expire_time) + bool(terms.expire_date) != (time_in_force == GOOD_TILL_DATE):
         yield RejectReason.INVALID_EXPIRY

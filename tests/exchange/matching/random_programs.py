@@ -223,6 +223,8 @@ class RandomProgram:
         is_immediate = order_type in (MARKET, STOP) or time_in_force in (IOC, FOK)
         if quantity > 0 and is_immediate and (self.one_in(5) or self.uses("minimum")):
             options = structs.replace(options, min_qty=self.choice.randrange(1, quantity + 1))
+        elif quantity > 0 and self.one_in(100):
+            options = structs.replace(options, min_qty=self.choice.choice((1, quantity + 1)))
         account = self.choice.choice((None, "HOUSE"))
         terms = order_type, time_in_force, quantity, price, None if options == NO_TERMS else options
         attributes = OrderAttributes(account, symbol, side, *terms)

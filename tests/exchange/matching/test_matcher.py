@@ -659,12 +659,3 @@ def test_snapshot_layout_is_stable() -> None:
     matcher.restore({"state": encode(expected)})
     (state,) = matcher.snapshot()
     assert msgspec.msgpack.decode(state.encode()) == msgspec.msgpack.decode(encode(expected))
-
-
-def test_resting_orders_share_the_symbol_string() -> None:
-    partition = SymbolPartition()
-    partition.order("ACME-1", "A1", BUY, 10, 990)
-    partition.restart()
-    partition.order("ACME-1", "A2", BUY, 10, 990)
-    instrument = partition.matcher.instruments["ALFA"]
-    assert [order.attributes.symbol is instrument.symbol for order in instrument.book.orders()] == [True, True]

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import pytest
 
 from ordinal.exchange.matching.order_validation import (
-    validate_market_state,
+    validate_halt_and_band,
     validate_order_attributes,
     validate_replace_attributes,
 )
@@ -90,4 +90,4 @@ def test_halt_precedes_price_band_and_market_orders_skip_the_band(
     price: int | None, halted: bool, reject_reason: RejectReason | None
 ) -> None:
     phase = TradingPhase.HALTED if halted else TradingPhase.CONTINUOUS
-    assert validate_market_state(price, Limits(phase=phase)) is reject_reason
+    assert validate_halt_and_band(price, Limits(phase=phase)) is reject_reason

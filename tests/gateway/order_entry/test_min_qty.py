@@ -53,9 +53,11 @@ def test_an_invalid_minimum_is_rejected(value: str) -> None:
     assert reply.endswith(f"(MinQty(110)={value}; send a multiple of the lot size, at most OrderQty(38))|")
 
 
-@pytest.mark.parametrize(("msg_type", "extra"), [("D", ""), ("D", "59=1|"), ("G", "")])
+@pytest.mark.parametrize(("msg_type", "extra"), [("D", ""), ("D", "59=1|"), ("G", "41=X1|")])
 def test_a_minimum_is_rejected_on_an_order_that_can_rest(msg_type: str, extra: str) -> None:
-    reply = Client(Version.FIX_4_4).send(msg_type, f"{extra}110=1|")
+    client = Client(Version.FIX_4_4)
+    client.send("D")
+    reply = client.send(msg_type, f"{extra}110=1|")
     assert reply.endswith("(MinQty(110)=1 on an order that can rest; omit it or send an IOC order)|")
 
 
