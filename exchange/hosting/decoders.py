@@ -10,7 +10,7 @@ from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, trades_stream
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.platform.projection import ProjectionEntry, kind_of_projection, projection_stream
-from ordinal.exchange.records.trading import heartbeat, market_data, trade_tape
+from ordinal.exchange.records.trading import clock, market_data, trade_tape
 
 
 def _create_matcher(partition: str) -> Decoder:
@@ -62,7 +62,7 @@ DECODERS = (
         input=PartitionKind.SYMBOL,
         outputs=(
             OutputStreams(trade_tape.STREAM),
-            OutputStreams(heartbeat.STREAM),
+            OutputStreams(clock.HEARTBEAT_STREAM),
             OutputStreams(BUDGETS, optional=True),
         ),
         start_order=10,

@@ -12,8 +12,8 @@ from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.market_data.standing_trades import StandingTrades
 from ordinal.exchange.market_data.state import (
     STATE_PART,
+    DisplayedLevel,
     InstrumentState,
-    Level,
     MarketState,
     decode_state,
     encode_state,
@@ -22,7 +22,7 @@ from ordinal.exchange.matching.trading_day import TradingDay
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.positions import Destination, Outputs
-from ordinal.exchange.records.trading import heartbeat, market_data, reference_data, trade_tape
+from ordinal.exchange.records.trading import clock, market_data, reference_data, trade_tape
 from ordinal.exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
 from ordinal.exchange.records.trading.market_data import (
     BookChanged,
@@ -64,7 +64,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 VERSION = 6
 """Increment when the output or snapshot bytes of the decoder change (docs/internals/decoder-versions.md)."""
 
-_INPUT_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, reference_data.STREAM, venue_time.STREAM)
+_INPUT_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, reference_data.STREAM, venue_time.STREAM)
 _HEARTBEAT_INTERVAL_MS = 1_000
 _MIDNIGHT = 0
 """The day end of a venue that has none. Its orders do not expire, but its trade date and statistics change."""
@@ -120,8 +120,8 @@ class MarketDataDecoder:
                 self._emit(InputSkipped(position))
             else:
                 self._on_tape(record)
-        elif stream == heartbeat.STREAM:
-            if tick := try_decode(heartbeat.decode_heartbeat, payload):
+        elif stream == clock.HEARTBEAT_STREAM:
+            if tick := try_decode(clock.decode_heartbeat, payload):
                 self._on_tick(tick)
         elif stream == reference_data.STREAM:
             self._on_reference_data(payload, position, sequencing_time)
@@ -171,7 +171,7 @@ class MarketDataDecoder:
             )
             self._emit(definition)
 
-    def _on_tick(self, tick: heartbeat.MatcherHeartbeat) -> None:
+    def _on_tick(self, tick: clock.MatcherHeartbeat) -> None:
         self._roll_over(tick.tick_time)
         # The tape and the heartbeats are separate streams, so a heartbeat can arrive between the trades of one order.
         if not self.state.is_mid_event and tick.tick * self._private.tick_interval_ms % _HEARTBEAT_INTERVAL_MS == 0:
@@ -271,7 +271,7 @@ class MarketDataDecoder:
         ladder = instrument.ladder(side)
         if (level := ladder.levels.get(price)) is not None:
             quantity, orders = quantity + level.quantity, orders + level.orders
-        ladder.set(Level(price, quantity, orders))  # now, because one record can change a level twice
+        ladder.set(DisplayedLevel(price, quantity, orders))  # now, because one record can change a level twice
         self._changed_levels[side, price] = (side, price, pack_notional(quantity), orders)
 
     def _emit(self, record: MarketDataRecord) -> None:

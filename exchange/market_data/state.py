@@ -33,7 +33,7 @@ STATE_PART = "market"
 """The name of the snapshot part that holds a MarketState."""
 
 
-class Level(NamedTuple):
+class DisplayedLevel(NamedTuple):
     """The resting orders at one price: their total quantity and their number."""
 
     price: int
@@ -41,14 +41,14 @@ class Level(NamedTuple):
     orders: int
 
 
-class PriceLadder(msgspec.Struct, array_like=True):
+class DisplayedSide(msgspec.Struct, array_like=True):
     """One side of a book, aggregated by price. `prices` is in ascending order."""
 
     side: Side
     prices: list[int] = []
-    levels: dict[int, Level] = {}
+    levels: dict[int, DisplayedLevel] = {}
 
-    def set(self, level: Level) -> None:
+    def set(self, level: DisplayedLevel) -> None:
         """Add or replace a level, or delete it if it has no orders."""
         price = level.price
         if level.orders:
@@ -58,7 +58,7 @@ class PriceLadder(msgspec.Struct, array_like=True):
         elif self.levels.pop(price, None) is not None:
             del self.prices[bisect_left(self.prices, price)]
 
-    def top(self, depth: int = FULL_DEPTH) -> list[Level]:
+    def top(self, depth: int = FULL_DEPTH) -> list[DisplayedLevel]:
         """Return the best `depth` levels, best first."""
         prices = self.prices[-depth:][::-1] if self.side is Side.BUY else self.prices[: depth or None]
         return [self.levels[price] for price in prices]
@@ -79,8 +79,8 @@ class InstrumentState(msgspec.Struct):
     phase: TradingPhase = TradingPhase.CONTINUOUS
     sequence: int = 0
     time: int = 0
-    bids: PriceLadder = msgspec.field(default_factory=lambda: PriceLadder(Side.BUY))
-    asks: PriceLadder = msgspec.field(default_factory=lambda: PriceLadder(Side.SELL))
+    bids: DisplayedSide = msgspec.field(default_factory=lambda: DisplayedSide(Side.BUY))
+    asks: DisplayedSide = msgspec.field(default_factory=lambda: DisplayedSide(Side.SELL))
     summary: TradeSummary = msgspec.field(default_factory=TradeSummary)
     indication: IndicationChanged | None = None
 
@@ -106,7 +106,7 @@ class InstrumentState(msgspec.Struct):
         summary.previous_close = record.previous_close
         summary.is_closed |= self.phase is TradingPhase.CLOSED
 
-    def ladder(self, side: int) -> PriceLadder:
+    def ladder(self, side: int) -> DisplayedSide:
         """Return the bids for BUY, and the asks for any kind of sell."""
         return self.bids if side == Side.BUY else self.asks
 
@@ -134,7 +134,7 @@ class MarketState(msgspec.Struct):
         if isinstance(record, BookChanged):
             instrument = self._advance(record)
             for side, price, quantity, orders in record.levels:
-                instrument.ladder(side).set(Level(price, int(quantity), orders))
+                instrument.ladder(side).set(DisplayedLevel(price, int(quantity), orders))
             if record.trade is not None:
                 instrument.summary.add(record.trade)
             self.is_mid_event = not record.ends_event

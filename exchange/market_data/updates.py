@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from typing import NamedTuple
 
-from ordinal.exchange.market_data.state import FULL_DEPTH, InstrumentState, Level, MarketState, PriceLadder
+from ordinal.exchange.market_data.state import FULL_DEPTH, DisplayedLevel, DisplayedSide, InstrumentState, MarketState
 from ordinal.exchange.records.trading.market_data import (
     BookChanged,
     IndicationChanged,
@@ -34,7 +34,7 @@ class LevelChange(NamedTuple):
 
     action: UpdateAction
     side: Side
-    level: Level
+    level: DisplayedLevel
 
 
 class InstrumentUpdate:
@@ -58,10 +58,10 @@ class InstrumentUpdate:
         self.is_new_phase = False
         self._previous_indication = instrument.indication
         self._old_close, self._old_previous_close = instrument.summary.close, instrument.summary.previous_close
-        self._previous_levels: dict[Side, dict[int, Level | None]] = {Side.BUY: {}, Side.SELL: {}}
+        self._previous_levels: dict[Side, dict[int, DisplayedLevel | None]] = {Side.BUY: {}, Side.SELL: {}}
         self._changes: dict[int, list[LevelChange]] = {}
         self._sides: dict[int, set[Side]] = {}
-        self._previous_tops: dict[tuple[Side, int], list[Level]] = {}
+        self._previous_tops: dict[tuple[Side, int], list[DisplayedLevel]] = {}
 
     @property
     def is_new_statistics(self) -> bool:
@@ -107,7 +107,7 @@ class InstrumentUpdate:
             self._sides[depth] = {change.side for change in self.level_changes(depth)}
         return self._sides[depth]
 
-    def _find_previous_top(self, ladder: PriceLadder, depth: int) -> list[Level]:
+    def _find_previous_top(self, ladder: DisplayedSide, depth: int) -> list[DisplayedLevel]:
         """Return the previous best `depth` levels, best first. For the full depth, return only those that changed."""
         # This takes time in proportion to the changes, so similar depths share one result.
         shared_depth = FULL_DEPTH if depth == FULL_DEPTH else 1 << depth.bit_length()
@@ -121,7 +121,7 @@ class InstrumentUpdate:
             self._previous_tops[key] = sorted(levels, reverse=ladder.side is Side.BUY)
         return self._previous_tops[key][: depth or None]
 
-    def _compare(self, ladder: PriceLadder, depth: int) -> Iterator[LevelChange]:
+    def _compare(self, ladder: DisplayedSide, depth: int) -> Iterator[LevelChange]:
         changed = self._previous_levels[ladder.side]
         if not changed:
             return
@@ -135,7 +135,7 @@ class InstrumentUpdate:
             if (old := previous.pop(level.price, None)) != level:
                 yield LevelChange(UpdateAction.NEW if old is None else UpdateAction.CHANGE, ladder.side, level)
         for price in previous:
-            yield LevelChange(UpdateAction.DELETE, ladder.side, Level(price, 0, 0))
+            yield LevelChange(UpdateAction.DELETE, ladder.side, DisplayedLevel(price, 0, 0))
 
 
 def apply_records(state: MarketState, records: Iterable[MarketDataRecord]) -> dict[str, InstrumentUpdate]:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.instrument import AuctionPrice, Instrument
+from ordinal.exchange.matching.instrument import AuctionPrice, TradedInstrument
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import BookSide, Order
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING, MARKET
@@ -57,7 +57,7 @@ def _choose_price(candidates: list[tuple[int, int]], reference: int | None) -> i
     return (low + high) // 2 if reference is None else min(max(reference, low), high)
 
 
-def uncross(market: Market, instrument: Instrument, executor: Executor) -> int | None:
+def uncross(market: Market, instrument: TradedInstrument, executor: Executor) -> int | None:
     """Execute the collected orders and cancel those that cannot rest. Return the price, or None if nothing traded."""
     book, waiting = instrument.book, instrument.waiting
     outcome, has_two_parties = _find_outcome(instrument), False
@@ -78,14 +78,14 @@ def uncross(market: Market, instrument: Instrument, executor: Executor) -> int |
     return None if outcome is None else outcome.price
 
 
-def cancel_collected(instrument: Instrument, time_in_force: int, executor: Executor) -> None:
+def cancel_collected(instrument: TradedInstrument, time_in_force: int, executor: Executor) -> None:
     """Cancel the at-the-opening or at-the-close orders that were collected for an auction that had no uncross."""
     for order in _list_collected(instrument):
         if order.attributes.time_in_force == time_in_force:
             executor.cancel(order, CancelReason.AUCTION_REMAINDER)
 
 
-def indicate(instrument: Instrument, tape: TapeWriter) -> None:
+def indicate(instrument: TradedInstrument, tape: TapeWriter) -> None:
     """Publish the indicative price of an instrument in an auction, if it has changed."""
     auction, waiting = instrument.auction, instrument.waiting
     sides = instrument.book.bids, instrument.book.asks, waiting.market_buys, waiting.market_sells
@@ -98,7 +98,7 @@ def indicate(instrument: Instrument, tape: TapeWriter) -> None:
         tape.write_indicated(instrument.symbol, outcome)
 
 
-def _find_outcome(instrument: Instrument) -> AuctionPrice | None:
+def _find_outcome(instrument: TradedInstrument) -> AuctionPrice | None:
     book, waiting = instrument.book, instrument.waiting
     market_buys, market_sells = _count_lots(waiting.market_buys), _count_lots(waiting.market_sells)
     # A level beyond the best opposite price has no volume, unless the opposite side has market orders.
@@ -122,7 +122,7 @@ def _count_lots(side: BookSide) -> int:
     return sum(level.lots for level in side.levels())
 
 
-def _list_collected(instrument: Instrument) -> list[Order]:
+def _list_collected(instrument: TradedInstrument) -> list[Order]:
     """Return the orders that last only for the auction: those in the book, then the market orders outside it."""
     in_book = [
         order

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from ordinal.exchange.matching.instrument import Instrument
+from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.records.ledger.amounts import charge, round_up, to_exact
 from ordinal.exchange.records.trading.order_entry import Side
 
@@ -68,7 +68,7 @@ class Budgets:
     def __init__(self) -> None:
         self.by_asset: dict[str, Budget] = {}
 
-    def lot_cost(self, instrument: Instrument, side: Side, price: int) -> LotCost:
+    def lot_cost(self, instrument: TradedInstrument, side: Side, price: int) -> LotCost:
         """Return the cost of one lot at `price` ticks."""
         tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
         asset, value, decimals = instrument.base_asset, lot_mantissa, lot_decimals

@@ -54,7 +54,7 @@ class AmendedTotals(NamedTuple):
     ord_status: OrdStatus
 
 
-class Page(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+class ClOrdIdPage(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """Consecutive entries of a Generation, as parallel lists."""
 
     cl_ord_ids: list[str]
@@ -67,7 +67,7 @@ class GenerationSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=
 
     number: int
     closed_pages: int
-    unpaged: Page
+    unpaged: ClOrdIdPage
 
 
 class Generation:
@@ -116,19 +116,19 @@ class Generation:
         self.number = state.number
         self.pages = [parts[f"{participant}/{self.number}/{page}"] for page in range(state.closed_pages)]
         for page in self.pages:
-            self._add(msgspec.msgpack.decode(page, type=Page))
+            self._add(msgspec.msgpack.decode(page, type=ClOrdIdPage))
         self._paged_count = len(self.positions)
         self._add(state.unpaged)
 
-    def _unpaged_entries(self) -> Page:
+    def _unpaged_entries(self) -> ClOrdIdPage:
         """Return the unpaged ClOrdIDs, their order positions and their terminal records."""
         count = len(self.positions) - self._paged_count
         positions = _last(self.positions.values(), count)
         # An order has one ID per replace and cancel. Store its record only with the first of them in the page.
         records = dict(zip(positions, map(self.terminal_records.get, positions), strict=True))
-        return Page(_last(self.positions, count), positions, [*map(records.pop, positions, repeat(None))])
+        return ClOrdIdPage(_last(self.positions, count), positions, [*map(records.pop, positions, repeat(None))])
 
-    def _add(self, page: Page) -> None:
+    def _add(self, page: ClOrdIdPage) -> None:
         positions, records = page.positions, page.terminal_records
         self.positions.update(zip(page.cl_ord_ids, positions, strict=True))
         self.terminal_records.update(zip(compress(positions, records), filter(None, records), strict=True))

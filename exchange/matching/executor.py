@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from msgspec import structs
 
-from ordinal.exchange.matching.instrument import Instrument, find_price_bound
+from ordinal.exchange.matching.instrument import TradedInstrument, find_price_bound
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import BookSide, MakerFill, Order, OrderQueue
 from ordinal.exchange.matching.order_types import (
@@ -120,7 +120,7 @@ class Executor:
         else:
             self.rest(instrument, order, traded)
 
-    def enter_plain(self, instrument: Instrument, order: Order, request: NewOrder) -> None:
+    def enter_plain(self, instrument: TradedInstrument, order: Order, request: NewOrder) -> None:
         """Accept and execute a new plain order. This is `write_accepted` and `execute`, but faster."""
         attributes = order.attributes
         own, opposite = instrument.sides[attributes.side]
@@ -143,13 +143,13 @@ class Executor:
         elif order.leaves:
             self.rest(instrument, order)
 
-    def rest(self, instrument: Instrument, order: Order, traded: int = 0) -> None:
+    def rest(self, instrument: TradedInstrument, order: Order, traded: int = 0) -> None:
         """Make an incoming order live, `place` it and end its event."""
         self._register(order)
         self.place(instrument, order, traded)
         self._tape.end_entry(order)
 
-    def place(self, instrument: Instrument, order: Order, traded: int = 0) -> None:
+    def place(self, instrument: TradedInstrument, order: Order, traded: int = 0) -> None:
         """Add a live order that is in no queue to the back of the one that its attributes and the phase select.
 
         `traded` is the lots that it has just traded on entry, which count against an iceberg's peak.
@@ -170,7 +170,7 @@ class Executor:
             if attributes.options is not None and (max_floor := attributes.options.max_floor):
                 side.show(order, max_floor - traded % max_floor)
 
-    def trade_in_auction(self, instrument: Instrument, buy: Order, sell: Order, price: int, lots: int) -> None:
+    def trade_in_auction(self, instrument: TradedInstrument, buy: Order, sell: Order, price: int, lots: int) -> None:
         """Trade `lots` between two live orders, and move a completely filled one to the history.
 
         An iceberg is refilled without moving.
@@ -187,7 +187,7 @@ class Executor:
             if not order.leaves:
                 market.participants[order.participant].retire(order, trade, market.remembered_orders)
 
-    def run_stops(self, instrument: Instrument) -> None:
+    def run_stops(self, instrument: TradedInstrument) -> None:
         """Execute the triggered stops in order, including those that they trigger. In an auction, they join it."""
         if instrument.phase is not _CONTINUOUS and instrument.auction is None:
             return
@@ -289,7 +289,9 @@ class Executor:
         if self._cause != self._tape.cause:
             self._cause, self._stops, self._refills = self._tape.cause, 0, 0
 
-    def _cancel_through_band(self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None) -> None:
+    def _cancel_through_band(
+        self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None
+    ) -> None:
         """Cancel the orders through the band that `taker` reaches without an auction.
 
         They cannot trade, and would otherwise block the orders behind them.
@@ -334,7 +336,7 @@ class Executor:
             return False
         return self._market.quotas.admit(maker.participant, Work.REFILLS, REFILL_RECORDS, self._tape.now) is None
 
-    def _match_singly(self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None) -> bool:
+    def _match_singly(self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None) -> bool:
         """Match one resting order at a time, with refills and self-trade prevention. Return False if it cancels."""
         self._reset_counts()
         mode = find_mode(taker)
@@ -363,7 +365,7 @@ class Executor:
         return True
 
     def _interrupt_if_crossing(
-        self, instrument: Instrument, taker: Order, opposite: BookSide, limit: int | None
+        self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None
     ) -> bool:
         """Start a volatility auction if only the band has stopped the order. Return False if it is canceled instead."""
         maker = opposite.first()
@@ -406,7 +408,7 @@ class Executor:
         order.attributes = structs.replace(order.attributes, quantity=order.attributes.quantity - lots)
         self._tape.write_reduced(order, is_resting)
 
-    def _apply_fills(self, instrument: Instrument, taker: Order, fills: Sequence[MakerFill]) -> None:
+    def _apply_fills(self, instrument: TradedInstrument, taker: Order, fills: Sequence[MakerFill]) -> None:
         """Write a Trade for each of one or more fills, and move the completely filled orders to the history."""
         market = self._market
         price = 0
@@ -445,7 +447,7 @@ class Executor:
         ids.remember(order.cl_ord_id, order.position, terminal_record, self._market.remembered_orders)
 
 
-def _scans_orders(order: Order, instrument: Instrument) -> bool:
+def _scans_orders(order: Order, instrument: TradedInstrument) -> bool:
     """Return whether self-trade prevention may check ahead, for a minimum quantity or for a volatility auction."""
     options = order.attributes.options
     has_minimum = order.attributes.time_in_force == FILL_OR_KILL or (options is not None and options.min_qty > 0)

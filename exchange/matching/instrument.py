@@ -47,7 +47,7 @@ class Auction(msgspec.Struct, gc=False):
     starter: Starter | None = None
 
 
-class Instrument:
+class TradedInstrument:
     """One instrument of the partition with its book."""
 
     __slots__ = (
@@ -186,7 +186,7 @@ class Instrument:
         self.highest_price = MAX_INT
 
 
-def find_price_bound(attributes: OrderAttributes, instrument: Instrument, is_credit_checked: bool) -> int | None:
+def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument, is_credit_checked: bool) -> int | None:
     """Return the bound in ticks of a market or stop order that enters now, or None if it has none."""
     side = attributes.side
     if attributes.order_type == STOP:
@@ -201,7 +201,7 @@ def find_price_bound(attributes: OrderAttributes, instrument: Instrument, is_cre
     return min(bound, edge) if side is Side.BUY else max(bound, edge)
 
 
-def _protect(price: int | None, side: Side, instrument: Instrument) -> int | None:
+def _protect(price: int | None, side: Side, instrument: TradedInstrument) -> int | None:
     if price is None or instrument.protection is None:
         return None
     return min(MAX_INT, price + instrument.protection) if side is Side.BUY else max(1, price - instrument.protection)

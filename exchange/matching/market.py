@@ -10,8 +10,8 @@ import msgspec
 from ordinal.exchange.matching.budgets import Budgets
 from ordinal.exchange.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
 from ordinal.exchange.matching.connection_tracker import ConnectionTracker
-from ordinal.exchange.matching.instrument import Instrument
-from ordinal.exchange.matching.order_book import Level, Order, OrderQueue
+from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.order_book import BookLevel, Order, OrderQueue
 from ordinal.exchange.matching.quotas import Quotas
 from ordinal.exchange.matching.trade_history import TradeHistory
 from ordinal.exchange.matching.trading_day import TradingDay
@@ -118,7 +118,7 @@ class Market:
     """Everything that a matcher remembers between input records. `snapshot.py` must save every attribute."""
 
     def __init__(self) -> None:
-        self.instruments: dict[str, Instrument] = {}
+        self.instruments: dict[str, TradedInstrument] = {}
         """By symbol, in creation order, including the delisted ones."""
         self.participants: dict[str, ClOrdIds] = {}
         """Each participant's orders, in creation order of the participants."""
@@ -237,7 +237,7 @@ class Market:
         return self.expire_dates.pop_due(self.day.find_date(now) - 1) if self.expire_dates else {}
 
     def live_orders(self) -> Iterator[Order]:
-        """Yield all live orders, by instrument and then in the order of `Instrument.orders`."""
+        """Yield all live orders, by instrument and then in the order of `TradedInstrument.orders`."""
         for instrument in self.instruments.values():
             yield from instrument.orders()
 
@@ -248,7 +248,7 @@ class Market:
         walking every participant's orders at each price.
         """
         created = {symbol: number for number, symbol in enumerate(self.instruments)}
-        by_level: defaultdict[Level, list[Order]] = defaultdict(list)
+        by_level: defaultdict[BookLevel, list[Order]] = defaultdict(list)
         for order in orders:
             by_level[order.level].append(order)
         groups: defaultdict[tuple[int, ...], list[Order]] = defaultdict(list)

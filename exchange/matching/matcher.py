@@ -20,7 +20,7 @@ from ordinal.exchange.matching.handlers.mass_requests import MassRequestHandler
 from ordinal.exchange.matching.handlers.operator_commands import AmendmentHandler, OperatorHandler
 from ordinal.exchange.matching.handlers.orders import OrderHandler, OrdersInScope
 from ordinal.exchange.matching.handlers.phases import PhaseHandler
-from ordinal.exchange.matching.instrument import Instrument
+from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.snapshot import restore_market, snapshot_market
 from ordinal.exchange.matching.tape_writer import Activity, TapeWriter
@@ -30,7 +30,6 @@ from ordinal.exchange.records.platform import epochs, projection, venue_time
 from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import (
     clock,
-    heartbeat,
     market_data,
     moved_orders,
     operator_commands,
@@ -70,7 +69,7 @@ from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 VERSION = 8
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
-_IGNORED_STREAMS = (trade_tape.STREAM, heartbeat.STREAM, BUDGETS, market_data.STREAM, "streams")
+_IGNORED_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, BUDGETS, market_data.STREAM, "streams")
 _ORDER_STREAMS = "orders/"
 _STREAMS_WITH_DEADLINES = (reference_data.STREAM, operator_commands.STREAM, venue_time.STREAM)
 """Their records can change the day end, the schedule or an auction's time limit."""
@@ -86,7 +85,7 @@ class Matcher:
 
     def __init__(self, partition: str) -> None:
         self._partition = partition
-        self._to_heartbeats = (partition, heartbeat.STREAM)
+        self._to_heartbeats = (partition, clock.HEARTBEAT_STREAM)
         self._market = market = Market()
         self._tape = tape = TapeWriter(partition, market.instruments, market.trades.window)
         self._executor = executor = Executor(market, tape)
@@ -102,7 +101,7 @@ class Matcher:
         self._sources: dict[str, OrderSource] = {}
 
     @property
-    def instruments(self) -> Mapping[str, Instrument]:
+    def instruments(self) -> Mapping[str, TradedInstrument]:
         """The instruments by symbol, in creation order and including the delisted ones, for inspection."""
         return self._market.instruments
 
@@ -262,7 +261,7 @@ class Matcher:
         return source
 
     def _acknowledge_tick(self, tick: int, now: int) -> tuple[Destination, bytes]:
-        return self._to_heartbeats, encode(heartbeat.MatcherHeartbeat(tick, now))
+        return self._to_heartbeats, encode(clock.MatcherHeartbeat(tick, now))
 
 
 def _write_quarantine_reject(market: Market, tape: TapeWriter, stream: str, payload: bytes) -> None:

@@ -49,7 +49,7 @@ class Order:
 
     prev: Order
     next: Order
-    level: Level
+    level: BookLevel
     peak: int
     """The lots that an iceberg in the book may trade before its next refill. It has no meaning for other orders."""
 
@@ -101,7 +101,7 @@ The maker itself shows only its state after the whole match, so reports use the 
 """
 
 
-class Level(Order):
+class BookLevel(Order):
     """A price level and list sentinel: `next` is the oldest order, `prev` the newest, `lots` the total quantity.
 
     Orders refer to their level, so a removed level must drop its links to avoid a reference cycle.
@@ -190,7 +190,7 @@ class BookSide:
     def __init__(self, sign: int) -> None:
         self.sign = sign
         """1 for bids, -1 for asks."""
-        self._levels: dict[int, Level] = {}
+        self._levels: dict[int, BookLevel] = {}
         self._ladder = PriceLadder()
         self.icebergs: set[Order] = set()
         """The orders that were given a peak with `show`. Their order in the set is not deterministic."""
@@ -203,7 +203,7 @@ class BookSide:
         price = order.price
         level = self._levels.get(price)
         if level is None:
-            level = self._levels[price] = Level(self, price)
+            level = self._levels[price] = BookLevel(self, price)
             rank = self.sign * price
             run = self._ladder.last_run
             if run and run[0] < rank and len(run) < MAX_RUN_LENGTH:
@@ -349,13 +349,13 @@ class BookSide:
                 yield order
                 order = order.next
 
-    def levels(self) -> Iterator[Level]:
+    def levels(self) -> Iterator[BookLevel]:
         """Yield the price levels, best first."""
         for rank in self._ladder.descending():
             yield self._levels[self.sign * rank]
 
 
-_UNLINKED = Level(BookSide(0), 0)
+_UNLINKED = BookLevel(BookSide(0), 0)
 """The link target of removed orders and levels, so that they keep no other object alive."""
 
 

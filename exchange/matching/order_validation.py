@@ -4,7 +4,7 @@ Checks follow the declaration order of `RejectReason`: if several fail, the firs
 They change no state. The checks of the request and of its sender are in handlers/orders.py, which calls these.
 """
 
-from ordinal.exchange.matching.instrument import Instrument
+from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.order_types import (
     ACCEPTED,
     AT_THE_CLOSE,
@@ -41,7 +41,7 @@ _DELISTED = TradingPhase.DELISTED
 NO_OPTIONS = OrderOptions()
 
 
-def validate_listing(request: NewOrder | ReplaceOrder, instrument: Instrument) -> RejectReason | None:
+def validate_listing(request: NewOrder | ReplaceOrder, instrument: TradedInstrument) -> RejectReason | None:
     """Check that the instrument is listed, with the request's units. Return the reject reason, or None."""
     if instrument.phase is _DELISTED:
         return RejectReason.INSTRUMENT_DELISTED
@@ -49,7 +49,7 @@ def validate_listing(request: NewOrder | ReplaceOrder, instrument: Instrument) -
 
 
 def validate_order_attributes(
-    order_type: int, time_in_force: int, price: int | None, quantity: int, instrument: Instrument
+    order_type: int, time_in_force: int, price: int | None, quantity: int, instrument: TradedInstrument
 ) -> RejectReason | None:
     """Validate a new order for a known instrument. Return the reject reason, or None if it is valid.
 
@@ -78,7 +78,7 @@ def validate_replace_attributes(
     time_in_force: int | None,
     price: int | None,
     quantity: int | None,
-    instrument: Instrument,
+    instrument: TradedInstrument,
     current: OrderAttributes | None = None,
 ) -> RejectReason | None:
     """Validate a replace for a known instrument. Return the reject reason, or None if it is valid.
@@ -103,7 +103,7 @@ def validate_replace_attributes(
     return validate_order_attributes(LIMIT, GOOD_TILL_CANCEL, price, quantity, instrument)
 
 
-def validate_halt_and_band(price: int | None, instrument: Instrument) -> RejectReason | None:
+def validate_halt_and_band(price: int | None, instrument: TradedInstrument) -> RejectReason | None:
     """Check the halt and price band. Return the reject reason, or None. The band does not apply to a market order."""
     if instrument.phase is _HALTED:
         return RejectReason.INSTRUMENT_HALTED
@@ -125,7 +125,7 @@ def _validate_phase(attributes: OrderAttributes, phase: TradingPhase) -> RejectR
 
 
 def check_min_qty(
-    attributes: OrderAttributes, named: OrderOptions, instrument: Instrument, is_replace: bool
+    attributes: OrderAttributes, named: OrderOptions, instrument: TradedInstrument, is_replace: bool
 ) -> Reject | None:
     """Return a reject if an order may not have its MinQty(110), otherwise None. See `validate_options` for `named`."""
     min_qty = (attributes.options or NO_OPTIONS).min_qty
@@ -166,7 +166,7 @@ def validate_options(attributes: OrderAttributes, named: OrderOptions, now: int,
     return RejectReason.INVALID_MAX_FLOOR if named.max_floor > attributes.quantity else None
 
 
-def validate_against_market(attributes: OrderAttributes, instrument: Instrument) -> RejectReason | None:
+def validate_against_market(attributes: OrderAttributes, instrument: TradedInstrument) -> RejectReason | None:
     """Check a valid order against the phase, the band and the book. Return the reject reason, or None."""
     reason = _validate_phase(attributes, instrument.phase)
     if reason is not None or instrument.phase is not TradingPhase.CONTINUOUS:
@@ -188,7 +188,7 @@ def validate_against_market(attributes: OrderAttributes, instrument: Instrument)
     return reason
 
 
-def check_min_notional(attributes: OrderAttributes, instrument: Instrument) -> Reject | None:
+def check_min_notional(attributes: OrderAttributes, instrument: TradedInstrument) -> Reject | None:
     """Return a reject if the value of the order's total quantity is below the minimum, otherwise None."""
     if instrument.min_notional is None:
         return None
@@ -207,7 +207,7 @@ def check_min_notional(attributes: OrderAttributes, instrument: Instrument) -> R
 
 
 def check_max_notional(
-    limits: ParticipantLimitsSet, attributes: OrderAttributes, instrument: Instrument
+    limits: ParticipantLimitsSet, attributes: OrderAttributes, instrument: TradedInstrument
 ) -> Reject | None:
     """Return a reject if the value of the order's total quantity exceeds the maximum, otherwise None."""
     if limits.max_notional is None:
@@ -222,7 +222,7 @@ def check_max_notional(
     return Reject(RejectReason.NOTIONAL_TOO_LARGE, _describe(instrument, value, limits.max_notional))
 
 
-def can_stay_open(attributes: OrderAttributes, instrument: Instrument) -> bool:
+def can_stay_open(attributes: OrderAttributes, instrument: TradedInstrument) -> bool:
     """Return whether a new order can still be live after its entry, and so counts against `max_open_orders`."""
     if attributes.order_type in STOP_TYPES or attributes.time_in_force == AT_THE_CLOSE:
         return True
@@ -230,25 +230,25 @@ def can_stay_open(attributes: OrderAttributes, instrument: Instrument) -> bool:
     return not is_market_order and attributes.time_in_force not in IMMEDIATE
 
 
-def _find_price(attributes: OrderAttributes, instrument: Instrument, best_opposite: int | None) -> int:
+def _find_price(attributes: OrderAttributes, instrument: TradedInstrument, best_opposite: int | None) -> int:
     """Return the price in ticks at which an order is valued, or 0 if there is none."""
     if attributes.order_type == STOP and attributes.options is not None:
         return attributes.options.stop_price
     return attributes.price or best_opposite or instrument.last_trade_price or instrument.reference_price or 0
 
 
-def _find_value(instrument: Instrument, price: int, lots: int) -> tuple[int, int]:
+def _find_value(instrument: TradedInstrument, price: int, lots: int) -> tuple[int, int]:
     """Return price times quantity in the quote asset, as (mantissa, decimals)."""
     tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
     return price * tick_mantissa * lots * lot_mantissa, tick_decimals + lot_decimals
 
 
-def _describe(instrument: Instrument, value: tuple[int, int], limit: tuple[int, int]) -> str:
+def _describe(instrument: TradedInstrument, value: tuple[int, int], limit: tuple[int, int]) -> str:
     texts = (f"{decimal_text(*amount).decode()} {instrument.quote_asset}" for amount in (value, limit))
     return "value {}, limit {}".format(*texts)
 
 
-def build_reject(reason: RejectReason, instrument: Instrument, quantity: int | None, price: int | None) -> Reject:
+def build_reject(reason: RejectReason, instrument: TradedInstrument, quantity: int | None, price: int | None) -> Reject:
     """Return a Reject, with the allowed range if the quantity (lots) or price (ticks) is outside it."""
     tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
     if reason is RejectReason.QUANTITY_TOO_LARGE:

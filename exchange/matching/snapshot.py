@@ -9,7 +9,7 @@ from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.matching.budgets import Budget, Budgets
 from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
 from ordinal.exchange.matching.connection_tracker import ConnectionTracker
-from ordinal.exchange.matching.instrument import Auction, AuctionPrice, Instrument, Starter
+from ordinal.exchange.matching.instrument import Auction, AuctionPrice, Starter, TradedInstrument
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.quotas import Quotas
@@ -42,7 +42,7 @@ class OrderSnapshot(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fi
 
 
 class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
-    """An instrument with its orders; see Instrument and Auction for the fields."""
+    """An instrument with its orders; see TradedInstrument and Auction for the fields."""
 
     symbol: str
     units: Units
@@ -178,7 +178,7 @@ def _snapshot_order(order: Order) -> OrderSnapshot:
     )  # fmt: skip
 
 
-def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
+def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
     book = instrument.book
     orders = [_snapshot_order(order) for order in book.orders()]
     peaks = dict(sorted((order.position, order.peak) for order in book.bids.icebergs | book.asks.icebergs))
@@ -216,7 +216,7 @@ def _snapshot_instrument(instrument: Instrument) -> InstrumentSnapshot:
 
 
 def _restore_instrument(market: Market, state: InstrumentSnapshot) -> None:
-    instrument = Instrument(state.symbol, state.units, state.max_order_qty, state.price_band)
+    instrument = TradedInstrument(state.symbol, state.units, state.max_order_qty, state.price_band)
     market.instruments[state.symbol] = instrument
     instrument.enter_phase(state.phase, state.auction_end)
     if instrument.auction is not None and state.indicated is not None:

@@ -10,7 +10,7 @@ from msgspec import structs
 from ordinal.exchange.decoding.trade_window import TradeWindow
 from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder
 from ordinal.exchange.matching.connection_tracker import ConnectionState
-from ordinal.exchange.matching.instrument import AuctionPrice, Instrument
+from ordinal.exchange.matching.instrument import AuctionPrice, TradedInstrument
 from ordinal.exchange.matching.market import OrderSource
 from ordinal.exchange.matching.order_book import MakerFill, Order, OrderQueue
 from ordinal.exchange.records.codec import encode
@@ -101,7 +101,7 @@ class TapeWriter:
     The frequent records are built with positional arguments, which are faster than keywords.
     """
 
-    def __init__(self, partition: str, instruments: Mapping[str, Instrument], window: TradeWindow) -> None:
+    def __init__(self, partition: str, instruments: Mapping[str, TradedInstrument], window: TradeWindow) -> None:
         self._remember_trade = window.add
         self._destination = (partition, trade_tape.STREAM)
         self._to_budgets = (partition, BUDGETS)
@@ -324,7 +324,7 @@ class TapeWriter:
         )
         self._append(record)
 
-    def write_phase(self, instrument: Instrument) -> None:
+    def write_phase(self, instrument: TradedInstrument) -> None:
         """Write an InstrumentStateChanged with the instrument's current phase."""
         self._append(InstrumentStateChanged(*self._header(), instrument.symbol, instrument.phase))
 
@@ -335,7 +335,7 @@ class TapeWriter:
         quantities = pack_notional(volume), pack_notional(abs(surplus))
         self._append(AuctionIndicated(*self._header(), symbol, price, *quantities, side), 0)
 
-    def write_listing(self, instrument: Instrument) -> None:
+    def write_listing(self, instrument: TradedInstrument) -> None:
         """Write a ListingChanged with the instrument's current settings."""
         record = ListingChanged(
             *self._header(),

@@ -1,6 +1,6 @@
 """Volatility auctions: an order that could trade outside the price band starts an auction instead (decision 95)."""
 
-from ordinal.exchange.matching.instrument import Auction, Instrument, Starter
+from ordinal.exchange.matching.instrument import Auction, Starter, TradedInstrument
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import BookSide, Order
 from ordinal.exchange.matching.order_types import OVERNIGHT
@@ -12,7 +12,7 @@ SECOND = 1_000_000_000
 """One second, in nanoseconds."""
 
 
-def restrict_to_band(instrument: Instrument, opposite: BookSide, limit: int | None) -> int:
+def restrict_to_band(instrument: TradedInstrument, opposite: BookSide, limit: int | None) -> int:
     """Return a limit in ticks, no better than `limit`, with which an order trades only within the price band."""
     best, lowest, highest = opposite.best(), instrument.lowest_price, instrument.highest_price
     is_buy = opposite is instrument.book.asks
@@ -21,18 +21,18 @@ def restrict_to_band(instrument: Instrument, opposite: BookSide, limit: int | No
     return min(limit or highest, highest) if is_buy else max(limit or lowest, lowest)
 
 
-def is_barred(market: Market, instrument: Instrument, order: Order, now: int) -> bool:
+def is_barred(market: Market, instrument: TradedInstrument, order: Order, now: int) -> bool:
     """Return whether the order's participant may cause no volatility auction in the instrument today."""
     date = instrument.barred.get(order.participant)
     return date is not None and date == market.day.find_date(now)
 
 
-def may_start_auction(market: Market, instrument: Instrument, order: Order, now: int) -> bool:
+def may_start_auction(market: Market, instrument: TradedInstrument, order: Order, now: int) -> bool:
     """Return whether an order's participant is not barred, and the order would not expire in an auction."""
     return not is_barred(market, instrument, order, now) and _outlasts_auction(market, instrument, order, now)
 
 
-def start_auction(market: Market, instrument: Instrument, order: Order, maker: Order, tape: TapeWriter) -> None:
+def start_auction(market: Market, instrument: TradedInstrument, order: Order, maker: Order, tape: TapeWriter) -> None:
     """Start a volatility auction, because only the band has kept `order` from trading with `maker`."""
     end = _find_end(instrument, tape.now)
     instrument.enter_phase(TradingPhase.VOLATILITY_AUCTION, end)
@@ -51,7 +51,7 @@ def note_replace(auction: Auction, order: Order) -> None:
         auction.starter.was_replaced = True
 
 
-def update_bars(market: Market, instrument: Instrument, has_two_parties: bool) -> None:
+def update_bars(market: Market, instrument: TradedInstrument, has_two_parties: bool) -> None:
     """After the trades of an uncross, lift all bars, or bar the participant that interrupted trading for nothing.
 
     `has_two_parties` is whether any of the trades was between different participants.
@@ -64,7 +64,7 @@ def update_bars(market: Market, instrument: Instrument, has_two_parties: bool) -
             instrument.barred[starter.participant] = starter.date
 
 
-def _outlasts_auction(market: Market, instrument: Instrument, order: Order, now: int) -> bool:
+def _outlasts_auction(market: Market, instrument: TradedInstrument, order: Order, now: int) -> bool:
     """Return whether an order would expire only after the end of a volatility auction that starts now."""
     options, end = order.attributes.options, _find_end(instrument, now)
     if options is not None and options.expire_time:
@@ -76,6 +76,6 @@ def _outlasts_auction(market: Market, instrument: Instrument, order: Order, now:
     return order.attributes.time_in_force in OVERNIGHT or market.day.next_end is None or end < market.day.next_end
 
 
-def _find_end(instrument: Instrument, now: int) -> int:
+def _find_end(instrument: TradedInstrument, now: int) -> int:
     assert instrument.volatility_auction_s is not None
     return min(now + instrument.volatility_auction_s * SECOND, MAX_INT)

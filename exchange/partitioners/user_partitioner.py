@@ -11,7 +11,7 @@ import msgspec
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
 from ordinal.exchange.records.positions import Destination, Outputs
-from ordinal.exchange.records.trading import heartbeat, reference_data, trade_tape
+from ordinal.exchange.records.trading import clock, reference_data, trade_tape
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.reference_data import ParticipantAdded, decode_reference_data
 from ordinal.exchange.records.trading.trade_tape import (
@@ -32,14 +32,14 @@ from ordinal.exchange.records.trading.user_feed import (
     user_stream,
 )
 
-VERSION = 5
+VERSION = 6
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
 _ADDED = Liquidity.ADDED
 _REMOVED = Liquidity.REMOVED
 _AUCTION = Liquidity.AUCTION
 _TAPE = trade_tape.STREAM
-_INPUT_STREAMS = (_TAPE, heartbeat.STREAM, reference_data.STREAM)
+_INPUT_STREAMS = (_TAPE, clock.HEARTBEAT_STREAM, reference_data.STREAM)
 _STATE = "state"
 _decode_state = msgspec.msgpack.Decoder(list[tuple[str, str]]).decode
 
@@ -74,7 +74,7 @@ class UserPartitioner:
                 destination = self._destinations.get(record.participant)
                 return () if destination is None else ((destination, payload),)
             return self._deliver_fills(split_tape_record(record))
-        if stream == heartbeat.STREAM:
+        if stream == clock.HEARTBEAT_STREAM:
             return self._deliver_heartbeats(position, payload)
         if stream == reference_data.STREAM:
             self._on_reference_data(payload)
@@ -99,10 +99,10 @@ class UserPartitioner:
         return outputs
 
     def _deliver_heartbeats(self, position: int, payload: bytes) -> Outputs:
-        record = try_decode(heartbeat.decode_heartbeat, payload)
+        record = try_decode(clock.decode_heartbeat, payload)
         if record is None:
             return ()
-        output = encode(FeedHeartbeat(record.tick, position, record.tick_time))
+        output = encode(FeedHeartbeat(position, record.tick_time))
         return [(destination, output) for destination in self._heartbeat_destinations]
 
     def _on_reference_data(self, payload: bytes) -> None:

@@ -15,13 +15,12 @@ from ordinal.exchange.records.ledger.operations import Submission
 from ordinal.exchange.records.ledger.transactions import AnyOperation, Effect, Transaction
 from ordinal.exchange.records.platform.bindings import Binding
 from ordinal.exchange.records.platform.checkpoints import Checkpoint, SnapshotPart
-from ordinal.exchange.records.platform.damage import DamageAccepted
 from ordinal.exchange.records.platform.decoder_commands import Decision
-from ordinal.exchange.records.platform.epochs import EpochRecord
+from ordinal.exchange.records.platform.epochs import DamageAccepted, EpochRecord
 from ordinal.exchange.records.platform.passwords import PasswordSet
 from ordinal.exchange.records.platform.projection import NotProjected, Projected
 from ordinal.exchange.records.platform.session_journal import JournalRecord
-from ordinal.exchange.records.trading.heartbeat import MatcherHeartbeat
+from ordinal.exchange.records.trading.clock import MatcherHeartbeat
 from ordinal.exchange.records.trading.market_data import MarketDataRecord
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import OperatorCommand

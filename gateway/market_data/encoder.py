@@ -9,7 +9,7 @@ from enum import IntEnum
 from itertools import compress
 from typing import Final
 
-from ordinal.exchange.market_data.state import InstrumentState, Level
+from ordinal.exchange.market_data.state import DisplayedLevel, InstrumentState
 from ordinal.exchange.market_data.updates import InstrumentUpdate, UpdateAction
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.market_data import PublicTrade
@@ -268,7 +268,7 @@ def _encode_entries(entries: list[str], is_continued: bool) -> bytes:
     return f"268={len(entries)}\x01{''.join(entries)}".encode("latin-1")
 
 
-def _format_level(level: Level, texts: UnitTexts) -> str:
+def _format_level(level: DisplayedLevel, texts: UnitTexts) -> str:
     return f"270={texts.prices[level.price]}\x01271={texts.quantities[level.quantity]}\x01346={level.orders}\x01"
 
 

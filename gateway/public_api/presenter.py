@@ -6,7 +6,7 @@ from typing import NamedTuple, cast
 
 from msgspec.structs import asdict
 
-from ordinal.exchange.market_data.state import InstrumentState, Level, MarketState
+from ordinal.exchange.market_data.state import DisplayedLevel, InstrumentState, MarketState
 from ordinal.exchange.market_data.summary import Candle
 from ordinal.exchange.market_data.updates import InstrumentUpdate, LevelChange, UpdateAction
 from ordinal.exchange.record_text import price_text, quantity_text, time_text
@@ -144,10 +144,10 @@ class InstrumentPresenter:
             indication=self._present_indication(),
         )
 
-    def _format_level(self, level: Level) -> tuple[str, str, int]:
+    def _format_level(self, level: DisplayedLevel) -> tuple[str, str, int]:
         return price_text(level.price, self._units), quantity_text(level.quantity, self._units), level.orders
 
-    def _present_level(self, level: Level) -> messages.Level:
+    def _present_level(self, level: DisplayedLevel) -> messages.Level:
         return messages.Level(*self._format_level(level))
 
     def _present_change(self, change: LevelChange) -> messages.Change:

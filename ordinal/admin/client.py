@@ -36,7 +36,7 @@ from ordinal.errors import CheckFailedError, ConfigErrors, UnreachableError, Usa
 from ordinal.exchange.hosting.local_storage import NotApplicableError, accept_lost_logs, find_unaccepted_damage
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, Payload, encode
 from ordinal.exchange.records.partitions import COMMAND, SESSION
-from ordinal.exchange.records.platform import damage
+from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.platform.passwords import PasswordSet
 from ordinal.exchange.records.positions import Nanoseconds, Position
 from ordinal.exchange.records.trading import operator_commands, reference_data
@@ -389,10 +389,10 @@ class AdminClient:
             raise UsageError(str(error)) from error
         name, ranges = segment.name, segment.ranges
         payloads = [
-            encode_checked(damage.DamageAccepted(name, lost.offset, lost.end, *self._who_and_why)) for lost in ranges
+            encode_checked(epochs.DamageAccepted(name, lost.offset, lost.end, *self._who_and_why)) for lost in ranges
         ]
-        await self._peer.open(COMMAND, damage.STREAM)
-        confirmation = await self._peer.publish(COMMAND, damage.STREAM, payloads)
+        await self._peer.open(COMMAND, epochs.DAMAGE_STREAM)
+        confirmation = await self._peer.publish(COMMAND, epochs.DAMAGE_STREAM, payloads)
         segment.accept()
         size = sum(lost.end - lost.offset for lost in ranges)
         return f"loss of {size} bytes in {name} accepted: {_format_position(COMMAND, confirmation.positions[0])}"

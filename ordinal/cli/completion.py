@@ -12,7 +12,7 @@ from ordinal.errors import ConfigError
 from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading import clock, heartbeat, operator_commands, reference_data, trade_tape
+from ordinal.exchange.records.trading import clock, operator_commands, reference_data, trade_tape
 from ordinal.exchange.records.trading.order_entry import order_stream
 from ordinal.exchange.records.trading.user_feed import user_stream
 
@@ -49,7 +49,7 @@ def _streams(venue: Venue, partition: str) -> list[str]:
         return [
             trade_tape.STREAM,
             clock.STREAM,
-            heartbeat.STREAM,
+            clock.HEARTBEAT_STREAM,
             reference_data.STREAM,
             operator_commands.STREAM,
             *((CREDIT, BUDGETS) if venue.supports_credit else ()),

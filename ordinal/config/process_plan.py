@@ -22,7 +22,7 @@ from ordinal.exchange.hosting.process_config import (
 )
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, operations_stream
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE
-from ordinal.exchange.records.platform import damage, decoder_commands, passwords, venue_time
+from ordinal.exchange.records.platform import decoder_commands, epochs, passwords, venue_time
 from ordinal.exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
 from ordinal.exchange.records.trading import clock, market_data, moved_orders, operator_commands, reference_data
 from ordinal.exchange.streams.access import Access
@@ -151,7 +151,7 @@ def access_table(venue: Venue) -> tuple[Access, ...]:
             for partition, reads, writes in _role_permissions(venue, process.name, role):
                 allow(process.name, partition, reads, writes)
     operator_writes: dict[str, tuple[str, ...]] = {
-        COMMAND: (damage.STREAM, decoder_commands.STREAM),
+        COMMAND: (epochs.DAMAGE_STREAM, decoder_commands.STREAM),
         CLEARING: (reference_data.STREAM,),
         SESSION: (f"{passwords.STREAMS}*",),
     }

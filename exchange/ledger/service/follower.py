@@ -16,7 +16,7 @@ _ALERT_INTERVAL_NS = 60 * 1_000_000_000
 log = logger()
 
 
-class Activity:
+class TransactionActivity:
     """The transactions that one process has seen."""
 
     def __init__(self) -> None:
@@ -78,7 +78,7 @@ class CommitFollower:
         self._view = view
         self._pipeline = pipeline
         self._on_progress = on_progress
-        self.activity = Activity()
+        self.activity = TransactionActivity()
         self.initial_index = 0
         """The number of committed transactions when the process started. They are not reported as activity again."""
         self.required_index = 0

@@ -123,7 +123,7 @@ class Balance(NamedTuple):
     held: int
 
 
-class Page(NamedTuple, Generic[_Item, _Cursor]):
+class QueryPage(NamedTuple, Generic[_Item, _Cursor]):
     """Part of a result. `next` is the `after` or `start` of the next page, or None if this is the last."""
 
     items: list[_Item]
@@ -167,11 +167,11 @@ class LedgerQueries:
         self._require_account(account)
         return dict(sorted(self._state.credit.get(account, {}).items()))
 
-    def accounts(self, after: str = "", limit: int = 100) -> Page[str, str]:
+    def accounts(self, after: str = "", limit: int = 100) -> QueryPage[str, str]:
         """Return account names in ascending order."""
         return self._select(self._state.accounts, after, limit)
 
-    def holds(self, account: str | None = None, after: str = "", limit: int = 100) -> Page[Hold, str]:
+    def holds(self, account: str | None = None, after: str = "", limit: int = 100) -> QueryPage[Hold, str]:
         """Return open holds by name: all of them, or those with `account` as source or target."""
         holds = self._state.holds
         names: Iterable[str] = holds
@@ -179,7 +179,7 @@ class LedgerQueries:
             self._require_account(account)
             names = (hold.name for hold in holds.values() if account in (hold.source, hold.target))
         page = self._select(names, after, limit)
-        return Page([holds[name] for name in page.items], page.next)
+        return QueryPage([holds[name] for name in page.items], page.next)
 
     def functions(self) -> list[FunctionChanged]:
         """Return the latest version of each function, ordered by name. A removed function has no digest."""
@@ -187,13 +187,13 @@ class LedgerQueries:
 
     def function_state(
         self, name: str, after: ValueKey | None = None, limit: int = 100
-    ) -> Page[tuple[ValueKey, int], ValueKey]:
+    ) -> QueryPage[tuple[ValueKey, int], ValueKey]:
         """Return a function's keys and values in ascending order of key. They outlive the function's removal."""
         if name not in self._state.functions:
             raise NotFoundError("function", name)
         values = self._state.values.get(name, {})
         page = self._select(values, after, limit)
-        return Page([(key, int(values[key])) for key in page.items], page.next)
+        return QueryPage([(key, int(values[key])) for key in page.items], page.next)
 
     async def transaction(self, transaction_id: int) -> Transaction:
         """Return a committed transaction, whatever its status."""
@@ -201,7 +201,7 @@ class LedgerQueries:
             raise NotFoundError("transaction", transaction_id)
         return await BackwardCursor(self._state, self._read).fetch(transaction_id)
 
-    async def history(self, account: str, start: int | None = None, limit: int = 100) -> Page[Transaction, int]:
+    async def history(self, account: str, start: int | None = None, limit: int = 100) -> QueryPage[Transaction, int]:
         """Return the transactions with an entry for an account, newest first. A short page need not be the last."""
 
         def previous(transaction: Transaction) -> int | None:
@@ -209,13 +209,13 @@ class LedgerQueries:
 
         return await self._follow(self._require_account(account).last_id, previous, start, limit)
 
-    async def alerts(self, start: int | None = None, limit: int = 100) -> Page[Transaction, int]:
+    async def alerts(self, start: int | None = None, limit: int = 100) -> QueryPage[Transaction, int]:
         """Return the transactions with alerts, newest first. A short page need not be the last."""
         return await self._follow(self._state.last_alert, lambda each: each.details.previous_alert, start, limit)
 
     async def _follow(
         self, head: int, previous: Callable[[Transaction], int | None], start: int | None, limit: int
-    ) -> Page[Transaction, int]:
+    ) -> QueryPage[Transaction, int]:
         """Follow a list of back pointers that ends with 0. `previous` returns None for a transaction outside it."""
         self._check_limit(limit)
         invalid_start = f"start: transaction {start} is not in this list; use the `next` of the previous page"
@@ -235,13 +235,13 @@ class LedgerQueries:
                 raise InvalidRequestError(invalid_start)
             found.append(transaction)
             next_id = earlier
-        return Page(found, next_id or None)
+        return QueryPage(found, next_id or None)
 
-    def _select(self, keys: Iterable[_Key], after: _Key | None, limit: int) -> Page[_Key, _Key]:
+    def _select(self, keys: Iterable[_Key], after: _Key | None, limit: int) -> QueryPage[_Key, _Key]:
         """Scan for the next keys. Listings are rare, so a sorted index would not repay its cost in every update."""
         self._check_limit(limit)
         found = nsmallest(limit + 1, keys if after is None else (key for key in keys if key > after))
-        return Page(found[:limit], found[limit - 1] if len(found) > limit else None)
+        return QueryPage(found[:limit], found[limit - 1] if len(found) > limit else None)
 
     def _check_limit(self, limit: int) -> None:
         if not 1 <= limit <= LEDGER_PAGE_SIZE:

@@ -1,7 +1,7 @@
 """Checks orders against budgets, and handles the instructions of the `credit` stream (docs/internals/credit.md)."""
 
 from ordinal.exchange.matching.budgets import Budget
-from ordinal.exchange.matching.instrument import Instrument, find_price_bound
+from ordinal.exchange.matching.instrument import TradedInstrument, find_price_bound
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.tape_writer import TapeWriter
@@ -85,7 +85,7 @@ class CreditHandler:
         texts = (f"{decimal_text(amount, cost.scale).decode()} {budget.asset}" for amount in (required, available))
         return Reject(RejectReason.INSUFFICIENT_CREDIT, "required {}, available {}".format(*texts))
 
-    def _open(self, participant: str, instrument: Instrument) -> None:
+    def _open(self, participant: str, instrument: TradedInstrument) -> None:
         budgets = self._market.budgets[participant].by_asset
         for asset in (instrument.base_asset, instrument.quote_asset):
             if asset not in budgets:

@@ -2,7 +2,7 @@
 
 from ordinal.exchange.matching.cl_ord_ids import MOVED_ORDER
 from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.instrument import Instrument
+from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import try_decode
@@ -59,8 +59,8 @@ class ListingHandler:
             ids.adopt(record.orders, MOVED_ORDER)
             ids.adopt(record.others, NO_ORDER)
 
-    def _list(self, delisted: Instrument | None, record: Listing) -> None:
-        instrument = delisted or Instrument(record.symbol, record.units, record.max_order_qty, None)
+    def _list(self, delisted: TradedInstrument | None, record: Listing) -> None:
+        instrument = delisted or TradedInstrument(record.symbol, record.units, record.max_order_qty, None)
         self._market.instruments[record.symbol] = instrument
         instrument.clear_prices(self._tape.cause)
         instrument.apply_listing(record, self._tape.cause)
@@ -71,7 +71,7 @@ class ListingHandler:
             instrument.enter_phase(self._market.scheduled_phase)
             self._tape.write_phase(instrument)
 
-    def _change(self, instrument: Instrument, record: InstrumentChanged) -> None:
+    def _change(self, instrument: TradedInstrument, record: InstrumentChanged) -> None:
         terms = instrument.units, instrument.base_asset, instrument.quote_asset
         if terms != (record.units, record.base_asset, record.quote_asset):
             if instrument.phase is not TradingPhase.HALTED:
@@ -82,6 +82,6 @@ class ListingHandler:
         instrument.apply_listing(record, self._tape.cause)
         self._tape.write_listing(instrument)
 
-    def _cancel_orders(self, instrument: Instrument, reason: CancelReason) -> None:
+    def _cancel_orders(self, instrument: TradedInstrument, reason: CancelReason) -> None:
         for order in list(instrument.orders()):
             self._executor.cancel(order, reason)

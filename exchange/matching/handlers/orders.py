@@ -10,7 +10,7 @@ from msgspec import structs
 from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, is_moved_order, resolve_order
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.credit import CreditHandler
-from ordinal.exchange.matching.instrument import Instrument
+from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.market import MILLISECOND, Market, OrderSource
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import (
@@ -229,7 +229,7 @@ class OrderHandler:
         source: OrderSource,
         request: NewOrder,
         attributes: OrderAttributes,
-        instrument: Instrument | None,
+        instrument: TradedInstrument | None,
         is_plain: bool,
     ) -> Reject | None:
         if instrument is None:
@@ -274,7 +274,12 @@ class OrderHandler:
         return None if reason is None else Reject(reason)
 
     def _validate_change(
-        self, order: Order, attributes: OrderAttributes, request: ReplaceOrder, instrument: Instrument, is_plain: bool
+        self,
+        order: Order,
+        attributes: OrderAttributes,
+        request: ReplaceOrder,
+        instrument: TradedInstrument,
+        is_plain: bool,
     ) -> Reject | None:
         """Check the attributes that a replace would give a live order."""
         if is_plain:
@@ -322,7 +327,7 @@ class OrderHandler:
         self._tape.write_change_rejected(source, request, target, reject)
 
 
-def _is_plain(attributes: OrderAttributes, instrument: Instrument) -> bool:
+def _is_plain(attributes: OrderAttributes, instrument: TradedInstrument) -> bool:
     """Return whether an order can take the shortcuts in validation and execution. They only save time."""
     return (
         attributes.options is None

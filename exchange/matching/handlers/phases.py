@@ -5,7 +5,7 @@ It also applies the other deadlines, the expiry of orders, because their order m
 
 from ordinal.exchange.matching.auctions import cancel_collected, uncross
 from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.instrument import Instrument
+from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING
 from ordinal.exchange.matching.tape_writer import TapeWriter
@@ -43,7 +43,7 @@ class PhaseHandler:
         if self._market.schedule is not None:
             self.on_schedule(self._market.schedule[0])
 
-    def on_command(self, command: PhaseSet, named: Instrument | None) -> None:
+    def on_command(self, command: PhaseSet, named: TradedInstrument | None) -> None:
         """Apply or reject a command. `named` is its instrument, or None if it is for all."""
         self.apply_deadlines()
         phase = command.phase
@@ -59,12 +59,12 @@ class PhaseHandler:
         for instrument in instruments:
             self._change(instrument, phase, end)
 
-    def halt(self, instrument: Instrument) -> None:
+    def halt(self, instrument: TradedInstrument) -> None:
         """Halt a listed instrument."""
         self.apply_deadlines()
         self._change(instrument, TradingPhase.HALTED)
 
-    def resume(self, instrument: Instrument) -> None:
+    def resume(self, instrument: TradedInstrument) -> None:
         """Take a halted instrument to the scheduled phase."""
         self.apply_deadlines()
         self._change(instrument, self._market.scheduled_phase)
@@ -93,7 +93,7 @@ class PhaseHandler:
                 closes = instrument.phase is TradingPhase.CLOSING_AUCTION
                 self._change(instrument, TradingPhase.CLOSED if closes else TradingPhase.CONTINUOUS)
 
-    def _change(self, instrument: Instrument, phase: TradingPhase, end: int | None = None) -> None:
+    def _change(self, instrument: TradedInstrument, phase: TradingPhase, end: int | None = None) -> None:
         """Take an instrument to a phase, with any uncross. `end` is an auction's time limit, in nanoseconds UTC."""
         executor, price = self._executor, None
         if instrument.phase is TradingPhase.HALTED:
@@ -130,9 +130,9 @@ class PhaseHandler:
             elif instrument.auction is not None:
                 instrument.auction.end = None
 
-    def _list_active(self) -> list[Instrument]:
+    def _list_active(self) -> list[TradedInstrument]:
         return [each for each in self._market.instruments.values() if each.phase not in _SUSPENDED]
 
 
-def _find_time_limit(instrument: Instrument) -> int | None:
+def _find_time_limit(instrument: TradedInstrument) -> int | None:
     return None if instrument.auction is None else instrument.auction.end

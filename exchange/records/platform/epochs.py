@@ -1,6 +1,6 @@
-"""The records that a sequencer writes at start-up: the start of each epoch, and an accepted loss.
+"""The records about the log itself: the start of each epoch, and a loss or damage that the operator has accepted.
 
-The command partition has them in its `epochs` stream.
+A sequencer writes the first two at start-up, to the command partition's `epochs` stream.
 """
 
 from collections.abc import Callable
@@ -13,6 +13,9 @@ from ordinal.exchange.records.kinds import Kind
 STREAM = "epochs"
 LOSS_STREAM = "operator"
 """The stream of RecordsLost. Gateways read it from its beginning, and retention never removes it."""
+
+DAMAGE_STREAM = "damage"
+"""The stream of DamageAccepted in the command partition: the audit trail of `ordinal admin accept-damage`."""
 
 
 class SurvivingStream(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -58,3 +61,13 @@ class RecordsLost(Payload, frozen=True, tag=Kind.RECORDS_LOST.value):
 EpochRecord = EpochBegan | LossAccepted
 decode_epoch_record: Callable[[bytes], EpochRecord] = msgspec.msgpack.Decoder(EpochRecord).decode
 decode_records_lost: Callable[[bytes], RecordsLost] = msgspec.msgpack.Decoder(RecordsLost).decode
+
+
+class DamageAccepted(Payload, frozen=True, tag=Kind.DAMAGE_ACCEPTED.value):
+    """The operator accepts the loss of the log offsets [offset, end). `file` is relative to the data directory."""
+
+    file: str
+    offset: int
+    end: int
+    who: str
+    why: str

@@ -1,4 +1,15 @@
-"""The `clock` stream: tick k is stream position k and has the empty payload (architecture, time and reference data)."""
+"""The `clock` stream, and the `heartbeat` stream in which a matcher acknowledges each tick.
+
+Tick k is stream position k and has the empty payload (architecture, time and reference data). An idle matcher writes
+nothing to the tape, so only its heartbeats distinguish it from a stalled one.
+"""
+
+from collections.abc import Callable
+
+import msgspec
+
+from ordinal.exchange.records.codec import Payload
+from ordinal.exchange.records.kinds import Kind
 
 STREAM = "clock"
 TICK_PAYLOAD = b""
@@ -8,3 +19,16 @@ BASE_TICK_MS = 100
 BASE_TICKS_PER_SECOND = 1000 // BASE_TICK_MS
 TICK_INTERVALS_MS = (100, 200, 500, 1000)
 """The allowed tick intervals. Each divides a second, so the end of a day or of a grace period falls on a tick."""
+
+HEARTBEAT_STREAM = "heartbeat"
+
+
+class MatcherHeartbeat(Payload, frozen=True, tag=Kind.MATCHER_HEARTBEAT.value):
+    """The matcher has processed clock tick number `tick`, which was sequenced at `tick_time` (nanoseconds UTC)."""
+
+    tick: int
+    tick_time: int
+
+
+decode_heartbeat: Callable[[bytes], MatcherHeartbeat] = msgspec.msgpack.Decoder(MatcherHeartbeat).decode
+"""Decode and validate a matcher heartbeat. Raises one of DECODE_ERRORS if it is malformed."""

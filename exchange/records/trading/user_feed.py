@@ -69,7 +69,6 @@ class FeedHeartbeat(Payload, frozen=True, tag=Kind.FEED_HEARTBEAT.value):
     does not grow with the number of members.
     """
 
-    tick: int
     symbol_position: int
     sequencing_time: int
 

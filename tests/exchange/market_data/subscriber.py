@@ -2,13 +2,13 @@
 
 from itertools import groupby
 
-from ordinal.exchange.market_data.state import InstrumentState, Level
+from ordinal.exchange.market_data.state import DisplayedLevel, InstrumentState
 from ordinal.exchange.market_data.updates import InstrumentUpdate, UpdateAction
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 
-Book = tuple[list[Level], list[Level]]
+Book = tuple[list[DisplayedLevel], list[DisplayedLevel]]
 """Bids and asks, best first."""
 
 
@@ -19,7 +19,7 @@ def book_of(matcher: Matcher, symbol: str, depth: int = 0) -> Book:
     for levels, side in zip(sides, (book.bids, book.asks), strict=True):
         for price, orders in groupby(side.orders(), key=lambda order: order.price):
             displayed = [order.displayed for order in orders]
-            levels.append(Level(price, sum(displayed), len(displayed)))
+            levels.append(DisplayedLevel(price, sum(displayed), len(displayed)))
     return sides[0][: depth or None], sides[1][: depth or None]
 
 

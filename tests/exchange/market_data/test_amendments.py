@@ -15,7 +15,7 @@ from ordinal.exchange.market_data.state import STATE_PART, decode_state
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle, TradeSummary
 from ordinal.exchange.records.codec import MAX_INT, encode
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.trading.heartbeat import MatcherHeartbeat
+from ordinal.exchange.records.trading.clock import MatcherHeartbeat
 from ordinal.exchange.records.trading.market_data import PublicTrade
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes

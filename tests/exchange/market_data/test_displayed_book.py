@@ -10,7 +10,7 @@ import pytest
 
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.heartbeat import MatcherHeartbeat
+from ordinal.exchange.records.trading.clock import MatcherHeartbeat
 from ordinal.exchange.records.trading.market_data import MarketDataRecord
 from ordinal.exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,

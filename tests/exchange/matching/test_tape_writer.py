@@ -2,7 +2,7 @@
 
 from decimal import Decimal
 
-from ordinal.exchange.matching.instrument import Instrument
+from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.matching.trade_history import TradeHistory
 from ordinal.exchange.records.trading.trade_tape import CancelReason, decode_tape
@@ -11,7 +11,7 @@ from tests.kit.symbol_partition import make_order
 
 
 def test_maker_that_fills_twice_around_a_cancel() -> None:
-    instrument = Instrument("ALFA", UNITS, 100, None)
+    instrument = TradedInstrument("ALFA", UNITS, 100, None)
     tape = TapeWriter("sym-1", {"ALFA": instrument}, TradeHistory().window)
     asks, taker = instrument.book.asks, make_order("T", 7, 10)
     asks.add(make_order("M", 7, 10))
@@ -27,7 +27,7 @@ def test_maker_that_fills_twice_around_a_cancel() -> None:
 
 
 def test_volume_is_counted_in_the_units_of_each_trade() -> None:
-    instrument = Instrument("ALFA", UNITS, 100, None)
+    instrument = TradedInstrument("ALFA", UNITS, 100, None)
     tape = TapeWriter("sym-1", {"ALFA": instrument}, TradeHistory().window)
     asks = instrument.book.asks
     asks.add(make_order("M", 7, 10))

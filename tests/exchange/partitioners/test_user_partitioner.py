@@ -8,7 +8,7 @@ import pytest
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import Outputs, Record
-from ordinal.exchange.records.trading.heartbeat import MatcherHeartbeat
+from ordinal.exchange.records.trading.clock import MatcherHeartbeat
 from ordinal.exchange.records.trading.order_entry import InvalidOrder, OrderAttributes
 from ordinal.exchange.records.trading.reference_data import ParticipantAdded
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
@@ -79,7 +79,7 @@ def test_self_trade_yields_two_fills() -> None:
 
 def test_one_feed_heartbeat_is_sent_per_user_partition() -> None:
     harness = PartitionerHarness()
-    payload = encode(FeedHeartbeat(12, 3, 999))
+    payload = encode(FeedHeartbeat(3, 999))
     assert harness.put("heartbeat", encode(MatcherHeartbeat(12, 999))) == [
         (("user-1", "sym-1/*"), payload),
         (("user-2", "sym-1/*"), payload),

@@ -47,7 +47,7 @@ COPIED = [
     CANCEL_REJECTED, REPLACE_REJECTED,
 ]  # fmt: skip
 """All belong to participant ACME and session CL1."""
-NOT_COPIED = [STATUS, STATUS_UNKNOWN, FeedHeartbeat(1, 2, 3), NotDelivered(4)]
+NOT_COPIED = [STATUS, STATUS_UNKNOWN, FeedHeartbeat(2, 3), NotDelivered(4)]
 STREAM = DropCopyEncoder("sym-1/ACME")
 SECOND = 1_000_000_000
 OTHER_SIDE = amend(

@@ -225,7 +225,7 @@ def test_client_text_is_echoed_byte_for_byte() -> None:
 
 def test_rendering_an_unreported_kind_raises() -> None:
     with pytest.raises(ValueError, match="records of kind 61 are not reported"):
-        render(FeedHeartbeat(1, 2, 3), "sym-1", "CL1")
+        render(FeedHeartbeat(2, 3), "sym-1", "CL1")
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from functools import partial
 from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
 from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX, TRANSACTIONS
 from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading.heartbeat import STREAM as HEARTBEAT
+from ordinal.exchange.records.trading.clock import HEARTBEAT_STREAM as HEARTBEAT
 from ordinal.exchange.records.trading.market_data import STREAM as MARKET_DATA
 from ordinal.exchange.records.trading.order_entry import GATEWAY_STREAMS
 from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE

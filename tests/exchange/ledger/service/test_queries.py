@@ -17,7 +17,7 @@ from ordinal.exchange.ledger.service.errors import (
 )
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.pipeline import WaitLevel
-from ordinal.exchange.ledger.service.queries import LedgerQueries, PacedReader, Page, open_stored_queries
+from ordinal.exchange.ledger.service.queries import LedgerQueries, PacedReader, QueryPage, open_stored_queries
 from ordinal.exchange.ledger.service.view import LedgerView
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.records.codec import encode
@@ -31,7 +31,7 @@ from tests.kit.local_streams import client
 from tests.kit.waiting import until
 
 
-def ids(page: Page) -> tuple[list[int], int | None]:
+def ids(page: QueryPage) -> tuple[list[int], int | None]:
     return [each.id for each in page.items], page.next
 
 
@@ -195,7 +195,7 @@ def test_alert_events_are_limited_to_one_a_minute(monkeypatch: pytest.MonkeyPatc
         partition.trade()
     with capture_logs() as events:
         monkeypatch.setattr(follower, "log", logger())
-        follower.Activity().observe(partition.transactions)
+        follower.TransactionActivity().observe(partition.transactions)
     assert [(event["kind"], event["transaction"], event["suppressed"]) for event in events] == [
         ("overdraft", 2, 0), ("overdraft", 4, 3),
     ]  # fmt: skip
