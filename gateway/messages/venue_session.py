@@ -5,11 +5,10 @@ from collections.abc import Iterable
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.fix.limits import DEFAULT_LIMITS, Limits
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.fix.session.handshake import describe_invalid_option
 from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS, Limits, SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.messages.dictionary.inbound import (
     VALUE_DEPENDENT_TAGS,

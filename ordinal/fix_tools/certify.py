@@ -28,7 +28,7 @@ from ordinal.fix_tools.transcript import (
 from ordinal.gateway.fix.codec.fields import parse_unsigned, timestamp_text
 from ordinal.gateway.fix.codec.framing import Framing, OtherBeginString
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.fix.limits import DEFAULT_LIMITS
+from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS
 
 TRANSCRIPTS = "*.fix", "*.def"
 """File name patterns. The public acceptance suites use `*.def`."""

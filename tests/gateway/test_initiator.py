@@ -15,9 +15,8 @@ import pytest
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
-from ordinal.gateway.fix.limits import Limits
 from ordinal.gateway.fix.session.events import Event, LoggedOn, MessageReceived
-from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.initiator import Initiator
 from tests.kit.dictionaries import SPECS

@@ -4,12 +4,11 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ordinal.gateway.fix.instant import MICROSECONDS, Instant
-from ordinal.gateway.fix.limits import DEFAULT_LIMITS, Limits
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.fix.session.events import Event, LoggedOn, ResetReceived
 from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
 from ordinal.gateway.fix.session.memory_store import MemoryStore
-from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS, Limits, SessionSettings
 from ordinal.gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.rejects import GatewayRejectReason

@@ -12,10 +12,10 @@ from ordinal.gateway.fix.codec.fields import SOH, Fields, Group
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.dictionary.tags import HEADER_TAGS, NEW_ORDER_SINGLE, POSS_RESEND
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
-from ordinal.gateway.fix.limits import DEFAULT_LIMITS
 from ordinal.gateway.fix.session.events import LogonReceived
 from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
 from ordinal.gateway.fix.session.memory_store import MemoryStore
+from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from ordinal.gateway.messages.venue_session import create_session

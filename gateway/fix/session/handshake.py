@@ -16,11 +16,10 @@ from ordinal.gateway.fix.codec.parser import split_fields
 from ordinal.gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
 from ordinal.gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
 from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
-from ordinal.gateway.fix.limits import Limits
 from ordinal.gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import LoggedOn, LoggedOut, LogonReceived, ResetReceived, SeqNumTooLow
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
-from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import ProtocolState, SessionPhase, SessionTrigger
 from ordinal.gateway.fix.session.validator import MessageValidator
 from ordinal.gateway.fix.session.writer import MessageWriter, encode_text

@@ -21,9 +21,8 @@ from ordinal.dropcopy.recorder.logon import LogonBuilder, LogonHookError
 from ordinal.dropcopy.recorder.recording import Recording
 from ordinal.dropcopy.recorder.requests import PROBES_PER_LIMIT
 from ordinal.gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
-from ordinal.gateway.fix.limits import Limits
 from ordinal.gateway.fix.session.events import Event
-from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.initiator import Initiator
 

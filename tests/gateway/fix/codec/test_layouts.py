@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from ordinal.gateway.fix.codec import layouts
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.codec.layouts import Layouts
-from ordinal.gateway.fix.limits import DEFAULT_LIMITS
+from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS
 from tests.kit.wire import FIX44, ORDER, Venue, framed, from_client, soh, stamp
 
 CANCEL = "41=A1|11=C1|55=ABC|54=1|60=20260105-09:00:00|"

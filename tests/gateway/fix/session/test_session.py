@@ -6,7 +6,6 @@ import quickfix
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from ordinal.gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES, Version
 from ordinal.gateway.fix.instant import Instant
-from ordinal.gateway.fix.limits import Limits
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import (
     ExpectedSeqNumAdvanced,
@@ -18,6 +17,7 @@ from ordinal.gateway.fix.session.events import (
     ResetReceived,
 )
 from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
+from ordinal.gateway.fix.session.settings import Limits
 from ordinal.gateway.fix.session.state import IllegalTriggerError
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.venue_session import create_session

@@ -5,11 +5,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.limits import DEFAULT_LIMITS, Limits
 from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
 from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
 from ordinal.gateway.fix.session.memory_store import MemoryStore
 from ordinal.gateway.fix.session.session import Session
+from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS, Limits
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.venue_session import create_session

@@ -2,10 +2,10 @@
 
 import pytest
 
-from ordinal.gateway.fix.limits import DEFAULT_LIMITS, Limits
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import LogonReceived
 from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
+from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS, Limits
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from tests.kit.wire import ORDER, at, framed, from_client, soh
 
