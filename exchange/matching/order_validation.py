@@ -1,6 +1,6 @@
 """Checks an order or a replace against its instrument: its values, its options, the market's state, and its notional.
 
-Checks follow the declaration order of `RejectReason`: if several fail, the first is reported (architecture, rule 10).
+Checks follow the reject precedence of docs/members/rules.md: if several fail, the first is reported.
 They change no state. The checks of the request and of its sender are in handlers/orders.py, which calls these.
 """
 

@@ -108,6 +108,7 @@ class TapeWriter:
         self._instruments = instruments
         self._buffer = bytearray()
         self._last: TapeRecord | None = None
+        """The record at the end of the outputs, if `end_entry` may revise it."""
         """The last record about an order, which `end_entry` can revise, or any later record."""
         self.activity = Activity()
         self.begin(0, 0)
@@ -236,6 +237,7 @@ class TapeWriter:
             )  # fmt: skip
             self._outputs.append((self._destination, encode(record)))
             self._ordinal += 1
+        self._last = None
 
     def write_status(self, source: OrderSource, request: StatusRequest, target: ResolvedOrder) -> None:
         """Write an OrderStatus."""
@@ -369,6 +371,7 @@ class TapeWriter:
     def write_budget_report(self, report: BudgetReport) -> None:
         """Write to the `budgets` stream. The report takes no ordinal, because it is not on the tape."""
         self._outputs.append((self._to_budgets, encode(report)))
+        self._last = None
 
     def _append(self, record: TapeRecord, reports: int = 1) -> bytes:
         # `encode` returns bytes with up to 50% spare capacity, which the ClOrdID history would keep.

@@ -16,8 +16,10 @@ import msgspec
 
 from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
 from ordinal.exchange.hosting.termination import SUPERVISOR_PID, exit_with_supervisor
-from ordinal.exchange.telemetry.log import set_up_logging
+from ordinal.exchange.telemetry.log import logger, set_up_logging
 from ordinal.gateway.http.errors import ApiError, Error
+
+log = logger()
 
 _FAILED = 3
 _NICENESS = 10
@@ -54,6 +56,7 @@ async def run_child_query(
         error = msgspec.json.decode(last_line, type=Error)
         raise ApiError(error.code, error.message)
     if child.returncode:
+        log.error("query failed", module=module, exit_code=child.returncode)
         raise ApiError("internal_error", f"the query exited with code {child.returncode}; see the log of the venue")
     return output or b""
 

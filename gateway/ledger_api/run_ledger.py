@@ -100,7 +100,7 @@ class ApiServer:
         try:
             call = msgspec.msgpack.decode(message, type=LedgerCall)
             self._guard.check_size(len(call.body))
-            with convert_ledger_errors():
+            with convert_ledger_errors():  # the service has no queries until it has caught up
                 context = Context(OPERATOR_TOKEN, self._service.queries, self._service)
             reply = RelayedReply(await answer_call(context, method, call))
         except Exception as error:

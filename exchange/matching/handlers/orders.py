@@ -1,6 +1,6 @@
 """Handles the requests about one order: new orders, cancels, replaces and status requests.
 
-Checks follow the declaration order of `RejectReason`: if several fail, the first is reported (architecture, rule 10).
+Checks follow the reject precedence of docs/members/rules.md: if several fail, the first is reported.
 """
 
 from typing import NamedTuple

@@ -1,6 +1,6 @@
 """The reasons for which a member request or operator command is rejected (architecture, rule 10).
 
-They are listed in order of precedence: if several apply, the first is reported. Text(58) starts with the reason's name.
+If several apply, the precedence in docs/members/rules.md selects one. Text(58) starts with the reason's name.
 """
 
 from enum import IntEnum
@@ -9,7 +9,7 @@ import msgspec
 
 
 class RejectReason(IntEnum):
-    """A reject code. Values are persisted and never change meaning. Declaration order is the precedence."""
+    """A reject code. Values are persisted and never change meaning."""
 
     QUARANTINED = 50
     """The record crashed the venue's decoders, and the operator quarantined it."""

@@ -291,8 +291,8 @@ class ReportDelivery:
         retained = await self._reader.find_first_retained(stream, self._next_position(stream))
         if self._was_interrupted(stream, unsent):
             return
-        self.session.in_flight = 0  # the missing records may be responses, for which reading would wait forever
         if retained > unsent:
+            self.session.in_flight = 0  # the skipped records may be responses, for which reading would wait forever
             log.warning("reports skipped", session=self.session.name, stream=stream, first=unsent, end=retained)
             self._fix.send_stored(*never_sent_news(LostRange(stream, unsent, retained - 1)), instant())
             self._flush_and_advance(stream, retained)
