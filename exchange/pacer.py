@@ -6,6 +6,8 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from contextlib import asynccontextmanager, nullcontext
 from typing import Any
 
+from ordinal.times import SECOND_NS, MonotonicNs
+
 _SHORTEST_PAUSE_NS = 1_000_000
 """The resolution of the event loop's timers. Shorter pauses between turns accumulate."""
 _BURST_NS = 5_000_000
@@ -18,10 +20,10 @@ class Pacer:
     """Owes a pause in proportion to all work, and counts idle time against it.
 
     Short work uses `take_turn`, and long work `meter` and `pause`; one pacer serves only one of the two. `percent` is
-    the share of the work, from 1 to 100. `clock` returns monotonic nanoseconds.
+    the share of the work, from 1 to 100.
     """
 
-    def __init__(self, percent: int, clock: Callable[[], int]) -> None:
+    def __init__(self, percent: int, clock: Callable[[], MonotonicNs]) -> None:
         self._percent = percent
         self._clock = clock
         self._counted_until = clock()
@@ -38,7 +40,7 @@ class Pacer:
         async with self._large_turn if is_large else nullcontext(), self._turn:
             self._count_idle_time()
             if self._owed_ns >= _SHORTEST_PAUSE_NS:
-                await asyncio.sleep(self._owed_ns / 1e9)
+                await asyncio.sleep(self._owed_ns / SECOND_NS)
                 self._count_idle_time()
             try:
                 yield
@@ -68,7 +70,7 @@ class Pacer:
         """Sleep if the work has used more than its share. Call it after each batch, inside `meter`."""
         self._owed_ns += self._pause_for(max(self._take_elapsed(), _MIN_BATCH_NS))
         if self._owed_ns > 0:
-            await asyncio.sleep(self._owed_ns / 1e9)
+            await asyncio.sleep(self._owed_ns / SECOND_NS)
 
     def _count_idle_time(self, burst_ns: int = 0) -> None:
         self._owed_ns = max(self._owed_ns - self._take_elapsed(), -self._pause_for(burst_ns))

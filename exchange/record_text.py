@@ -13,6 +13,7 @@ from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading import order_entry
 from ordinal.exchange.records.trading.reference_data import Units
+from ordinal.times import MICROSECOND_NS, SECOND_NS, UtcNs
 
 
 def _names_of(enumeration: type[IntEnum]) -> Mapping[int, str]:
@@ -28,7 +29,6 @@ _NAMES: Mapping[str, Mapping[int, str]] = {
 """Enum member names, by field name and value, for the fields that may also hold an unsupported value."""
 HIDDEN = "***"
 """Shown instead of a password hash, which would allow offline guessing."""
-_NANOSECONDS = 1_000_000_000
 _FORMULA_START = re.compile(r"""(^|;)(?=[ "]*[=+\-@\uff1d\uff0b\uff0d\uff20'])""")
 """A cell that begins like a formula (CWE-1236), or with the escape itself. Some locales split cells at semicolons."""
 
@@ -76,8 +76,8 @@ class RecordJson(TypedDict):
     stream: str
     stream_position: int
     kind: str
-    event_time: int
-    sequencing_time: int
+    event_time: UtcNs
+    sequencing_time: UtcNs
     payload: Mapping[str, object]
 
 
@@ -148,7 +148,7 @@ def quantity_text(lots: int, units: Units) -> str:
     return decimal_text(lots * mantissa, decimals).decode()
 
 
-def time_text(nanoseconds: int) -> str:
+def time_text(nanoseconds: UtcNs) -> str:
     """Format a timestamp as ISO 8601 UTC with microseconds."""
-    seconds, rest = divmod(nanoseconds, _NANOSECONDS)
-    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{rest // 1000:06d}Z"
+    seconds, rest = divmod(nanoseconds, SECOND_NS)
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{rest // MICROSECOND_NS:06d}Z"

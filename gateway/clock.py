@@ -2,14 +2,14 @@
 
 import time
 
-from ordinal.gateway.fix.instant import Instant
+from ordinal.times import Instant, UtcNs
 
 
 def instant() -> Instant:
     """Return the current monotonic and wall-clock time."""
-    return Instant(time.monotonic_ns(), time.time_ns())
+    return Instant(time.monotonic_ns(), time.time_ns())  # type: ignore[arg-type]  # a conversion would slow each order
 
 
-def wall_time() -> int:
-    """Return the wall-clock time in nanoseconds since 1970 UTC."""
+def wall_time() -> UtcNs:
+    """Return the wall-clock time."""
     return time.time_ns()

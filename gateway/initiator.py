@@ -6,13 +6,13 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.session.events import Event
 from ordinal.gateway.fix.session.handshake import LOGOUT_TIMEOUT_S
 from ordinal.gateway.fix.session.memory_store import STORED_MESSAGES, MemoryStore
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
+from ordinal.times import SECOND_NS, Instant, MonotonicNs
 
 _CONNECT_TIMEOUT_S = 30
 _READ_BYTES = 262_144
@@ -103,7 +103,7 @@ class Initiator:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> str:
         session = self._session
         events: list[Event] = []
-        max_delay = self._limits.sending_time_skew_s * NANOSECONDS_PER_SECOND // 2
+        max_delay = self._limits.sending_time_skew_s * SECOND_NS // 2
         while True:
             # Collect the output first: what is sent while the handler runs is not covered by `numbers`.
             self._has_output.clear()
@@ -135,7 +135,7 @@ class Initiator:
 
     async def _read(self, reader: asyncio.StreamReader) -> bytes | None:
         """Wait for input, output or the session's next deadline. Return any input, or None at the end of the stream."""
-        timeout_s = ((self._session.next_deadline or 0) - _now().monotonic) / NANOSECONDS_PER_SECOND
+        timeout_s = ((self._session.next_deadline or 0) - _now().monotonic) / SECOND_NS
         reading, woken = asyncio.create_task(reader.read(_READ_BYTES)), asyncio.create_task(self._has_output.wait())
         try:
             await asyncio.wait((reading, woken), timeout=max(0, timeout_s), return_when=asyncio.FIRST_COMPLETED)
@@ -155,4 +155,4 @@ class Initiator:
 
 
 def _now() -> Instant:
-    return Instant(time.monotonic_ns(), time.time_ns())
+    return Instant(MonotonicNs(time.monotonic_ns()), time.time_ns())

@@ -22,10 +22,10 @@ from ordinal.exchange.reference.session_directory import SessionDirectory
 from ordinal.exchange.streams.api import SETTLED, ReadGapError, ReadRun, StreamClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.messages.value_texts import TradeDates
 from ordinal.gateway.sessions.journal import SCHEDULE, Resets
 from ordinal.gateway.sessions.reset_schedule import ScheduledResets
+from ordinal.times import SECOND_NS, Instant, UtcNs, UtcSeconds
 
 OnSession = Callable[[str], None]
 """A callback that receives a session name."""
@@ -60,7 +60,7 @@ class OperatorReader:
         self.instruments: Mapping[str, Listing] = self.listings.listed
         self.participants: dict[str, str] = {}
         self.sessions = SessionDirectory()
-        self.drop_copy_scopes: dict[str, list[tuple[int, Scope]]] = {}
+        self.drop_copy_scopes: dict[str, list[tuple[UtcNs, Scope]]] = {}
         """By drop-copy session with this partition as its home: its scopes, each with its sequencing time."""
         self.losses: list[RecordsLost] = []
         self.stall_timeout_ms: int | None = None
@@ -104,15 +104,15 @@ class OperatorReader:
             self._apply_reference_data(run)
         elif run.stream == venue_time.STREAM:
             for payload in run.payloads:
-                if step := venue_time.measure_step_back(payload, run.sequencing_time):
-                    self._set_back(run.sequencing_time, step)
+                if step_ns := venue_time.measure_step_back_ns(payload, run.sequencing_time):
+                    self._set_back(run.sequencing_time, step_ns)
             self._time_records_read = run.first + len(run.payloads)
             self.changed.set()
 
-    def _set_back(self, now: int, step: int) -> None:
+    def _set_back(self, now: UtcNs, step_ns: int) -> None:
         """Follow venue time back, so that reference data that was published while it was ahead stays in effect."""
         self._dates.set_back(self._partition, self._created, now)
-        self._scheduled.set_back(now // NANOSECONDS_PER_SECOND, step // NANOSECONDS_PER_SECOND + 1)
+        self._scheduled.set_back(now // SECOND_NS, step_ns // SECOND_NS + 1)
         for session, scopes in self.drop_copy_scopes.items():
             if scopes[-1][0] > now:
                 self.drop_copy_scopes[session] = [(min(since, now), scope) for since, scope in scopes]
@@ -137,11 +137,11 @@ class OperatorReader:
             elif isinstance(added, CalendarSet):
                 self._dates.apply(self._partition, self._created, added, run.sequencing_time)
             elif isinstance(added, ResetScheduleSet):
-                self._schedule(added.schedule, run.sequencing_time // NANOSECONDS_PER_SECOND)
+                self._schedule(added.schedule, run.sequencing_time // SECOND_NS)
         self.end = run.first + len(run.payloads)
         self.changed.set()
 
-    def _schedule(self, schedule: str, now: int) -> None:
+    def _schedule(self, schedule: str, now: UtcSeconds) -> None:
         try:
             self._scheduled.set(schedule, now)
         except ValueError as error:  # an old record may name a time zone that the system no longer has
@@ -172,14 +172,14 @@ class OperatorReader:
         """Return the latest resets of a session homed in this partition, whether or not they were applied."""
         commanded, scheduled = (
             self._reset_commands.get(session),
-            self._scheduled.last(now.wall // NANOSECONDS_PER_SECOND),
+            self._scheduled.last(now.wall // SECOND_NS),
         )
         resets = {} if commanded is None else {self._partition: commanded}
         return resets | {SCHEDULE: scheduled} if scheduled else resets
 
-    def next_reset(self, now: Instant) -> int:
-        """Return the time of the next scheduled reset in seconds UTC, or 0 if there is no schedule."""
-        return self._scheduled.following(now.wall // NANOSECONDS_PER_SECOND)
+    def next_reset(self, now: Instant) -> UtcSeconds:
+        """Return the time of the next scheduled reset, or 0 if there is no schedule."""
+        return self._scheduled.following(now.wall // SECOND_NS)
 
     def on_level(self, end: End) -> None:
         """Do nothing: this reader tracks stream positions only."""

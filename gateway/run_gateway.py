@@ -23,7 +23,6 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import GatewayCounters, GatewayStatus, SessionStatus
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.application import DropCopyApplication
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.market_data.application import MarketDataApplication
 from ordinal.gateway.message_log.writer import MessageLog, MessageLogLimits
@@ -41,6 +40,7 @@ from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
 from ordinal.gateway.sessions.journal import LOSS, Resets
 from ordinal.gateway.sessions.ports.port import FixPort
 from ordinal.gateway.sessions.ports.registry import Application, SessionRegistry
+from ordinal.times import SECOND_NS, Instant
 
 _FIRST_HEARTBEAT_POLL_S = 0.01
 log = logger()
@@ -230,7 +230,7 @@ class Gateway:
         while True:
             self.reset_sessions()
             self.announce_resets()
-            await asyncio.sleep(1 - instant().wall % NANOSECONDS_PER_SECOND / NANOSECONDS_PER_SECOND)
+            await asyncio.sleep(1 - instant().wall % SECOND_NS / SECOND_NS)
 
     async def monitor_stalls(self) -> None:
         """Log stalled partitions and stale market data, and notify the clients, until cancelled."""

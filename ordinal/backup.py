@@ -30,7 +30,6 @@ from ordinal.exchange.hosting.local_storage import (
 )
 from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.positions import Nanoseconds
 from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
 from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
 from ordinal.history.audit.replay import AuditReport, audit_venue
@@ -44,6 +43,7 @@ from ordinal.supervisor.data_directory import (
     prepare_data_dir,
 )
 from ordinal.supervisor.node import lock_data_dir
+from ordinal.times import LogTimeNs, UtcNs
 
 CONFIG_DIR = "config"
 """The subdirectory of a backup that holds the config and the credentials file."""
@@ -57,14 +57,14 @@ _POLL_S = 0.02
 class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Describes a verified backup. Paths are relative to its directory.
 
-    `last_time` is the sequencing time of the last record, in nanoseconds UTC. `partitions` gives the directory of the
+    `last_time` is the sequencing time of the last record. `partitions` gives the directory of the
     sequencer that holds each partition. `has_all_history` is False if old records were removed or lost, so that an
     audit must start at the checkpoints. `files` gives the SHA-256 of every other file.
     """
 
     venue: str
     config: str
-    last_time: int
+    last_time: UtcNs
     partitions: dict[str, str]
     has_all_history: bool
     files: dict[str, str]
@@ -233,7 +233,7 @@ def restore_backup(venue: Venue, backup: Path, data_dir: Path, attribution: Attr
             marker.touch()
             sync_directories(data_dir)
             _copy_logs(backup, manifest, data_dir)
-            save_accepted_losses(sequencers, Nanoseconds(time.time_ns()), attribution.who, attribution.why)
+            save_accepted_losses(sequencers, LogTimeNs(time.time_ns()), attribution.who, attribution.why)
             sync_directories(data_dir)
             marker.unlink()
             sync_directories(data_dir)

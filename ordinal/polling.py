@@ -27,6 +27,7 @@ from ordinal.exchange.telemetry.status import (
     SequencerStatus,
     StoreStatus,
 )
+from ordinal.times import MonotonicSeconds
 
 INTERVAL_S = 0.5
 _Status = TypeVar("_Status", bound=ProcessStatus)
@@ -42,8 +43,8 @@ class PollResult:
 
     status: ProcessStatus | None
     reason: str
-    answered_at: float | None
-    """Time of the last reply in monotonic seconds, or None if there has been none."""
+    answered_at: MonotonicSeconds | None
+    """Time of the last reply, or None if there has been none."""
 
 
 NOT_POLLED = PollResult(None, "not polled yet", None)

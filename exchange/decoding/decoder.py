@@ -14,6 +14,7 @@ from typing import NamedTuple, Protocol
 
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.positions import Outputs
+from ordinal.times import UtcNs
 
 ANY_SOURCE = "*"
 """Stands for every input partition of a decoder."""
@@ -57,7 +58,13 @@ class Decoder(Protocol):
         """Whether records of this stream are input. A decoder does not read its own output streams."""
 
     def apply(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         """Apply one record and return all its output. Invalid input produces a reject record, never an exception.
 
@@ -65,7 +72,13 @@ class Decoder(Protocol):
         """
 
     def reject_quarantined(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         """Return the output for a quarantined record: a reject to its sender, and nothing else.
 

@@ -16,12 +16,12 @@ import msgspec
 
 from ordinal.exchange.decoding.decoder import Decoder, Part
 from ordinal.exchange.records.platform.checkpoints import Checkpoint
-from ordinal.exchange.records.positions import Destination, End, Nanoseconds, Outputs, Position, StreamPosition
+from ordinal.exchange.records.positions import Destination, End, Outputs, Position, StreamPosition
 from ordinal.exchange.streams.api import ReadRun
 from ordinal.exchange.telemetry.reasons import kind_and_reason
+from ordinal.times import SECOND_NS, LogTimeNs, UtcNs
 
 _NO_DESTINATION: Destination = ("", "")
-_SECOND_NS = 1_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,13 +53,13 @@ class CutSchedule:
     The schedule depends only on the input, so replicas cut at the same positions and their snapshots can be compared.
     """
 
-    def __init__(self, records: int, seconds: int) -> None:
+    def __init__(self, records: int, interval_s: int) -> None:
         self._records = records
-        self._interval_ns = seconds * _SECOND_NS
+        self._interval_ns = interval_s * SECOND_NS
         self._next_position = 0
-        self._next_time = 0
+        self._next_time: UtcNs = 0
 
-    def due(self, position: Position, sequencing_time: Nanoseconds) -> bool:
+    def due(self, position: Position, sequencing_time: LogTimeNs) -> bool:
         """Whether to cut before the run at `position` is applied. Called for every run of input or of ticks."""
         if position < self._next_position and 0 < self._next_time - sequencing_time <= self._interval_ns:
             return False
@@ -188,7 +188,13 @@ class _QuarantineWrapper:
         return self._decoder.reads(stream)
 
     def _apply(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         if position in self._positions:
             return self.reject_quarantined(position, stream, stream_position, event_time, sequencing_time, payload)
@@ -197,7 +203,13 @@ class _QuarantineWrapper:
         return self._decoder.apply(position, stream, stream_position, event_time, sequencing_time, payload)
 
     def reject_quarantined(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         return self._decoder.reject_quarantined(position, stream, stream_position, event_time, sequencing_time, payload)
 

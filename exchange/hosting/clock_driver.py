@@ -11,9 +11,9 @@ from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.clock import STREAM, TICK_PAYLOAD
 from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.telemetry.status import DecoderStatus
+from ordinal.times import MILLISECOND_NS, SECOND_NS
 
-_MILLISECOND = 1_000_000
-_TIMER_ERROR_NS = 2 * _MILLISECOND
+_TIMER_ERROR_NS = 2 * MILLISECOND_NS
 """How early an event loop timer can fire. A tick sequenced just before `day_end` would not end the day."""
 
 
@@ -46,7 +46,7 @@ class ClockDriver:
     def __init__(self, partition: str, tag: str, client: StreamClient, interval_ms: int) -> None:
         self._partition = partition
         self._tag = tag
-        self._interval_ns = interval_ms * _MILLISECOND
+        self._interval_ns = interval_ms * MILLISECOND_NS
         self._clock = Clock()
         self._writer = client.publication(partition, STREAM, tag)
         self._ticked_ns = time.monotonic_ns()
@@ -59,7 +59,7 @@ class ClockDriver:
             await self._tick()
         while True:
             self._clock.between_ticks(self._writer.end)
-            await asyncio.sleep((self._interval_ns - time.time_ns() % self._interval_ns + _TIMER_ERROR_NS) / 1e9)
+            await asyncio.sleep((self._interval_ns - time.time_ns() % self._interval_ns + _TIMER_ERROR_NS) / SECOND_NS)
             await self._tick()
 
     async def _tick(self) -> None:

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import BinaryIO
 
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
-from ordinal.exchange.records.positions import Nanoseconds
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError
 from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, load_log_state, save_accepted_loss
 from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
@@ -29,6 +28,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     load_index,
     read_blocks,
 )
+from ordinal.times import LogTimeNs, UtcNs
 
 SEQUENCERS = "sequencers"
 """The subdirectory of the data directory for sequencers that do not host the command partition."""
@@ -48,7 +48,7 @@ def find_log_directories(data_dir: Path) -> list[Path]:
     return found
 
 
-def accept_lost_logs(sequencer_dirs: Sequence[Path], at: Nanoseconds, who: str, why: str) -> None:
+def accept_lost_logs(sequencer_dirs: Sequence[Path], at: LogTimeNs, who: str, why: str) -> None:
     """Store the operator's acceptance of the loss of all sequencers' logs, for the next start.
 
     Raises NotApplicableError if any sequencer still has its log: records derived from the lost ones would keep their
@@ -81,7 +81,7 @@ def delete_log(directory: Path) -> None:
         file.unlink()
 
 
-def save_accepted_losses(sequencer_dirs: Sequence[Path], at: Nanoseconds, who: str, why: str) -> None:
+def save_accepted_losses(sequencer_dirs: Sequence[Path], at: LogTimeNs, who: str, why: str) -> None:
     """Store, for each sequencer's next start, that the records beyond its log are lost. Raises OSError."""
     for directory in sequencer_dirs:
         save_accepted_loss(directory, AcceptedLoss(at, who, why))
@@ -132,7 +132,7 @@ def find_unaccepted_damage(data_dir: Path, file: Path) -> DamagedSegment:
     )
 
 
-def copy_logs(data_dir: Path, target: Path, wall_clock: Callable[[], int]) -> None:
+def copy_logs(data_dir: Path, target: Path, wall_clock: Callable[[], UtcNs]) -> None:
     """Copy a prefix of every log in `data_dir` to the same place in `target`. No record is copied without its cause.
 
     The copy may end in records that are not settled yet. Raises LogNotFoundError, another LogError, or OSError.
@@ -158,7 +158,7 @@ def copy_logs(data_dir: Path, target: Path, wall_clock: Callable[[], int]) -> No
             _copy_prefix(segments[-1], end, targets[directory])
 
 
-def _find_cut(logs: dict[Path, LoadedLog], wall_clock: Callable[[], int]) -> dict[Path, int]:
+def _find_cut(logs: dict[Path, LoadedLog], wall_clock: Callable[[], UtcNs]) -> dict[Path, int]:
     """Return the log offset at which each log's copy ends.
 
     Several logs are cut at one sequencing time. Their sequencers share this host's clock, and a cause is written before
@@ -180,11 +180,11 @@ def _find_cut(logs: dict[Path, LoadedLog], wall_clock: Callable[[], int]) -> dic
     return ends
 
 
-def _find_last_time(loaded: LoadedLog) -> Nanoseconds:
-    return max((table.sequencing_time for table in loaded.table.partitions.values()), default=Nanoseconds(0))
+def _find_last_time(loaded: LoadedLog) -> LogTimeNs:
+    return max((table.sequencing_time for table in loaded.table.partitions.values()), default=LogTimeNs(0))
 
 
-def _find_later_blocks(loaded: LoadedLog, start: int, time_ns: int) -> Iterator[int]:
+def _find_later_blocks(loaded: LoadedLog, start: int, time_ns: UtcNs) -> Iterator[int]:
     """Yield the log offsets of the blocks from `start` on that were sequenced after `time_ns`."""
     for segment, stop in _list_extents(loaded):
         for offset, header, _ in read_blocks(DISK, segment, max(start, segment.base), stop):
@@ -250,12 +250,12 @@ def sync_directories(root: Path) -> None:
     DISK.sync_directory(root.resolve().parent)
 
 
-def verify_logs(data_dir: Path) -> tuple[Nanoseconds, bool]:
+def verify_logs(data_dir: Path) -> tuple[LogTimeNs, bool]:
     """Verify the checksum of every block. Raises LogError for damage that has not been accepted.
 
     Returns the time of the last record, and whether all history is there: none was removed or accepted as lost.
     """
-    last_time, has_all_history = Nanoseconds(0), True
+    last_time, has_all_history = LogTimeNs(0), True
     for directory in find_log_directories(data_dir):
         loaded = load_log(directory)
         last_time = max(last_time, _find_last_time(loaded))

@@ -24,6 +24,7 @@ from ordinal.exchange.telemetry.log import last_error, logger, set_up_logging
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import LinkStatus, ProcessStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
+from ordinal.times import MonotonicSeconds, UtcNs
 
 log = logger()
 _libc = ctypes.CDLL(None)
@@ -138,7 +139,7 @@ class BurstDetector:
     def __init__(self) -> None:
         self._sampled_at = self._cpu = self._busy_cpu = 0.0
 
-    def has_ended(self, now: float, cpu: float) -> bool:
+    def has_ended(self, now: MonotonicSeconds, cpu: float) -> bool:
         """Return True once after each burst. `cpu` is the process's CPU time."""
         elapsed, used = now - self._sampled_at, cpu - self._cpu
         if elapsed < _IDLE_S:
@@ -238,7 +239,7 @@ class ProcessServices:
         A reload polls the status until the change is applied, so no timer is needed. A process that starts during a
         reload reads the same file. If the file is missing, the current config stays in effect.
         """
-        last_mtime: int | None = 0
+        last_mtime: UtcNs | None = 0
         while True:
             await self.status_requested.wait()
             self.status_requested.clear()
@@ -266,7 +267,7 @@ class ProcessServices:
             self.watcher.cancel()
 
 
-def _read_mtime(path: Path) -> int | None:
+def _read_mtime(path: Path) -> UtcNs | None:
     """Return a file's modification time, or None if it does not exist."""
     with suppress(FileNotFoundError):
         return path.stat().st_mtime_ns

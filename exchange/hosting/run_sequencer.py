@@ -33,12 +33,13 @@ from ordinal.exchange.streams.local.storage.scrubber import Scrubber
 from ordinal.exchange.streams.tls import streams_context, watch_handshakes
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.times import UtcNs
 
 log = logger()
 
 
 async def run_sequencer(
-    config: ProcessConfig, stop: Stop, disk: Disk = DISK, wall_clock: Callable[[], int] = time.time_ns
+    config: ProcessConfig, stop: Stop, disk: Disk = DISK, wall_clock: Callable[[], UtcNs] = time.time_ns
 ) -> int:
     """Repair the log, begin new epochs and serve until shutdown. Return the exit code."""
     limits = config.limits.select(StreamLimits)
@@ -88,7 +89,7 @@ async def _start(
     limits: StreamLimits,
     committers: list[CommitterLink],
     disk: Disk,
-    wall_clock: Callable[[], int],
+    wall_clock: Callable[[], UtcNs],
 ) -> Sequencer:
     """Start a sequencer and wait for its epochs to begin. Raises LogError for a log loss that is not accepted."""
     data_dir = Path(config.data_dir)

@@ -27,6 +27,7 @@ from ordinal.exchange.records.ledger.names import TRADES_PREFIX, TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import clock
+from ordinal.times import UtcNs
 
 Requests = dict[str, AllocateBudget | RecallBudget]
 """The requests of one round, by the symbol partition whose budget they change."""
@@ -98,7 +99,7 @@ class Funds(msgspec.Struct, gc=False, forbid_unknown_fields=True):
 class Round(msgspec.Struct, gc=False, forbid_unknown_fields=True):
     """Requests in flight: when they were sent, and the partitions whose responses are missing."""
 
-    started: int
+    started: UtcNs
     waiting: list[str]
     funds_changed: bool = False
 
@@ -122,7 +123,7 @@ class RiskDecoder:
         return stream in (TRANSACTIONS, clock.STREAM)
 
     def apply(
-        self, position: int, stream: str, stream_position: int, event_time: int, now: int, payload: bytes
+        self, position: int, stream: str, stream_position: int, event_time: UtcNs, now: UtcNs, payload: bytes
     ) -> Outputs:
         """Return the grants, recalls and allocations that a record causes. Ignore a malformed record."""
         if stream == clock.STREAM:
@@ -139,7 +140,7 @@ class RiskDecoder:
         return list(self._on_transaction(transaction, available, now))
 
     def reject_quarantined(
-        self, position: int, stream: str, stream_position: int, event_time: int, now: int, payload: bytes
+        self, position: int, stream: str, stream_position: int, event_time: UtcNs, now: UtcNs, payload: bytes
     ) -> Outputs:
         """Return nothing, because a transaction has no sender to notify."""
         return ()
@@ -154,7 +155,7 @@ class RiskDecoder:
         self._funds = {(each.account, each.asset): each for each in funds}
         self._rounds = dict(rounds)
 
-    def _on_transaction(self, transaction: Transaction, available: Mapping[_Key, int], now: int) -> Iterator[_Output]:
+    def _on_transaction(self, transaction: Transaction, available: Mapping[_Key, int], now: UtcNs) -> Iterator[_Output]:
         operation = transaction.operation
         is_response = isinstance(operation, AllocateBudget | BudgetReturned)
         changed: dict[_Key, Funds] = {}
@@ -187,14 +188,14 @@ class RiskDecoder:
             else:
                 yield from self._start_round(key, now)
 
-    def _expire_rounds(self, now: int) -> Iterator[_Output]:
+    def _expire_rounds(self, now: UtcNs) -> Iterator[_Output]:
         # A round that starts in the future began before venue time was set back.
         for key in [key for key, each in self._rounds.items() if not 0 <= now - each.started < ROUND_TIMEOUT_NS]:
             # Streams lose nothing, so unchanged funds need no second request: the late response starts a round.
             if self._rounds.pop(key).funds_changed:
                 yield from self._start_round(key, now)
 
-    def _start_round(self, key: _Key, now: int) -> Iterator[_Output]:
+    def _start_round(self, key: _Key, now: UtcNs) -> Iterator[_Output]:
         self._rounds.pop(key, None)
         if requests := self._funds[key].plan_round():
             self._rounds[key] = Round(now, list(requests))

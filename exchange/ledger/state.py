@@ -25,6 +25,7 @@ from ordinal.exchange.records.ledger.transactions import (
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.positions import skip_lost
+from ordinal.times import SECOND_NS, UtcNs
 
 STATE_PART = "state"
 """The only part of the transactor's snapshot that the view needs."""
@@ -113,10 +114,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             self.alert_counts[alert.reason] = self.alert_counts.get(alert.reason, 0) + 1
             self.last_alert = last_id
 
-    def _limit_holds(self, now: int) -> None:
+    def _limit_holds(self, now: UtcNs) -> None:
         """Let no hold last longer than its timeout from `now`, as one would that was placed while time was ahead."""
         for name, hold in self.holds.items():
-            latest = now + hold.timeout_s * 1_000_000_000
+            latest = now + hold.timeout_s * SECOND_NS
             if hold.expires_at > latest:
                 self.holds[name] = msgspec.structs.replace(hold, expires_at=latest)
 

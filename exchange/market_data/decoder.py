@@ -60,6 +60,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     decode_tape,
     pack_notional,
 )
+from ordinal.times import UtcNs
 
 VERSION = 6
 """Increment when the output or snapshot bytes of the decoder change (docs/internals/decoder-versions.md)."""
@@ -80,7 +81,7 @@ class _PrivateState(msgspec.Struct, array_like=True):
 
     day: TradingDay = msgspec.field(default_factory=TradingDay)
     resting: dict[int, _RestingOrder] = {}
-    last_day_end: int = 0
+    last_day_end: UtcNs = 0
     """The end of the last trading day that has ended, or 0 if venue time was set back since."""
     tick_interval_ms: int = BASE_TICK_MS
 
@@ -100,7 +101,7 @@ class MarketDataDecoder:
         self._private = _PrivateState()
         self._trades = StandingTrades()
         self._outputs: list[tuple[Destination, bytes]] = []
-        self._now = 0
+        self._now: UtcNs = 0
         """The sequencing time of the current record."""
         self._changed_levels: dict[tuple[Side, int], LevelUpdate] = {}
 
@@ -109,7 +110,13 @@ class MarketDataDecoder:
         return stream in _INPUT_STREAMS
 
     def apply(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         """Return the output of one record; see ordinal.exchange.decoding.decoder.Decoder."""
         self._outputs, self._now = [], sequencing_time
@@ -125,7 +132,7 @@ class MarketDataDecoder:
                 self._on_tick(tick)
         elif stream == reference_data.STREAM:
             self._on_reference_data(payload, position, sequencing_time)
-        elif stream == venue_time.STREAM and venue_time.measure_step_back(payload, sequencing_time):
+        elif stream == venue_time.STREAM and venue_time.measure_step_back_ns(payload, sequencing_time):
             self._private.day.set_back(sequencing_time)
             self._private.last_day_end = 0
             summaries = {symbol: it.summary for symbol, it in self.state.instruments.items() if it.summary.trades}
@@ -134,7 +141,13 @@ class MarketDataDecoder:
         return self._outputs
 
     def reject_quarantined(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         """Warn readers that the skipped record may have changed a book."""
         return ((self._destination, encode(InputSkipped(position))),)
@@ -151,7 +164,7 @@ class MarketDataDecoder:
         self._private = _decode_private_state(parts[_PRIVATE_PART])
         self._trades.restore(parts)
 
-    def _on_reference_data(self, payload: bytes, position: int, now: int) -> None:
+    def _on_reference_data(self, payload: bytes, position: int, now: UtcNs) -> None:
         record = decode_reference_data(payload)
         if isinstance(record, CalendarSet):
             self._private.day.set(msgspec.structs.replace(record, time_of_day=record.time_of_day or _MIDNIGHT), now)
@@ -177,7 +190,7 @@ class MarketDataDecoder:
         if not self.state.is_mid_event and tick.tick * self._private.tick_interval_ms % _HEARTBEAT_INTERVAL_MS == 0:
             self._emit(MarketHeartbeat(tick.tick_time))
 
-    def _roll_over(self, now: int) -> None:
+    def _roll_over(self, now: UtcNs) -> None:
         now = min(now, self._now)  # venue time may have been set back since the matcher's input
         day = self._private.day
         if day.next_end is None:
@@ -187,7 +200,7 @@ class MarketDataDecoder:
             self._private.last_day_end = end
             self._start_day(now)
 
-    def _start_day(self, now: int) -> None:
+    def _start_day(self, now: UtcNs) -> None:
         self._trades.start_day(self._private.last_day_end)
         self._emit(TradingDayStarted(now))
 
@@ -219,7 +232,7 @@ class MarketDataDecoder:
             trade, summary = _publish_amended_trade(record), self.state.instruments[record.symbol].summary
             self._emit(self._trades.amend(record.symbol, record.cause, record.transact_time, trade, summary))
 
-    def _end_event(self, now: int) -> None:
+    def _end_event(self, now: UtcNs) -> None:
         if self.state.is_mid_event:
             self._emit(MarketHeartbeat(now))
 

@@ -28,6 +28,7 @@ from ordinal.exchange.records.trading.market_data import (
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.streams.api import SETTLED, ReadGapError, ReadRun, StreamClient, retry_until_connected
 from ordinal.exchange.telemetry.log import logger
+from ordinal.times import MILLISECOND_NS, MonotonicNs, MonotonicSeconds, UtcNs
 
 log = logger()
 
@@ -59,7 +60,7 @@ class MarketDataFeed:
         self._limits = limits
         self._readers: dict[str, _PartitionReader] = {}
         self._timer: asyncio.TimerHandle | None = None
-        self._next_publish_s = 0.0
+        self._next_publish_s: MonotonicSeconds = 0.0
         self.markets: dict[str, MarketState] = {}
         self.instruments: dict[str, InstrumentState] = {}
         """By symbol, in the order of loading. An instrument that has moved has the state of its latest partition."""
@@ -86,10 +87,10 @@ class MarketDataFeed:
             self._notify([InstrumentUpdate(each) for each in reader.state.instruments.values()])
             self._schedule()
 
-    def stale_partitions(self, wall_ns: int, monotonic_ns: int) -> list[str]:
+    def stale_partitions(self, wall_ns: UtcNs, monotonic_ns: MonotonicNs) -> list[str]:
         """Return the loaded partitions whose state is older than `market_data_stale_ms`."""
-        limit_ns = self._limits.market_data_stale_ms * 1_000_000
-        return [name for name in self.markets if self._readers[name].measure_age(wall_ns, monotonic_ns) > limit_ns]
+        limit_ns = self._limits.market_data_stale_ms * MILLISECOND_NS
+        return [name for name in self.markets if self._readers[name].measure_age_ns(wall_ns, monotonic_ns) > limit_ns]
 
     def close(self) -> None:
         """Stop publishing. The subscriptions end with their stream clients."""
@@ -158,7 +159,7 @@ class _PartitionReader:
         self._time_offset = state.time - time.monotonic_ns()
         """Venue time minus monotonic time, as of the last record received."""
 
-    def measure_age(self, wall_ns: int, monotonic_ns: int) -> int:
+    def measure_age_ns(self, wall_ns: UtcNs, monotonic_ns: MonotonicNs) -> int:
         """Return the nanoseconds by which the state is behind venue time, which may differ from the wall clock."""
         now = monotonic_ns + self._time_offset
         # The records may have waited for this process. Only the wall clock shows that, if venue time follows it.

@@ -13,6 +13,7 @@ from ordinal.exchange.decoding.trade_window import REMEMBERED_TRADES, TradeKey, 
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, Candle, TradeSummary, find_period
 from ordinal.exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended, TimeSetBack
 from ordinal.exchange.records.trading.reference_data import Units
+from ordinal.times import UtcNs
 
 _WINDOW_PART = "trades"
 _FINAL_PART = "final-trades"
@@ -35,15 +36,15 @@ class _State(msgspec.Struct, array_like=True):
     limit: int = REMEMBERED_TRADES
     limit_position: int = 0
     last_key: TradeKey = (0, 0)
-    day_ends: list[tuple[int, TradeKey]] = []
-    set_backs: list[tuple[int, TradeKey]] = []
+    day_ends: list[tuple[UtcNs, TradeKey]] = []
+    set_backs: list[tuple[UtcNs, TradeKey]] = []
     amended: dict[TradeKey, PublicTrade] = {}
 
     def find_day(self, key: TradeKey) -> int:
         """Return the number of `day_ends` that precede a trade."""
         return bisect_left(self.day_ends, key, key=itemgetter(1))
 
-    def find_set_back(self, key: TradeKey) -> int | None:
+    def find_set_back(self, key: TradeKey) -> UtcNs | None:
         """Return the earliest time to which venue time was set back after a trade, if any."""
         return min((time for time, last_key in self.set_backs if key <= last_key), default=None)
 
@@ -84,13 +85,13 @@ class StandingTrades:
         # The tape lags behind reference data, and may still amend a trade under the old limit; `add` lowers it.
         self._window.set_limit(max(limit, self._window.limit))
 
-    def start_day(self, previous_end: int) -> None:
+    def start_day(self, previous_end: UtcNs) -> None:
         """Start a trading day after the latest trade. A repeated `previous_end` moves that day end."""
         state = self._state
         earlier = [day_end for day_end in state.day_ends if day_end[0] < previous_end]
         state.day_ends = [*earlier, (previous_end, state.last_key)][-_DAYS_KEPT:]
 
-    def set_back(self, now: int, summaries: Mapping[str, TradeSummary]) -> Iterator[TimeSetBack]:
+    def set_back(self, now: UtcNs, summaries: Mapping[str, TradeSummary]) -> Iterator[TimeSetBack]:
         """Undo the day ends after `now`, and yield the records that update the summaries. This scans the window."""
         state = self._state
         state.day_ends = [day_end for day_end in state.day_ends if day_end[0] <= now]
@@ -113,7 +114,7 @@ class StandingTrades:
         self._window.add(symbol, msgspec.msgpack.encode(trade))
 
     def amend(
-        self, symbol: str, cause: int, time: int, amended: PublicTrade, summary: TradeSummary
+        self, symbol: str, cause: int, time: UtcNs, amended: PublicTrade, summary: TradeSummary
     ) -> PublicTradeAmended:
         """Bust or correct a trade, and return the record that updates its instrument's summary. This scans the window.
 

@@ -1,7 +1,7 @@
 """The public state of a symbol partition, built from its `market-data` stream. Sans-I/O and deterministic.
 
 The decoder and every reader keep this same state, so a reader can start from the decoder's checkpoint. Prices are in
-ticks, quantities in lots, and times in nanoseconds UTC.
+ticks, and quantities in lots.
 """
 
 from bisect import bisect_left, insort
@@ -26,6 +26,7 @@ from ordinal.exchange.records.trading.market_data import (
 )
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.times import UtcNs
 
 FULL_DEPTH = 0
 """The depth that selects every price level, as in MarketDepth(264)."""
@@ -78,7 +79,7 @@ class InstrumentState(msgspec.Struct):
     definition: InstrumentDefined
     phase: TradingPhase = TradingPhase.CONTINUOUS
     sequence: int = 0
-    time: int = 0
+    time: UtcNs = 0
     bids: DisplayedSide = msgspec.field(default_factory=lambda: DisplayedSide(Side.BUY))
     asks: DisplayedSide = msgspec.field(default_factory=lambda: DisplayedSide(Side.SELL))
     summary: TradeSummary = msgspec.field(default_factory=TradeSummary)
@@ -126,7 +127,7 @@ class MarketState(msgspec.Struct):
     partition: str
     instruments: dict[str, InstrumentState] = {}
     position: int = 0
-    time: int = 0
+    time: UtcNs = 0
     is_mid_event: bool = False
 
     def apply(self, record: MarketDataRecord) -> None:

@@ -1,6 +1,6 @@
 """What market data derives from one instrument's trades: statistics, closing prices, candles and the latest trades.
 
-Times are in nanoseconds UTC. A trade has its own units, and a candle those of its TradeSummary.
+A trade has its own units, and a candle those of its TradeSummary.
 """
 
 from bisect import bisect_left
@@ -13,20 +13,20 @@ import msgspec
 from ordinal.exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended
 from ordinal.exchange.records.trading.reference_data import Units
 from ordinal.exchange.records.trading.trade_tape import pack_notional
+from ordinal.times import SECOND_NS, UtcNs
 
 RECENT_TRADES = 500
 """The number of trades kept per instrument."""
 CANDLES_KEPT = {1: 900, 60: 1_440, 3_600: 720}
 """The number of candles kept per instrument, by interval in seconds. An interval without trades has no candle."""
 
-_SECOND_NS = 1_000_000_000
 _get_start = attrgetter("start")
 
 
 class Candle(msgspec.Struct, array_like=True, gc=False):
     """The trades of a period that begins at `start`. `volume` is their total quantity, and `trades` counts them."""
 
-    start: int
+    start: UtcNs
     open: int
     high: int
     low: int
@@ -35,12 +35,12 @@ class Candle(msgspec.Struct, array_like=True, gc=False):
     trades: int = 0
 
     @classmethod
-    def opened_at(cls, start: int, price: int) -> "Candle":
+    def opened_at(cls, start: UtcNs, price: int) -> "Candle":
         """Return an empty candle whose first trade will be at `price`."""
         return cls(start, price, price, price, price)
 
     @classmethod
-    def merge(cls, start: int, parts: Sequence["Candle"]) -> "Candle":
+    def merge(cls, start: UtcNs, parts: Sequence["Candle"]) -> "Candle":
         """Return the candle of one or more consecutive periods."""
         high, low = max(part.high for part in parts), min(part.low for part in parts)
         volume, trades = sum(part.volume for part in parts), sum(part.trades for part in parts)
@@ -91,7 +91,7 @@ class TradeSummary(msgspec.Struct):
     previous_close: PublicTrade | None = None
     trades: list[PublicTrade] = []
     candles: dict[int, list[Candle]] = msgspec.field(default_factory=lambda: {each: [] for each in CANDLES_KEPT})
-    last_dropped: dict[int, int] = {}
+    last_dropped: dict[int, UtcNs] = {}
 
     @property
     def close(self) -> PublicTrade | None:
@@ -104,13 +104,13 @@ class TradeSummary(msgspec.Struct):
             self.previous_close = self.trades[-1]
         self.statistics, self.is_closed = None, False
 
-    def set_back(self, now: int) -> None:
+    def set_back(self, now: UtcNs) -> None:
         """Drop the candles that begin after `now`, to which venue time was set back."""
         for candles in self.candles.values():
             candles[:] = [candle for candle in candles if candle.start <= now]
-        self.last_dropped = {seconds: min(start, now) for seconds, start in self.last_dropped.items()}
+        self.last_dropped = {interval_s: min(start, now) for interval_s, start in self.last_dropped.items()}
 
-    def add(self, trade: PublicTrade, set_back_to: int | None = None) -> None:
+    def add(self, trade: PublicTrade, set_back_to: UtcNs | None = None) -> None:
         """Include the instrument's next trade, except in candles that begin after `set_back_to`."""
         self.refine_units(trade.units)
         price_factor, quantity_factor = self.find_factors(trade.units)
@@ -120,10 +120,12 @@ class TradeSummary(msgspec.Struct):
         self.statistics.add(price, quantity)
         self.trades.append(trade)
         del self.trades[:-RECENT_TRADES]
-        for seconds in self.candles:
-            start = find_period(trade.time, seconds).start
+        for interval_s in self.candles:
+            start = find_period(trade.time, interval_s).start
             if set_back_to is None or start <= set_back_to:
-                (self.find_candle(seconds, start) or self._open_candle(seconds, start, price)).add(price, quantity)
+                (self.find_candle(interval_s, start) or self._open_candle(interval_s, start, price)).add(
+                    price, quantity
+                )
 
     def amend(self, record: PublicTradeAmended) -> None:
         """Take the values that follow from a bust or correction."""
@@ -132,14 +134,14 @@ class TradeSummary(msgspec.Struct):
         self.trades = [it for it in trades if it is not None and it.quantity]
         self.statistics = None if record.statistics is None else Candle.unpack(record.statistics)
         self.previous_close = record.previous_close
-        for seconds, packed in record.candles.items():
-            if old := self.find_candle(seconds, find_period(amended.time, seconds).start):
-                index = self.candles[seconds].index(old)
-                self.candles[seconds][index : index + 1] = [] if packed is None else [Candle.unpack(packed)]
+        for interval_s, packed in record.candles.items():
+            if old := self.find_candle(interval_s, find_period(amended.time, interval_s).start):
+                index = self.candles[interval_s].index(old)
+                self.candles[interval_s][index : index + 1] = [] if packed is None else [Candle.unpack(packed)]
 
-    def find_candle(self, seconds: int, start: int) -> Candle | None:
+    def find_candle(self, interval_s: int, start: UtcNs) -> Candle | None:
         """Return the candle of an interval that begins at `start`, or None if none is kept."""
-        candles = self.candles[seconds]
+        candles = self.candles[interval_s]
         if candles and candles[-1].start == start:
             return candles[-1]
         index = bisect_left(candles, start, key=_get_start)
@@ -158,19 +160,19 @@ class TradeSummary(msgspec.Struct):
             for candle in filter(None, chain([self.statistics], *self.candles.values())):
                 candle.scale(10 ** (self.units[1] - price_decimals), 10 ** (self.units[3] - quantity_decimals))
 
-    def _open_candle(self, seconds: int, start: int, price: int) -> Candle:
-        candles, candle = self.candles[seconds], Candle.opened_at(start, price)
-        if len(candles) == CANDLES_KEPT[seconds]:
+    def _open_candle(self, interval_s: int, start: UtcNs, price: int) -> Candle:
+        candles, candle = self.candles[interval_s], Candle.opened_at(start, price)
+        if len(candles) == CANDLES_KEPT[interval_s]:
             if candles[-1].start > start:  # venue time was set back, and the candles ahead of it must not fill the list
                 candles.pop()
             else:
-                self.last_dropped[seconds] = candles.pop(0).start
+                self.last_dropped[interval_s] = candles.pop(0).start
         candles.insert(bisect_left(candles, start, key=_get_start), candle)
         return candle
 
 
-def find_period(time: int, seconds: int) -> range:
+def find_period(time: UtcNs, interval_s: int) -> range:
     """Return the times that share a candle of an interval with `time`."""
-    length = seconds * _SECOND_NS
+    length = interval_s * SECOND_NS
     start = time - time % length
     return range(start, start + length)

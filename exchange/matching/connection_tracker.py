@@ -21,6 +21,7 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionConnected,
     SessionDisconnected,
 )
+from ordinal.times import UtcNs
 
 MAX_TRACKED_CONNECTIONS = 16
 """Connection start positions kept per session. Completing the disconnect of an older connection cancels nothing."""
@@ -56,7 +57,7 @@ class ConnectionState(msgspec.Struct, forbid_unknown_fields=True):
     evicted_token: int = 0
     canceled_for: int = 0
     canceled_good_till_cancel: bool = False
-    canceled_at: int = 0
+    canceled_at: UtcNs = 0
 
     def on_connected(self, position: int, connected: SessionConnected) -> None:
         """Record a new connection, which voids a pending cancel on disconnect. Ignore a stale fencing token."""
@@ -113,7 +114,7 @@ class ConnectionTracker(msgspec.Struct, forbid_unknown_fields=True):
     gateways: dict[str, GatewayState] = msgspec.field(default_factory=dict)
     sessions: dict[SessionKey, ConnectionState] = msgspec.field(default_factory=dict)
     tick_interval_ms: int = BASE_TICK_MS
-    lost_at: int = 0
+    lost_at: UtcNs = 0
     """The time at which an accepted loss last canceled the orders of all sessions, or 0."""
 
     def state_of(self, participant: str, session: str) -> ConnectionState:
@@ -123,12 +124,12 @@ class ConnectionTracker(msgspec.Struct, forbid_unknown_fields=True):
             connection = self.sessions[participant, session] = ConnectionState()
         return connection
 
-    def canceled_at(self, participant: str, session: str) -> int:
+    def canceled_at(self, participant: str, session: str) -> UtcNs:
         """Return when a disconnect or an accepted loss last canceled the session's orders, or 0 if none has."""
         connection = self.sessions.get((participant, session))
         return self.lost_at if connection is None else max(self.lost_at, connection.canceled_at)
 
-    def set_back(self, now: int) -> None:
+    def set_back(self, now: UtcNs) -> None:
         """Date no cancel later than `now`, to which venue time was set back, or every resent order would be stale."""
         self.lost_at = min(self.lost_at, now)
         for connection in self.sessions.values():
@@ -168,7 +169,7 @@ class ConnectionTracker(msgspec.Struct, forbid_unknown_fields=True):
         connection.on_disconnected(record, self.ticks)
 
     def complete(
-        self, participant: str, session: str, completed: DisconnectCompleted, requested_at: int
+        self, participant: str, session: str, completed: DisconnectCompleted, requested_at: UtcNs
     ) -> Disconnect | None:
         """Apply a cancel on disconnect that is due, as of `requested_at`. Return None if it already ran here."""
         connection = self.state_of(participant, session)
@@ -178,7 +179,7 @@ class ConnectionTracker(msgspec.Struct, forbid_unknown_fields=True):
         connection.canceled_at = requested_at
         return Disconnect(participant, session, before, completed.good_till_cancel)
 
-    def tick(self, now: int) -> Sequence[Disconnect]:
+    def tick(self, now: UtcNs) -> Sequence[Disconnect]:
         """Advance by one clock tick, sequenced at `now`.
 
         Returns the disconnects whose grace period has expired, in the order in which the sessions were first seen.

@@ -42,6 +42,7 @@ from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, SelfTradeMode
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
+from ordinal.times import UtcNs
 
 MAX_STOPS_PER_RECORD = 1_000
 """The maximum number of triggered stops that one input record executes. The rest stay queued."""
@@ -255,7 +256,7 @@ class Executor:
         """
         self._remove(order, self._tape.write_canceled(order, reason, requester, ends_event))
 
-    def expire_good_till_date(self, now: int) -> None:
+    def expire_good_till_date(self, now: UtcNs) -> None:
         """Expire the GTD orders that are due."""
         self._expire(self._market.pop_expired_orders(now))
 

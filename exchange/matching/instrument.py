@@ -12,6 +12,7 @@ from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import DEFAULT_QUOTE_ASSET, Listing, Units
+from ordinal.times import UtcNs
 
 _BUY = int(Side.BUY)
 _SELL = int(Side.SELL)
@@ -40,9 +41,9 @@ class Starter(msgspec.Struct, array_like=True, gc=False):
 
 
 class Auction(msgspec.Struct, gc=False):
-    """An auction in progress. `end` is its time limit in nanoseconds UTC, and `indicated` its last published price."""
+    """An auction in progress. `end` is its time limit, and `indicated` its last published price."""
 
-    end: int | None = None
+    end: UtcNs | None = None
     indicated: AuctionPrice | None = None
     starter: Starter | None = None
 
@@ -137,8 +138,8 @@ class TradedInstrument:
         else:
             self.move_band(self.band_center)
 
-    def enter_phase(self, phase: TradingPhase, end: int | None = None) -> None:
-        """Change the trading phase, but no order. `end` is the time limit of an auction, in nanoseconds UTC."""
+    def enter_phase(self, phase: TradingPhase, end: UtcNs | None = None) -> None:
+        """Change the trading phase, but no order. `end` is the time limit of an auction."""
         self.phase = phase
         self.auction = Auction(end) if phase.is_auction else None
         self.has_auction_orders |= phase in (TradingPhase.OPENING_AUCTION, TradingPhase.CLOSING_AUCTION)

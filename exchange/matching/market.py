@@ -31,14 +31,13 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject
 from ordinal.exchange.reference.trading_calendar import ScheduledPhase
+from ordinal.times import MILLISECOND_NS, UtcNs
 
 _MIN_CAPACITY = 1_024
 
 _Entry = tuple[int, int, str]
 """(expiry, order position, participant)."""
 
-MILLISECOND = 1_000_000
-"""One millisecond, in nanoseconds."""
 
 _ORDER_ID = attrgetter("position")
 
@@ -141,15 +140,15 @@ class Market:
         """For a participant whose `limits` have none."""
         self.remembered_orders = REMEMBERED_ORDERS
         self.stall_timeout_ns = MAX_INT
-        self.next_deadline = 0
-        """Nothing is due before this time, in nanoseconds UTC. An earlier value is only slower: snapshots omit it."""
+        self.next_deadline: UtcNs = 0
+        """Nothing is due before this time. An earlier value is only slower: snapshots omit it."""
 
     @property
     def scheduled_phase(self) -> TradingPhase:
         """The phase of the last transition that was applied."""
         return TradingPhase.CONTINUOUS if self.schedule is None else self.schedule[1].phase
 
-    def apply_reference_data(self, record: RefdataRecord | None, now: int) -> None:
+    def apply_reference_data(self, record: RefdataRecord | None, now: UtcNs) -> None:
         """Apply a `refdata` record sequenced at `now`. Ignore listings, duplicates, gateway settings and None."""
         match record:
             case ParticipantAdded() if record.participant not in self.participants:
@@ -171,7 +170,7 @@ class Market:
             case LimitSet(name=reference_data.RECORDS_PER_S):
                 self.quotas = Quotas(record.value)  # a debt is a time at the old rate, so it is dropped
             case LimitSet(name=reference_data.STALL_TIMEOUT_MS):
-                self.stall_timeout_ns = min(record.value * MILLISECOND, MAX_INT)
+                self.stall_timeout_ns = min(record.value * MILLISECOND_NS, MAX_INT)
             case LimitSet(name=reference_data.TICK_INTERVAL_MS) if record.value in TICK_INTERVALS_MS:
                 self.connections.tick_interval_ms = record.value
 
@@ -213,11 +212,11 @@ class Market:
         elif options is not None and options.expire_date:
             self.expire_dates.add(order, options.expire_date)
 
-    def add_deadline(self, time: int) -> None:
-        """Note a new expiry or time limit, in nanoseconds UTC."""
+    def add_deadline(self, time: UtcNs) -> None:
+        """Note a new expiry or time limit."""
         self.next_deadline = min(self.next_deadline, time)
 
-    def find_next_deadline(self, now: int) -> int:
+    def find_next_deadline(self, now: UtcNs) -> UtcNs:
         """Return the first expiry, end of a trading day, transition or time limit. None of them may be overdue."""
         times = [self.day.find_end(now), self.day.next_end, self.expire_times.earliest]
         if self.schedule is not None:
@@ -225,14 +224,14 @@ class Market:
         times += (each.auction.end for each in self.instruments.values() if each.auction is not None)
         return min(time for time in times if time is not None)
 
-    def pop_expired_orders(self, now: int) -> list[Order]:
+    def pop_expired_orders(self, now: UtcNs) -> list[Order]:
         """Return the GTD orders that are due at `now`, by OrderID."""
         due = self.expire_times.pop_due(now)
         if self.day.next_end is None or now < self.day.next_end:  # otherwise they expire with the Day orders
             due |= self.pop_past_dates(now)
         return sorted(due.values(), key=_ORDER_ID)
 
-    def pop_past_dates(self, now: int) -> dict[int, Order]:
+    def pop_past_dates(self, now: UtcNs) -> dict[int, Order]:
         """Return the GTD orders whose ExpireDate precedes the trading day at `now`, by position."""
         return self.expire_dates.pop_due(self.day.find_date(now) - 1) if self.expire_dates else {}
 

@@ -65,6 +65,7 @@ from ordinal.exchange.records.trading.reference_data import (
     decode_reference_data,
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+from ordinal.times import UtcNs
 
 VERSION = 8
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
@@ -139,7 +140,7 @@ class Matcher:
         return stream not in _IGNORED_STREAMS and not stream.startswith(projection.STREAMS)
 
     def apply(
-        self, position: int, stream: str, stream_position: int, event_time: int, now: int, payload: bytes
+        self, position: int, stream: str, stream_position: int, event_time: UtcNs, now: UtcNs, payload: bytes
     ) -> Outputs:
         """Return all the output of one input record. Unrelated streams produce none."""
         outputs = self._tape.begin(position, now)
@@ -186,7 +187,7 @@ class Matcher:
         return outputs
 
     def reject_quarantined(
-        self, position: int, stream: str, stream_position: int, event_time: int, now: int, payload: bytes
+        self, position: int, stream: str, stream_position: int, event_time: UtcNs, now: UtcNs, payload: bytes
     ) -> Outputs:
         """Return the reject for a quarantined record; see ordinal.exchange.decoding.decoder.Decoder."""
         outputs = self._tape.begin(position, now)
@@ -204,7 +205,7 @@ class Matcher:
         """Restore the state from a snapshot. Raises ValueError if its format is unsupported."""
         restore_market(self._market, parts)
 
-    def _on_tick(self, now: int) -> None:
+    def _on_tick(self, now: UtcNs) -> None:
         self._phases.apply_deadlines()
         self._connections.on_tick(now)
         for instrument in self._market.instruments.values():
@@ -214,7 +215,7 @@ class Matcher:
             if instrument.auction is not None:
                 indicate(instrument, self._tape)
 
-    def _on_venue_record(self, stream: str, payload: bytes, now: int) -> None:
+    def _on_venue_record(self, stream: str, payload: bytes, now: UtcNs) -> None:
         """Dispatch reference data, budget instructions, operator commands, epochs and gateway heartbeats."""
         if stream == reference_data.STREAM:
             record = decode_reference_data(payload)
@@ -239,7 +240,7 @@ class Matcher:
             else:
                 self._tape.write_input_rejected(stream)
         elif stream == venue_time.STREAM:
-            if step := venue_time.measure_step_back(payload, now):
+            if step := venue_time.measure_step_back_ns(payload, now):
                 self._market.day.set_back(now)
                 self._market.connections.set_back(now)
                 self._phases.set_back(step)
@@ -260,7 +261,7 @@ class Matcher:
             self._sources[stream] = source
         return source
 
-    def _acknowledge_tick(self, tick: int, now: int) -> tuple[Destination, bytes]:
+    def _acknowledge_tick(self, tick: int, now: UtcNs) -> tuple[Destination, bytes]:
         return self._to_heartbeats, encode(clock.MatcherHeartbeat(tick, now))
 
 

@@ -33,6 +33,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import ParticipantLimitsSet
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+from ordinal.times import UtcNs
 
 _AUCTION_ONLY = (AT_THE_OPENING, AT_THE_CLOSE)
 _HALTED = TradingPhase.HALTED
@@ -143,11 +144,11 @@ def check_min_qty(
     return None
 
 
-def validate_options(attributes: OrderAttributes, named: OrderOptions, now: int, today: int) -> RejectReason | None:
+def validate_options(attributes: OrderAttributes, named: OrderOptions, now: UtcNs, today: int) -> RejectReason | None:
     """Check that the options other than MinQty fit the type and time in force. Return the reject reason, or None.
 
     `named` holds the options in the request. Those that a replace keeps are not checked against the time or the
-    quantity again. `now` is in nanoseconds UTC, and `today` is the trading day as YYYYMMDD.
+    quantity again. `today` is the trading day as YYYYMMDD.
     """
     options = attributes.options or NO_OPTIONS
     order_type, time_in_force = attributes.order_type, attributes.time_in_force

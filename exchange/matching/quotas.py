@@ -10,6 +10,7 @@ from enum import IntEnum
 import msgspec
 
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+from ordinal.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
 
 class Work(IntEnum):
@@ -30,10 +31,8 @@ REFILL_RECORDS = 4
 VISITS_PER_RECORD = 20
 """The number of orders or price levels that a search may visit for the charge of one record."""
 
-_SECOND = 1_000_000_000
-_MILLISECOND = 1_000_000
 
-_BURSTS_NS = {work: 4 * _SECOND if work is Work.ORDERS else _SECOND // 4 for work in Work}
+_BURSTS_NS = {work: 4 * SECOND_NS if work is Work.ORDERS else SECOND_NS // 4 for work in Work}
 """How much of each quota can be saved up.
 
 The gateway spreads a burst of orders over time. A few requests can cause a burst of other work at once, so it is small.
@@ -44,7 +43,7 @@ class Usage(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=Tru
     """What has been used of a quota, as the nanoseconds that it takes to earn it back from sequencing time `time`."""
 
     debt: int
-    time: int
+    time: UtcNs
 
 
 class Quotas(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -55,28 +54,28 @@ class Quotas(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     usage: dict[str, list[Usage]] = {}
     """By participant, and then by Work."""
 
-    def admit(self, participant: str, work: Work, records: int, now: int) -> Reject | None:
+    def admit(self, participant: str, work: Work, records: int, now: UtcNs) -> Reject | None:
         """Charge for `records` and return None or, if nothing is left of the quota, return the reject."""
         if not self.records_per_s:
             return None
         usage = self._drain(participant, work, now)
         excess = usage.debt - _BURSTS_NS[work]
         if excess >= 0:
-            detail = f"records_per_s is {self.records_per_s}; retry in {excess // _MILLISECOND + 1} ms"
+            detail = f"records_per_s is {self.records_per_s}; retry in {excess // MILLISECOND_NS + 1} ms"
             return Reject(RejectReason.THROTTLED, detail)
-        usage.debt += records * _SECOND // self.records_per_s
+        usage.debt += records * SECOND_NS // self.records_per_s
         return None
 
-    def is_used_up(self, participant: str, work: Work, now: int) -> bool:
+    def is_used_up(self, participant: str, work: Work, now: UtcNs) -> bool:
         """Return whether nothing is left of a quota."""
         return self.admit(participant, work, 0, now) is not None
 
-    def charge(self, participant: str, work: Work, records: int, now: int) -> None:
+    def charge(self, participant: str, work: Work, records: int, now: UtcNs) -> None:
         """Charge for work that has been done, even if it exceeds the quota."""
         if self.records_per_s:
-            self._drain(participant, work, now).debt += records * _SECOND // self.records_per_s
+            self._drain(participant, work, now).debt += records * SECOND_NS // self.records_per_s
 
-    def _drain(self, participant: str, work: Work, now: int) -> Usage:
+    def _drain(self, participant: str, work: Work, now: UtcNs) -> Usage:
         if participant not in self.usage:
             self.usage[participant] = [Usage(0, now) for _ in Work]
         usage = self.usage[participant][work]

@@ -23,6 +23,7 @@ from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reference_data import ParticipantLimitsSet, Units
 from ordinal.exchange.records.trading.trade_tape import Notional, pack_notional
 from ordinal.exchange.reference.trading_calendar import ScheduledPhase
+from ordinal.times import UtcNs
 
 _STATE = "state"
 
@@ -66,7 +67,7 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     """The peak of each iceberg in the book, by order position."""
     waiting: list[tuple[int, int, OrderSnapshot]]
     """The orders outside the book, in queue order: (index of the queue, key in it, order)."""
-    auction_end: int | None
+    auction_end: UtcNs | None
     indicated: tuple[int, str, str] | None
     """The last indicative price. Its volume and surplus are decimal text, because they can exceed 64 bits."""
     starter: Starter | None

@@ -71,6 +71,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     TradeHalf,
     pack_notional,
 )
+from ordinal.times import UtcNs
 
 _encode_into = msgspec.msgpack.Encoder().encode_into
 
@@ -113,7 +114,7 @@ class TapeWriter:
         self.activity = Activity()
         self.begin(0, 0)
 
-    def begin(self, cause: int, now: int) -> list[tuple[Destination, bytes]]:
+    def begin(self, cause: int, now: UtcNs) -> list[tuple[Destination, bytes]]:
         """Start on the input at position `cause`, sequenced at `now`. Return the list that collects its output."""
         self.cause = cause
         self.now = now

@@ -5,20 +5,21 @@ import msgspec
 from ordinal.exchange.records.trading.phases import UTC, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet
 from ordinal.exchange.reference.trading_calendar import DayRule, to_date_number
+from ordinal.times import UtcNs
 
 
 class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
-    """Tracks the end of the trading day. `next_end` is in nanoseconds UTC, or None if no day end is set.
+    """Tracks the end of the trading day. `next_end` is None if no day end is set.
 
     The other fields are those of the DayRule in force.
     """
 
     time_of_day: int | None = None
-    next_end: int | None = None
+    next_end: UtcNs | None = None
     zone: ZoneOffsets = UTC
-    carried: tuple[int, int] | None = None
+    carried: tuple[int, UtcNs] | None = None
 
-    def set(self, record: CalendarSet, now: int) -> None:
+    def set(self, record: CalendarSet, now: UtcNs) -> None:
         """Apply a calendar record sequenced at `now`.
 
         An end of day that has passed but was not applied yet is kept, because its orders are already due to expire.
@@ -27,12 +28,12 @@ class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
         if self.next_end is None or now < self.next_end:
             self._schedule(now)
 
-    def set_back(self, now: int) -> None:
+    def set_back(self, now: UtcNs) -> None:
         """Return to the trading day that contains `now`, to which venue time was set back."""
         self.carried = None
         self._schedule(now)
 
-    def roll_over(self, now: int) -> bool:
+    def roll_over(self, now: UtcNs) -> bool:
         """Advance to the next trading day if the current one has ended at `now`. Return whether it does.
 
         An outage of several days causes a single rollover, which expires all Day orders.
@@ -42,11 +43,11 @@ class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
         self._schedule(now)
         return True
 
-    def find_date(self, now: int) -> int:
+    def find_date(self, now: UtcNs) -> int:
         """Return the trading day that contains a time, as the number YYYYMMDD."""
         return to_date_number(self._rule.find_day(now)[0])
 
-    def find_end(self, now: int) -> int:
+    def find_end(self, now: UtcNs) -> UtcNs:
         """Return the end of the trading day that contains a time. Without a day end, it is local midnight."""
         return self._rule.find_day(now)[1]
 
@@ -54,5 +55,5 @@ class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
     def _rule(self) -> DayRule:
         return DayRule(self.time_of_day, self.zone, self.carried)
 
-    def _schedule(self, now: int) -> None:
+    def _schedule(self, now: UtcNs) -> None:
         self.next_end = None if self.time_of_day is None else self.find_end(now)

@@ -7,9 +7,7 @@ from ordinal.exchange.matching.order_types import OVERNIGHT
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.phases import TradingPhase
-
-SECOND = 1_000_000_000
-"""One second, in nanoseconds."""
+from ordinal.times import SECOND_NS, UtcNs
 
 
 def restrict_to_band(instrument: TradedInstrument, opposite: BookSide, limit: int | None) -> int:
@@ -21,13 +19,13 @@ def restrict_to_band(instrument: TradedInstrument, opposite: BookSide, limit: in
     return min(limit or highest, highest) if is_buy else max(limit or lowest, lowest)
 
 
-def is_barred(market: Market, instrument: TradedInstrument, order: Order, now: int) -> bool:
+def is_barred(market: Market, instrument: TradedInstrument, order: Order, now: UtcNs) -> bool:
     """Return whether the order's participant may cause no volatility auction in the instrument today."""
     date = instrument.barred.get(order.participant)
     return date is not None and date == market.day.find_date(now)
 
 
-def may_start_auction(market: Market, instrument: TradedInstrument, order: Order, now: int) -> bool:
+def may_start_auction(market: Market, instrument: TradedInstrument, order: Order, now: UtcNs) -> bool:
     """Return whether an order's participant is not barred, and the order would not expire in an auction."""
     return not is_barred(market, instrument, order, now) and _outlasts_auction(market, instrument, order, now)
 
@@ -64,7 +62,7 @@ def update_bars(market: Market, instrument: TradedInstrument, has_two_parties: b
             instrument.barred[starter.participant] = starter.date
 
 
-def _outlasts_auction(market: Market, instrument: TradedInstrument, order: Order, now: int) -> bool:
+def _outlasts_auction(market: Market, instrument: TradedInstrument, order: Order, now: UtcNs) -> bool:
     """Return whether an order would expire only after the end of a volatility auction that starts now."""
     options, end = order.attributes.options, _find_end(instrument, now)
     if options is not None and options.expire_time:
@@ -76,6 +74,6 @@ def _outlasts_auction(market: Market, instrument: TradedInstrument, order: Order
     return order.attributes.time_in_force in OVERNIGHT or market.day.next_end is None or end < market.day.next_end
 
 
-def _find_end(instrument: TradedInstrument, now: int) -> int:
+def _find_end(instrument: TradedInstrument, now: UtcNs) -> UtcNs:
     assert instrument.volatility_auction_s is not None
-    return min(now + instrument.volatility_auction_s * SECOND, MAX_INT)
+    return min(now + instrument.volatility_auction_s * SECOND_NS, MAX_INT)

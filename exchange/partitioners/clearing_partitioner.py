@@ -28,6 +28,7 @@ from ordinal.exchange.records.trading import reference_data, trade_tape
 from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, Side
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, ParticipantAdded, decode_reference_data
 from ordinal.exchange.records.trading.trade_tape import ListingChanged, Trade, TradeAmended, decode_tape
+from ordinal.times import UtcNs
 
 VERSION = 4
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
@@ -52,7 +53,13 @@ class ClearingPartitioner:
         return stream in _INPUT_STREAMS
 
     def apply(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         """Return the output of one record; see ordinal.exchange.decoding.decoder.Decoder."""
         output = None
@@ -70,7 +77,13 @@ class ClearingPartitioner:
         return ((self._destination, encoded),)
 
     def reject_quarantined(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         """Make the ledger raise an alert, because the skipped record may be a trade."""
         return ((self._destination, encode(TradeNotCleared(position))),)

@@ -46,6 +46,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
     TradeAmended,
 )
+from ordinal.times import UtcNs
 
 VERSION = 4
 """Increment when the output or snapshot bytes of any projection change (docs/internals/decoder-versions.md)."""
@@ -69,7 +70,13 @@ class Projection:
         return stream not in (clock.STREAM, market_data.STREAM) and not stream.startswith(STREAMS)
 
     def apply(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         """Return the output of one record; see ordinal.exchange.decoding.decoder.Decoder."""
         try:
@@ -83,7 +90,13 @@ class Projection:
         return ((self._destination, encode(projected)),)
 
     def reject_quarantined(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         """Publish a NotProjected marker; see ordinal.exchange.decoding.decoder.Decoder."""
         return ((self._destination, encode(NotProjected(self._partition, stream, stream_position))),)

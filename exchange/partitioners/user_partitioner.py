@@ -31,6 +31,7 @@ from ordinal.exchange.records.trading.user_feed import (
     NotDelivered,
     user_stream,
 )
+from ordinal.times import UtcNs
 
 VERSION = 6
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
@@ -60,7 +61,13 @@ class UserPartitioner:
         return stream in _INPUT_STREAMS
 
     def apply(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         """Return the output of one record; see ordinal.exchange.decoding.decoder.Decoder."""
         if stream == _TAPE:
@@ -81,7 +88,13 @@ class UserPartitioner:
         return ()
 
     def reject_quarantined(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         """Send NotDelivered to every participant; see ordinal.exchange.decoding.decoder.Decoder."""
         output = encode(NotDelivered(position))

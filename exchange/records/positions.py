@@ -7,6 +7,8 @@ integer type, so that mypy rejects one used in place of another.
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, NewType
 
+from ordinal.times import LogTimeNs
+
 Position = NewType("Position", int)
 """A record's index in its partition: from 0, assigned once, and dense except for lost ranges."""
 
@@ -24,9 +26,6 @@ Count = NewType("Count", int)
 
 Epoch = NewType("Epoch", int)
 """Identifies the range of a partition written by one appender. Counts from 1 and is never reused."""
-
-Nanoseconds = NewType("Nanoseconds", int)
-"""An instant: nanoseconds since 1970-01-01 UTC."""
 
 
 Destination = tuple[str, str]
@@ -53,6 +52,6 @@ class Record(NamedTuple):
     position: Position
     stream: str
     stream_position: StreamPosition
-    event_time: Nanoseconds
-    sequencing_time: Nanoseconds
+    event_time: LogTimeNs
+    sequencing_time: LogTimeNs
     payload: bytes

@@ -20,6 +20,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     ReplaceRejected,
 )
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload
+from ordinal.times import UtcNs
 
 OrderEvent = (
     Fill
@@ -90,7 +91,7 @@ class Scope:
 
 
 class ScopeHistory:
-    """The scopes of one drop-copy session, each effective from its sequencing time (nanoseconds UTC).
+    """The scopes of one drop-copy session, each effective from its sequencing time.
 
     An event is filtered by the scope in effect when it occurred, not when it is sent. A resend therefore matches the
     original, and a scope change does not alter the backlog. Events before the first scope are not copied.
@@ -98,11 +99,11 @@ class ScopeHistory:
 
     __slots__ = ("_scopes", "_since", "latest")
 
-    def __init__(self, scopes: Sequence[tuple[int, Scope]]) -> None:
+    def __init__(self, scopes: Sequence[tuple[UtcNs, Scope]]) -> None:
         self._scopes = ((0, Scope(frozenset())), *scopes)
         self._since, self.latest = self._scopes[-1]
 
-    def at(self, time: int) -> Scope:
+    def at(self, time: UtcNs) -> Scope:
         """Return the scope in effect at `time`."""
         if time >= self._since:
             return self.latest
@@ -141,7 +142,7 @@ class ScopeHistory:
         """Return the participants whose user streams may contain events of any scope in the history."""
         return frozenset().union(*(scope.owners() for _, scope in self._scopes))
 
-    def reads_since(self, stream: str) -> int:
+    def reads_since(self, stream: str) -> UtcNs:
         """Return the earliest time at which a user stream may contain events in scope."""
         return next(since for since, scope in self._scopes if scope.reads(stream))
 

@@ -9,34 +9,35 @@ from ordinal.exchange.records.trading import reference_data
 from ordinal.exchange.records.trading.reference_data import CalendarSet, decode_reference_data
 from ordinal.exchange.reference.trading_calendar import TradingCalendar
 from ordinal.exchange.streams.api import History
+from ordinal.times import UtcNs
 
 _EPOCH = date(1970, 1, 1)
 
 
 class Calendar:
-    """A TradingCalendar whose days are dates. Times are in nanoseconds UTC."""
+    """A TradingCalendar whose days are dates."""
 
     def __init__(self, calendar: TradingCalendar) -> None:
         self._calendar = calendar
 
-    def find_day(self, time: int) -> date:
+    def find_day(self, time: UtcNs) -> date:
         """Return the trading day that contains a time."""
         return _EPOCH + timedelta(self._calendar.find_day(time))
 
-    def find_span(self, day: date) -> tuple[int, int]:
+    def find_span(self, day: date) -> tuple[UtcNs, UtcNs]:
         """Return the start and the end of a trading day."""
         return self._calendar.find_span((day - _EPOCH).days)
 
 
 def read_calendar(history: History) -> Calendar:
     """Read the calendar of the oldest symbol partition, because one that was added later lacks the earlier changes."""
-    calendars: list[tuple[int, TradingCalendar]] = []
+    calendars: list[tuple[UtcNs, TradingCalendar]] = []
     for partition in PartitionKind.SYMBOL.select(history.partitions):
         calendar = TradingCalendar()
         streams = (history.stream_records(partition, name) for name in (reference_data.STREAM, venue_time.STREAM))
         for record in heapq.merge(*streams, key=lambda record: record.position):
             if record.stream == venue_time.STREAM:
-                if venue_time.measure_step_back(record.payload, record.sequencing_time):
+                if venue_time.measure_step_back_ns(record.payload, record.sequencing_time):
                     calendar.set_back(record.sequencing_time)
                 continue
             if not record.stream_position:

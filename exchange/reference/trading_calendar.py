@@ -1,6 +1,6 @@
 """The trading calendar: the trading day (decision 82) and the scheduled phase that a time belongs to.
 
-A day is a number of days since 1970-01-01, and a time is in nanoseconds UTC. A trading day is named by the local date
+A day is a number of days since 1970-01-01. A trading day is named by the local date
 of its last second.
 """
 
@@ -10,11 +10,8 @@ from typing import NamedTuple
 
 from ordinal.exchange.records.trading.phases import UTC, Schedule, TradingPhase, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet
+from ordinal.times import DAY_NS, DAY_S, SECOND_NS, UtcNs
 
-_SECOND = 1_000_000_000
-_DAY_S = 86_400
-DAY = _DAY_S * _SECOND
-"""24 hours, in nanoseconds."""
 _FIRST_WEEKDAY = 3
 """1970-01-01 was a Thursday."""
 
@@ -38,22 +35,22 @@ class DayRule(NamedTuple):
 
     time_of_day: int | None = None
     zone: ZoneOffsets = UTC
-    carried: tuple[int, int] | None = None
+    carried: tuple[int, UtcNs] | None = None
 
-    def find_day(self, time: int) -> tuple[int, int]:
+    def find_day(self, time: UtcNs) -> tuple[int, UtcNs]:
         """Return the trading day that contains a time, and the end of that day."""
         if self.carried is not None and time < self.carried[1]:
             return self.carried
-        day = time // DAY - 1  # an offset is less than a day, so all earlier days have ended
+        day = time // DAY_NS - 1  # an offset is less than a day, so all earlier days have ended
         while (end := self.find_regular_end(day)) <= time:
             day += 1
         return day, end
 
-    def find_regular_end(self, day: int) -> int:
+    def find_regular_end(self, day: int) -> UtcNs:
         """Return the end of a day that is not `carried`."""
-        return self.zone.to_utc(day * _DAY_S + (self.time_of_day or _DAY_S)) * _SECOND
+        return self.zone.to_utc(day * DAY_S + (self.time_of_day or DAY_S)) * SECOND_NS
 
-    def apply(self, record: CalendarSet, now: int) -> "DayRule":
+    def apply(self, record: CalendarSet, now: UtcNs) -> "DayRule":
         """Return the rule that follows a record sequenced at `now`.
 
         The day in progress keeps its date, so that no date ends twice. It ends at the new time on that date or, if that
@@ -72,10 +69,10 @@ class TradingCalendar:
 
     def __init__(self) -> None:
         self._rules = [DayRule()]
-        self._changes: list[int] = []
+        self._changes: list[UtcNs] = []
         """The time from which each rule but the first applies."""
 
-    def apply(self, record: CalendarSet, now: int) -> None:
+    def apply(self, record: CalendarSet, now: UtcNs) -> None:
         """Apply a record sequenced at `now`. Only a partition's initial record affects earlier times."""
         rule = self._rules[-1].apply(record, now)
         if rule.carried is None and self._rules == [DayRule()]:
@@ -84,22 +81,22 @@ class TradingCalendar:
             self._rules.append(rule)
             self._changes.append(now)
 
-    def set_back(self, now: int) -> None:
+    def set_back(self, now: UtcNs) -> None:
         """Apply the latest rule from `now` on, to which venue time was set back. It carries no day."""
         rule, kept = self._rules[-1]._replace(carried=None), bisect_right(self._changes, now)
         if rule != self._rules[-1] or kept < len(self._changes):
             self._rules[kept + 1 :], self._changes[kept:] = [rule], [now]
 
-    def find_day(self, time: int) -> int:
+    def find_day(self, time: UtcNs) -> int:
         """Return the trading day that contains a time."""
         return self._rules[bisect_right(self._changes, time)].find_day(time)[0]
 
-    def find_span(self, day: int) -> tuple[int, int]:
+    def find_span(self, day: int) -> tuple[UtcNs, UtcNs]:
         """Return the start and the end of a trading day. They are equal for a date that a change skipped."""
         return self._find_end(day - 1), self._find_end(day)
 
-    def _find_end(self, day: int) -> int:
-        low, high = (day - 1) * DAY, (day + 2) * DAY  # the bounds of all offsets and day ends
+    def _find_end(self, day: int) -> UtcNs:
+        low, high = (day - 1) * DAY_NS, (day + 2) * DAY_NS  # the bounds of all offsets and day ends
         return low + bisect_right(range(low, high), day, key=self.find_day)
 
 
@@ -107,19 +104,19 @@ class ScheduledPhase(NamedTuple):
     """A scheduled phase with the times of the transitions that begin and end it."""
 
     phase: TradingPhase
-    start: int
-    end: int
+    start: UtcNs
+    end: UtcNs
 
 
-def find_period(schedule: Schedule, time: int) -> ScheduledPhase:
+def find_period(schedule: Schedule, time: UtcNs) -> ScheduledPhase:
     """Return the period that contains a time. Of several transitions at the same time, the last applies."""
-    today = time // _SECOND // _DAY_S
+    today = time // SECOND_NS // DAY_S
     # An offset is less than a day, so all transitions of the day before yesterday have passed.
     first_day = next(_find_trading_days(schedule, today - 2, -1))
     phase, start = TradingPhase.CLOSED, 0
     for day in _find_trading_days(schedule, first_day, 1):
         for time_of_day, next_phase in schedule.transitions:
-            transition = schedule.zone.to_utc(day * _DAY_S + time_of_day) * _SECOND
+            transition = schedule.zone.to_utc(day * DAY_S + time_of_day) * SECOND_NS
             if transition > time:
                 return ScheduledPhase(phase, start, transition)
             phase, start = next_phase, transition

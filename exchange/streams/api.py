@@ -15,16 +15,8 @@ from typing import NamedTuple, Protocol, TypeVar
 
 import msgspec
 
-from ordinal.exchange.records.positions import (
-    End,
-    Epoch,
-    Nanoseconds,
-    Position,
-    Record,
-    StreamEnd,
-    StreamPosition,
-    skip_lost,
-)
+from ordinal.exchange.records.positions import End, Epoch, Position, Record, StreamEnd, StreamPosition, skip_lost
+from ordinal.times import LogTimeNs
 
 NEXT_TOKEN = 0
 """Passed to `StreamClient.claim` instead of a fencing token, to have the engine issue the next one."""
@@ -64,8 +56,8 @@ class ReadRun(msgspec.Struct, frozen=True, gc=False):
     stream: str
     position: Position
     first: StreamPosition
-    event_time: Nanoseconds
-    sequencing_time: Nanoseconds
+    event_time: LogTimeNs
+    sequencing_time: LogTimeNs
     payloads: list[bytes]
 
     def slice(self, start: int, stop: int | None = None) -> "ReadRun":
@@ -203,7 +195,7 @@ class Publication(Protocol):
     lost: bool
     """Whether another writer has claimed the stream. Staged records are then discarded."""
 
-    def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds | None = None) -> None:
+    def stage(self, payloads: Sequence[bytes], event_time: LogTimeNs | None = None) -> None:
         """Queue records at `next`, to be sent by the end of this loop iteration. `event_time` defaults to now.
 
         Records at positions that the stream already has are absorbed. Staging beyond its end fails the client.

@@ -8,8 +8,9 @@ from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from ordinal.exchange.records.positions import End, Nanoseconds
+from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import ReadRun
+from ordinal.times import LogTimeNs
 
 
 @dataclass(slots=True)
@@ -17,7 +18,7 @@ class _Input:
     """One partition. Its future records are at or above `end`, and are sequenced at or after `time`."""
 
     end: End
-    time: Nanoseconds = Nanoseconds(0)
+    time: LogTimeNs = LogTimeNs(0)
     is_closed: bool = False
     runs: deque[ReadRun] = field(default_factory=deque)
 
@@ -59,7 +60,7 @@ class Merge:
         self._inputs[partition].end = End(run.position + len(run.payloads))
         self._inputs[partition].runs.append(run)
 
-    def advance(self, partition: str, end: End, time: Nanoseconds) -> None:
+    def advance(self, partition: str, end: End, time: LogTimeNs) -> None:
         """Declare that a partition has no more runs below `end` or before `time`. Raises ValueError like `add`."""
         it = self._inputs[partition]
         if it.is_closed or end < it.end or time < it.time:

@@ -6,14 +6,14 @@ import msgspec
 
 from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_DAYS, MAX_CLOCK_STEP_NS
-from ordinal.exchange.records.positions import End, Nanoseconds, Position
+from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import History
 from ordinal.exchange.streams.search import find_first
+from ordinal.times import SECOND_NS, LogTimeNs, UtcNs
 
-_SECOND = 1_000_000_000
-TOLERANCE_NS = 2 * _SECOND
+TOLERANCE_NS = 2 * SECOND_NS
 """The largest difference at which venue time and the system clock agree."""
-MAX_READING_GAP_NS = 10 * _SECOND
+MAX_READING_GAP_NS = 10 * SECOND_NS
 """While the system clock is not followed, a longer gap between its readings counts as a step, not as elapsed time."""
 _SLEW_DIVISOR = 10
 """While venue time is ahead, it loses one part in this many, so that the system clock catches up."""
@@ -21,23 +21,23 @@ _REMEDY = "ordinal admin CONFIG accept-clock --why TEXT"
 
 
 class VenueClock(msgspec.Struct, array_like=True, gc=False):
-    """Venue `time` as of the last `reading` of the system clock, both in nanoseconds UTC. A new log has the time 0."""
+    """Venue `time` as of the last `reading` of the system clock. A new log has the time 0."""
 
-    time: Nanoseconds = Nanoseconds(0)
-    reading: Nanoseconds = Nanoseconds(0)
+    time: LogTimeNs = LogTimeNs(0)
+    reading: LogTimeNs = LogTimeNs(0)
 
-    def advance(self, reading: int) -> Nanoseconds:
+    def advance(self, reading: UtcNs) -> LogTimeNs:
         """Return venue time at the next reading of the system clock.
 
         It is the reading, unless that is in the past or too far ahead. Venue time then continues from its last value,
         by the time that elapses between readings.
         """
-        elapsed, self.reading = reading - self.reading, Nanoseconds(reading)
+        elapsed, self.reading = reading - self.reading, LogTimeNs(reading)
         if 0 <= reading - self.time <= MAX_CLOCK_STEP_NS or not self.time:
             self.time = self.reading
         elif 0 < elapsed <= MAX_READING_GAP_NS:
             slew = elapsed // _SLEW_DIVISOR if reading < self.time else 0
-            self.time = Nanoseconds(self.time + elapsed - slew)
+            self.time = LogTimeNs(self.time + elapsed - slew)
         return self.time
 
     @property
@@ -49,7 +49,7 @@ class VenueClock(msgspec.Struct, array_like=True, gc=False):
         """Return how the two times disagree and what the operator can do, or "" if they agree."""
         if self.agrees:
             return ""
-        difference = timedelta(seconds=abs(self.time - self.reading) // _SECOND)
+        difference = timedelta(seconds=abs(self.time - self.reading) // SECOND_NS)
         times = f"venue time {_format_time(self.time)} is {difference}"
         system = f"the system clock, {_format_time(self.reading)}"
         if self.time > self.reading:
@@ -59,8 +59,8 @@ class VenueClock(msgspec.Struct, array_like=True, gc=False):
         return f"{problem}; correct the system clock or, if it is right, run: {_REMEDY}"
 
 
-def _format_time(time: int) -> str:
-    return f"{datetime.fromtimestamp(time // _SECOND, UTC):%Y-%m-%dT%H:%M:%SZ}"
+def _format_time(time: UtcNs) -> str:
+    return f"{datetime.fromtimestamp(time // SECOND_NS, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 class Timeline:
@@ -73,19 +73,19 @@ class Timeline:
         records = history.stream_records(partition, venue_time.STREAM)
         self._accepted = [(record.position, record.sequencing_time) for record in records]
 
-    def correct(self, position: int, time: int) -> Nanoseconds:
+    def correct(self, position: int, time: UtcNs) -> LogTimeNs:
         """Return the corrected time of the record at `position`, which is stamped with `time`."""
         for accepted_position, accepted_time in self._accepted:
             if position < accepted_position:
                 time = min(time, accepted_time)
-        return Nanoseconds(time)
+        return LogTimeNs(time)
 
     def count_later_steps(self, position: int) -> int:
         """Return the number of ClockAccepted after a position. Times are comparable where it is equal."""
         return sum(position < accepted_position for accepted_position, _ in self._accepted)
 
 
-def find_by_time(history: History, partition: str, time_ns: int, end: End) -> Position:
+def find_by_time(history: History, partition: str, time_ns: UtcNs, end: End) -> Position:
     """Return the first retained position whose corrected time is at least `time_ns`, or `end` if none below it is."""
     timeline = Timeline(history, partition)
 

@@ -1,6 +1,6 @@
 """The status documents that processes serve on their status sockets (decision 44).
 
-Wall times are in nanoseconds since the Unix epoch. Positions and levels are ends: counts of records, unless a field
+Positions and levels are ends: counts of records, unless a field
 says log bytes. Other units are in the field names. Counters start at 0 when the process starts.
 """
 
@@ -10,6 +10,7 @@ from enum import StrEnum
 from msgspec import Struct
 
 from ordinal.exchange.telemetry.histogram import Histogram
+from ordinal.times import UtcNs
 
 OK, DEGRADED, FAILED = "ok", "degraded", "failed"
 
@@ -30,9 +31,9 @@ class ProcessStatus(Struct, kw_only=True):
     pid: int = 0
     config: str = ""
     """Digest of the process config in effect."""
-    started: int = 0
+    started: UtcNs = 0
     """Wall time at which the status socket was opened."""
-    now: int = 0
+    now: UtcNs = 0
     """Wall time of this document."""
     rss_bytes: int = 0
     cpu_us: int = 0
@@ -49,11 +50,11 @@ class PartitionStatus(Struct, omit_defaults=True):
     levels: dict[str, int]
     """The end at each level: `sequenced`, `committed:1` and so on."""
     streams: int | None = None
-    last_append: int | None = None
+    last_append: UtcNs | None = None
     """The sequencing time of the last record."""
-    venue_time: int = 0
-    system_time: int = 0
-    """The system clock from which the partition derives `venue_time`, at the same moment. Both are nanoseconds UTC."""
+    venue_time: UtcNs = 0
+    system_time: UtcNs = 0
+    """The system clock from which the partition derives `venue_time`, at the same moment."""
 
 
 class ReplicaDifference(Struct):
@@ -280,7 +281,7 @@ class SessionStatus(Struct):
 class RejectedLogon(Struct):
     """A Logon rejected at wall time `time`. `session` is None if unknown. Both strings may contain a peer's input."""
 
-    time: int
+    time: UtcNs
     session: str | None
     reason: str
     peer: str = ""

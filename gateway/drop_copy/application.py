@@ -9,7 +9,6 @@ from msgspec import structs
 
 from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import Nanoseconds
 from ordinal.exchange.records.trading.order_entry import (
     MassRequest,
     MassStatusRequest,
@@ -39,7 +38,6 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
     Version,
 )
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import LoggedOn
 from ordinal.gateway.limits import GatewayLimits
@@ -56,6 +54,7 @@ from ordinal.gateway.sessions.journal_reader import read_records
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import BULK_COST
 from ordinal.gateway.transport.fix_connection import PauseReason
+from ordinal.times import SECOND_NS, DeadlineNs, Instant, LogTimeNs
 
 RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
 """Types passed up by the session layer. Most then get a drop-copy reject instead of a generic "unsupported"."""
@@ -148,7 +147,7 @@ class DropCopyHandler(SessionHandler):
         self._session = session
         self._owned = owned
         self._connection = owned.connection
-        self._feed_heartbeat_at: int | None = None
+        self._feed_heartbeat_at: DeadlineNs | None = None
         self._status_requests: deque[_StatusRequest] = deque()
         """Status requests not yet published: at most those of one read, because reading pauses meanwhile."""
         self._writers: dict[str, ExclusivePublication] = {}
@@ -174,7 +173,7 @@ class DropCopyHandler(SessionHandler):
 
     # --- feed heartbeat
 
-    def next_deadline(self) -> int | None:
+    def next_deadline(self) -> DeadlineNs | None:
         return self._feed_heartbeat_at
 
     def on_time(self, now: Instant) -> None:
@@ -186,7 +185,7 @@ class DropCopyHandler(SessionHandler):
 
     def _schedule_feed_heartbeat(self, now: Instant) -> None:
         if interval_s := self._session.entry.options.feed_heartbeat_s:
-            self._feed_heartbeat_at = now.monotonic + interval_s * NANOSECONDS_PER_SECOND
+            self._feed_heartbeat_at = now.monotonic + interval_s * SECOND_NS
 
     # --- requests
 
@@ -265,7 +264,7 @@ class DropCopyHandler(SessionHandler):
                 if all(request.key <= self._last_published[writer] for writer in writers):
                     continue
                 for writer in writers:
-                    writer.stage([request.payload], Nanoseconds(instant().wall))
+                    writer.stage([request.payload], LogTimeNs(instant().wall))
                 self._session.in_flight += 1  # count it only now: an unpublished request gets no response
                 self._session.charge_if_queued(1)
         self._connection.resume_reading(PauseReason.STATUS_REQUESTS)

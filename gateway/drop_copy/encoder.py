@@ -40,6 +40,7 @@ from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES, MassRequests
+from ordinal.times import MonotonicNs
 
 DROP_COPY_REQUEST_TYPES: Final = frozenset(
     (TRADE_CAPTURE_REPORT_REQUEST, APPLICATION_MESSAGE_REQUEST, ORDER_STATUS_REQUEST, ORDER_MASS_STATUS_REQUEST)
@@ -116,7 +117,7 @@ class MassCancelCopies:
         if response.scope > MassScope.ALL:
             return None  # a rejected scope of FIX 5.0 SP2: the report would be invalid on a FIX 4.4 drop copy
         requests = self._by_session.setdefault(session, MassRequests(session))
-        report = requests.on_record(stream.symbol_partition, replace(response, route=b""), 0)
+        report = requests.on_record(stream.symbol_partition, replace(response, route=b""), MonotonicNs(0))
         return None if report is None else stream.wrap(position, session, report)
 
     def state(self) -> dict[str, bytes]:
@@ -129,7 +130,7 @@ class MassCancelCopies:
         """Restore from the result of `state`."""
         for session, requests in state.items():
             self._by_session[session] = MassRequests(session)
-            self._by_session[session].restore(requests, 0)
+            self._by_session[session].restore(requests, MonotonicNs(0))
 
 
 def resolve_participant(fields: Fields, scope: Scope) -> str | GatewayRejectReason:

@@ -24,6 +24,7 @@ from ordinal.gateway.messages.news import FEED_HEARTBEAT_BUILDERS, RunningTotals
 from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.delivery.dispatcher import ReportBatch
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
+from ordinal.times import MonotonicNs, UtcNs
 
 _StatusResponse = StatusReport | StatusUnknown
 """The records that respond to a session's own status requests."""
@@ -57,7 +58,7 @@ class DropCopyFeedState:
         """The session's own mass status requests."""
         if state:
             saved = msgspec.msgpack.decode(state, type=_SavedState)
-            self._mass_status.restore(saved.mass_status, 0)
+            self._mass_status.restore(saved.mass_status, MonotonicNs(0))
             for stream, totals in saved.totals.items():
                 self._totals[stream] = RunningTotals(stream, totals if counts else TotalsState(totals.end))
             self._mass_cancels.restore(saved.mass_cancels)
@@ -72,8 +73,8 @@ class DropCopyFeedState:
         totals = self._totals.get(stream)
         return None if totals is None else totals.end
 
-    def reads_since(self, stream: str) -> int:
-        """Return the earliest time at which a user stream may contain events in scope, in nanoseconds UTC."""
+    def reads_since(self, stream: str) -> UtcNs:
+        """Return the earliest time at which a user stream may contain events in scope."""
         return self.scopes.reads_since(stream)
 
     def start_at(self, stream: str, first: int) -> None:
@@ -170,7 +171,7 @@ class DropCopyFeedState:
         """Process one symbol partition's response to a mass request. Return the resulting message, if any."""
         if isinstance(record, MassCanceled):
             return self._mass_cancels.on_record(stream, position, record, scope)
-        report = self._mass_status.on_record(stream.symbol_partition, record, 0)
+        report = self._mass_status.on_record(stream.symbol_partition, record, MonotonicNs(0))
         self.completed_requests += report is not None
         return report
 
@@ -191,7 +192,7 @@ class DropCopyFeedState:
         make = replayed_copy if replayed else DropCopyEncoder.wrap
         return make(stream, position, session, stream.report(record, session))
 
-    def feed_heartbeat(self, last_ticks: Mapping[str, int], now: int) -> Message:
+    def feed_heartbeat(self, last_ticks: Mapping[str, UtcNs], now: UtcNs) -> Message:
         """Build a feed heartbeat with the totals of each stream in scope."""
         scope = self.scopes.latest
         totals = {name: self._totals[name] for name in sorted(self._totals) if scope.reads(name)}

@@ -16,12 +16,12 @@ from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.drop_copy.trade_replay import HistoryReplay, TradeReplay, create_trade_replay
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportBatch, ReportDispatcher
 from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
 from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
 from ordinal.gateway.sessions.owned_session import OwnedSession
+from ordinal.times import Instant
 
 AnyReplay = TradeReplay | ApplicationReplay
 

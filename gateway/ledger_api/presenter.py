@@ -16,6 +16,7 @@ from ordinal.exchange.records.ledger.trades import Remainder, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Entry, Hold, Status, Transaction, ValueSet
 from ordinal.gateway.ledger_api import responses
 from ordinal.gateway.ledger_api.operations import format_type
+from ordinal.times import MICROSECOND_NS, UtcNs
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _PUBLIC_FIELDS = ("type", "trade_id", "symbol", "price", "quantity")
@@ -135,5 +136,5 @@ def _to_json(value: object) -> object:
     return value.hex() if isinstance(value, bytes) else value
 
 
-def _to_datetime(nanoseconds: int) -> datetime:
-    return _EPOCH + timedelta(microseconds=nanoseconds // 1000)
+def _to_datetime(nanoseconds: UtcNs) -> datetime:
+    return _EPOCH + timedelta(microseconds=nanoseconds // MICROSECOND_NS)

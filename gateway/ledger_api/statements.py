@@ -23,6 +23,7 @@ from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.reference.published_calendar import read_calendar
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
 from ordinal.exchange.streams.venue_time import Timeline, find_by_time
+from ordinal.times import UtcNs
 
 
 class _Row(NamedTuple):
@@ -82,7 +83,7 @@ def write_statement(
     return is_final
 
 
-def _count_records_before(history: History, time_ns: int, end: End) -> End:
+def _count_records_before(history: History, time_ns: UtcNs, end: End) -> End:
     """Return the number of clearing records that were sequenced before a time. Raises LogError."""
     found = find_by_time(history, CLEARING, time_ns, end)
     if found:

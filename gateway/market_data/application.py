@@ -9,7 +9,6 @@ from ordinal.exchange.records.platform.session_journal import ReportRun
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, Message
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import LoggedOn
 from ordinal.gateway.limits import GatewayLimits
@@ -25,6 +24,7 @@ from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import BYTES_PER_MESSAGE
+from ordinal.times import Instant
 
 _LOAD_WAIT_S = 2.0
 """How long a gateway waits for the feed before it continues. Until a partition is loaded, it is reported as stale."""

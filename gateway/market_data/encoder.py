@@ -15,7 +15,7 @@ from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.market_data import PublicTrade
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.gateway.fix.codec.fields import timestamp_text
+from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS, timestamp_text
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import (
     BY_BEGIN_STRING,
@@ -26,11 +26,11 @@ from ordinal.gateway.fix.dictionary.tags import (
     TRADING_SESSION_STATUS,
     Tag,
 )
-from ordinal.gateway.fix.instant import MICROSECONDS
 from ordinal.gateway.market_data.requests import TRADING_SESSION_ID, EntryType, View
 from ordinal.gateway.messages.dictionary.message_table import fields, messages, walk_tags
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, WireFormat
 from ordinal.gateway.messages.value_texts import UNIT_TEXTS, UnitTexts
+from ordinal.times import UtcNs
 
 _ENTRY_TYPE_OF_SIDE: Final = {Side.BUY: EntryType.BID, Side.SELL: EntryType.OFFER}
 _STATISTICS: Final = (EntryType.OPEN, EntryType.HIGH, EntryType.LOW, EntryType.VOLUME)
@@ -66,7 +66,7 @@ class MarketDataEncoder:
         }
         """The entry types of this FIX version, by value."""
         self.entries_bytes = entries_bytes
-        self._dropped_decimals = MICROSECONDS - wire_format.decimals
+        self._dropped_decimals = MICROSECOND_DECIMALS - wire_format.decimals
         self._snapshots: dict[tuple[str, View], list[Message]] = {}
         self._increments: dict[tuple[str, View], list[Message]] = {}
 
@@ -85,14 +85,14 @@ class MarketDataEncoder:
 
     # --- snapshots
 
-    def render_snapshot(self, instrument: InstrumentState, view: View, now_ns: int) -> list[Message]:
+    def render_snapshot(self, instrument: InstrumentState, view: View, now_ns: UtcNs) -> list[Message]:
         """Return a MarketDataSnapshotFullRefresh(W). Levels that do not fit follow as new entries of increments."""
         key = instrument.definition.symbol, view
         if key not in self._snapshots:
             self._snapshots[key] = self._render_snapshot(instrument, view, now_ns)
         return self._snapshots[key]
 
-    def _render_snapshot(self, instrument: InstrumentState, view: View, now_ns: int) -> list[Message]:
+    def _render_snapshot(self, instrument: InstrumentState, view: View, now_ns: UtcNs) -> list[Message]:
         texts, symbol = UNIT_TEXTS[instrument.definition.units], f"55={instrument.definition.symbol}\x01"
         head, summary = symbol, []
         if Tag.LAST_UPDATE_TIME in self._snapshot_tags:
@@ -195,7 +195,7 @@ class MarketDataEncoder:
             f"272={date}\x01273={time}\x01{aggressor}"
         )
 
-    def _format_time(self, time_ns: int) -> str:
+    def _format_time(self, time_ns: UtcNs) -> str:
         text = timestamp_text(time_ns).decode()
         return text[: -self._dropped_decimals].rstrip(".") if self._dropped_decimals else text
 
@@ -206,7 +206,7 @@ class MarketDataEncoder:
         return render_security_status(request_id, instrument, is_unsolicited, self._status_tags)
 
     def render_list(
-        self, request_id: bytes, instruments: Sequence[InstrumentState], result: ListResult, now_ns: int
+        self, request_id: bytes, instruments: Sequence[InstrumentState], result: ListResult, now_ns: UtcNs
     ) -> list[Message]:
         """Return a SecurityList(y) in as many fragments as it needs. The time makes SecurityResponseID(322) unique."""
         parts = list(split_by_size(map(self._format_definition, instruments), self.entries_bytes)) or [[]]

@@ -46,6 +46,7 @@ from ordinal.gateway.market_data.requests import (
 )
 from ordinal.gateway.messages.news import news
 from ordinal.gateway.messages.rejects import GatewayRejectReason
+from ordinal.times import UtcNs
 
 _ALL_SYMBOLS: Final = ""
 """Stands for the symbol in a request for the whole security list or the trading session's status."""
@@ -98,10 +99,7 @@ class _Subscription:
 
 
 class FixSubscriber:
-    """One session's subscriptions. After any call, send the result of `pop_pending` while `has_pending` is true.
-
-    Times are in nanoseconds UTC.
-    """
+    """One session's subscriptions. After any call, send the result of `pop_pending` while `has_pending` is true."""
 
     def __init__(self, market: SharedMarket, encoder: MarketDataEncoder, limits: GatewayLimits) -> None:
         self.notice: Message | None = None
@@ -130,7 +128,7 @@ class FixSubscriber:
         self._announced_stale.clear()
         self.notice = None
 
-    def on_request(self, message: ApplicationMessage, now_ns: int) -> list[Message]:
+    def on_request(self, message: ApplicationMessage, now_ns: UtcNs) -> list[Message]:
         """Start or end a subscription, and return any immediate reply. Raises RequestRejectedError."""
         msg_type, fields = message.msg_type, message.fields
         id_tag = REQUEST_ID_TAGS[msg_type]
@@ -185,7 +183,7 @@ class FixSubscriber:
 
     # --- updates
 
-    def on_updates(self, updates: Mapping[str, InstrumentUpdate], room_bytes: int, now_ns: int) -> list[Message]:
+    def on_updates(self, updates: Mapping[str, InstrumentUpdate], room_bytes: int, now_ns: UtcNs) -> list[Message]:
         """Return the messages for the feed's updates. Once they fill `room_bytes`, further updates are conflated.
 
         Full refreshes become pending instead, because a deep book takes long enough to render to delay other sessions.
@@ -232,7 +230,7 @@ class FixSubscriber:
         return [render_session_status(subscription.request_id, status, is_unsolicited)]
 
     def _render_update(
-        self, subscription: _Subscription, symbol: str, updates: Mapping[str, InstrumentUpdate], now_ns: int
+        self, subscription: _Subscription, symbol: str, updates: Mapping[str, InstrumentUpdate], now_ns: UtcNs
     ) -> list[Message]:
         encoder, book = self._encoder, subscription.book
         if subscription.msg_type == SECURITY_LIST_REQUEST:
@@ -277,7 +275,7 @@ class FixSubscriber:
         """Whether a snapshot or a notice is waiting to be sent."""
         return bool(self._pending or self.notice or self._find_staleness_changes())
 
-    def pop_pending(self, now_ns: int) -> list[Message]:
+    def pop_pending(self, now_ns: UtcNs) -> list[Message]:
         """Return the waiting notices or, if there are none, the next snapshot."""
         if self.notice is not None:
             notice, self.notice = self.notice, None
@@ -295,7 +293,7 @@ class FixSubscriber:
             self._remove(subscription, (symbol,))
         return messages
 
-    def _render_snapshot(self, subscription: _Subscription, symbol: str, now_ns: int) -> list[Message]:
+    def _render_snapshot(self, subscription: _Subscription, symbol: str, now_ns: UtcNs) -> list[Message]:
         instruments, encoder = self._market.instruments, self._encoder
         if subscription.book is not None:
             return encoder.render_snapshot(instruments[symbol], subscription.book.view, now_ns)

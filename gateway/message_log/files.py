@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ordinal.gateway.fix.codec.framing import TRAILERS, checksum
+from ordinal.times import UtcNs
 
 HEADER = struct.Struct("<BqQI")
 """The ChunkKind, the time in nanoseconds since 1970 UTC, the connection's identifier and the length of the data."""
@@ -36,10 +37,10 @@ class ChunkKind(IntEnum):
 
 
 class Chunk(NamedTuple):
-    """A chunk read from a file. `time` is in nanoseconds since 1970 UTC."""
+    """A chunk read from a file."""
 
     kind: ChunkKind
-    time: int
+    time: UtcNs
     connection: int
     data: bytes
 
@@ -134,7 +135,7 @@ _BY_TIME = attrgetter("time")
 class MessageLogEntry(NamedTuple):
     """A message, garbled input or a connection event. `time` is when its last byte was read or written."""
 
-    time: int
+    time: UtcNs
     gateway: str
     connection: int
     kind: ChunkKind

@@ -20,6 +20,7 @@ from ordinal.gateway.message_log.files import (
     logs_directory,
 )
 from ordinal.gateway.message_log.redaction import Redactor
+from ordinal.times import DeadlineNs, UtcNs
 
 _WRITE_INTERVAL_S = 0.1
 _CLOSE_TIMEOUT_S = 2.0
@@ -68,7 +69,7 @@ class MessageLog:
         self._connection_ids = count(wall_time())  # unique across restarts
         self._thread = ThreadPoolExecutor(1, "message-log")
         self._writing: asyncio.Task[None] | None = None
-        self._next_warning = 0
+        self._next_warning: DeadlineNs = 0
 
     def open_connection(self, peer: str) -> "ConnectionLog":
         """Return the log of a new connection from the address `peer`."""
@@ -202,6 +203,6 @@ class ConnectionLog:
         if self._is_truncated or input_bytes < 0:
             self._enqueue(ChunkKind.EVENT, wall_time(), b"further input is not logged: too much before a Logon")
 
-    def _enqueue(self, kind: ChunkKind, time: int, data: bytes) -> None:
+    def _enqueue(self, kind: ChunkKind, time: UtcNs, data: bytes) -> None:
         assert self._target is not None
         self._logs.enqueue(self._target, HEADER.pack(kind, time, self._id, len(data)), data)

@@ -15,12 +15,10 @@ from ordinal.exchange.records.trading.user_feed import Fill
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import NEWS
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from ordinal.gateway.messages.application_sequencing import build_heartbeat_report
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from ordinal.times import DAY_NS, MILLISECOND_NS, SECOND_NS, UtcNs, UtcSeconds
 
-_DAY = 86_400 * NANOSECONDS_PER_SECOND
-_MILLISECOND = 1_000_000
 _WITHOUT_EXEC_ID = (CancelRejected, ReplaceRejected)
 
 
@@ -28,7 +26,7 @@ class TotalsState(NamedTuple):
     """The serializable state of RunningTotals."""
 
     end: int = 0
-    day: int = 0
+    day: UtcNs = 0
     first: int = 0
     reports: int = 0
     fills: int = 0
@@ -51,7 +49,7 @@ class RunningTotals:
     def __init__(self, stream: str, state: TotalsState = TotalsState()) -> None:  # noqa: B008 (frozen)
         self._symbol_partition = stream.partition("/")[0]
         self.end, self.day, self.first, self.reports, self.fills, self.digest = state
-        self._day_end = self.day + _DAY if self.day else 0
+        self._day_end = self.day + DAY_NS if self.day else 0
 
     def add(self, copied: Report | None) -> None:
         """Count the record at `end`. `copied` is that record if the session was sent a drop copy of it."""
@@ -60,8 +58,8 @@ class RunningTotals:
             return
         transact_time = copied.transact_time
         if transact_time >= self._day_end:
-            self.day = transact_time - transact_time % _DAY
-            self._day_end = self.day + _DAY
+            self.day = transact_time - transact_time % DAY_NS
+            self._day_end = self.day + DAY_NS
             self.first = self.end
             self.reports = self.fills = self.digest = 0
         self.reports += 1
@@ -76,17 +74,19 @@ class RunningTotals:
         return TotalsState(self.end, self.day, self.first, self.reports, self.fills, self.digest)
 
 
-def build_feed_heartbeat_news(totals: Mapping[str, RunningTotals], last_ticks: Mapping[str, int], now: int) -> Message:
+def build_feed_heartbeat_news(
+    totals: Mapping[str, RunningTotals], last_ticks: Mapping[str, UtcNs], now: UtcNs
+) -> Message:
     """Build a feed heartbeat that covers all earlier messages: one part per user stream, joined by `; `, or `none`.
 
-    `last_ticks` gives the time of the last clock tick from each stream's symbol partition. Times are nanoseconds UTC.
+    `last_ticks` gives the time of the last clock tick from each stream's symbol partition.
     """
     parts = [_format_totals(stream, total, last_ticks.get(stream), now) for stream, total in totals.items()]
     return news("BEACON", parts or ("none",))
 
 
 def build_feed_heartbeat_report(
-    totals: Mapping[str, RunningTotals], last_ticks: Mapping[str, int], now: int
+    totals: Mapping[str, RunningTotals], last_ticks: Mapping[str, UtcNs], now: UtcNs
 ) -> Message:
     """Build the extended dialect's feed heartbeat, an ApplicationMessageReport(BY); see build_feed_heartbeat_news."""
     parts = (_format_totals(stream, total, last_ticks.get(stream), now) for stream, total in totals.items())
@@ -95,7 +95,7 @@ def build_feed_heartbeat_report(
     )
 
 
-FEED_HEARTBEAT_BUILDERS: Mapping[str, Callable[[Mapping[str, RunningTotals], Mapping[str, int], int], Message]] = {
+FEED_HEARTBEAT_BUILDERS: Mapping[str, Callable[[Mapping[str, RunningTotals], Mapping[str, UtcNs], UtcNs], Message]] = {
     Dialect.STRICT: build_feed_heartbeat_news,
     Dialect.QUICKFIXJ: build_feed_heartbeat_news,
     Dialect.EXTENDED: build_feed_heartbeat_report,
@@ -103,10 +103,10 @@ FEED_HEARTBEAT_BUILDERS: Mapping[str, Callable[[Mapping[str, RunningTotals], Map
 """The feed heartbeat builder for each dialect."""
 
 
-def _format_totals(stream: str, totals: RunningTotals, last_tick: int | None, now: int) -> str:
+def _format_totals(stream: str, totals: RunningTotals, last_tick: UtcNs | None, now: UtcNs) -> str:
     """Format one stream's totals as the stream name followed by name-value pairs."""
     day = timestamp_text(totals.day)[:8].decode() if totals.day else "none"
-    age = "none" if last_tick is None else str(max(0, now - last_tick) // _MILLISECOND)
+    age = "none" if last_tick is None else str(max(0, now - last_tick) // MILLISECOND_NS)
     return (
         f"{stream} position {totals.end} day {day} from {totals.first} reports {totals.reports} "
         f"fills {totals.fills} digest {totals.digest:08x} tick_age_ms {age}"
@@ -134,9 +134,9 @@ def not_delivered_news() -> Message:
     return news("NOT_DELIVERED", ("a quarantined record was skipped: an event may be missing",))
 
 
-def reset_news(reset: int, left_s: int) -> Message:
-    """Build the News that announces a sequence reset at `reset` (seconds UTC), `left_s` seconds from now."""
-    at = timestamp_text(reset * NANOSECONDS_PER_SECOND)[:17].decode()
+def reset_news(reset: UtcSeconds, left_s: int) -> Message:
+    """Build the News that announces a sequence reset at `reset`, `left_s` seconds from now."""
+    at = timestamp_text(reset * SECOND_NS)[:17].decode()
     return news("SESSION_RESET", (f"sequence numbers reset at {at} UTC, in {left_s} s",))
 
 

@@ -26,9 +26,10 @@ from ordinal.gateway.messages.value_texts import (
     average_price,
     format_optional,
 )
+from ordinal.times import UtcNs
 
 FOREVER: Final = 2**63
-"""A time later than that of any record, in nanoseconds UTC."""
+"""A time later than that of any record."""
 
 _CRITERIA = frozenset(
     (
@@ -68,14 +69,14 @@ class TradeRejectReason(Enum):
 class TradeRequest(NamedTuple):
     """The filters of a trade request. A filter of None matches every trade.
 
-    The time range is [since, until), in nanoseconds UTC. An ExecID sets `symbol_partition`, `cause` and `ordinal`. A
+    The time range is [since, until). An ExecID sets `symbol_partition`, `cause` and `ordinal`. A
     trade ID sets `symbol_partition`, `cause` and `number`.
     """
 
     request_id: bytes
     request_type: bytes
-    since: int = 0
-    until: int = FOREVER
+    since: UtcNs = 0
+    until: UtcNs = FOREVER
     symbol: str | None = None
     symbol_partition: str | None = None
     cause: int | None = None
@@ -119,7 +120,7 @@ def parse_trade_request(fields: Fields, dates: TradeDates) -> TradeRequest | Tra
     return request
 
 
-def _parse_time_range(entries: Sequence[Fields], dates: TradeDates) -> tuple[int, int] | None:
+def _parse_time_range(entries: Sequence[Fields], dates: TradeDates) -> tuple[UtcNs, UtcNs] | None:
     """Parse a NoDates group into [since, until), in nanoseconds; None if it is malformed.
 
     Each value spans its own resolution, such as a microsecond, a second or a trading day. A single date selects that

@@ -7,9 +7,10 @@ from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType
 from ordinal.exchange.records.trading.reference_data import CalendarSet, Units
 from ordinal.exchange.records.trading.trade_tape import Notional
-from ordinal.exchange.reference.trading_calendar import DAY, TradingCalendar
+from ordinal.exchange.reference.trading_calendar import TradingCalendar
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.times import DAY_NS, UtcNs
 
 AVG_PX_DECIMALS: Final = 8
 """AvgPx(6) is rounded once, half up, to this many decimals, or to those of the tick size if it has more."""
@@ -111,42 +112,41 @@ def format_optional(tag: bytes, value: str | None) -> str:
 class TradeDates:
     """TradeDate(75): the trading day that contains a time, by the calendar of the venue's oldest symbol partition.
 
-    A calendar change never affects earlier times, so a resend has the TradeDate of the original (decision 82). Times
-    are in nanoseconds UTC.
+    A calendar change never affects earlier times, so a resend has the TradeDate of the original (decision 82).
     """
 
     __slots__ = ("_calendar", "_calendars", "_end", "_start", "_text")
 
     def __init__(self) -> None:
-        self._calendars: dict[tuple[int, str], TradingCalendar] = {}
+        self._calendars: dict[tuple[UtcNs, str], TradingCalendar] = {}
         self._calendar = TradingCalendar()
         # The span and the text of the date that was formatted last.
         self._start = self._end = 0
         self._text = ""
 
-    def apply(self, partition: str, created: int, record: CalendarSet, now: int) -> None:
+    def apply(self, partition: str, created: UtcNs, record: CalendarSet, now: UtcNs) -> None:
         """Apply a record sequenced at `now`. `created` is the time of the partition's first reference data."""
         self._calendars.setdefault((created, partition), TradingCalendar()).apply(record, now)
         self._calendar = self._calendars[min(self._calendars)]
         self._start = self._end = 0
 
-    def set_back(self, partition: str, created: int, now: int) -> None:
+    def set_back(self, partition: str, created: UtcNs, now: UtcNs) -> None:
         """Follow a partition's time back to `now`."""
         if (created, partition) in self._calendars:
             self._calendars[created, partition].set_back(now)
             self._start = self._end = 0
 
-    def format(self, time: int) -> str:
+    def format(self, time: UtcNs) -> str:
         """Return the trade date of a time as YYYYMMDD."""
         if not self._start <= time < self._end:
             day = self._calendar.find_day(time)
             self._start, self._end = self._calendar.find_span(day)
-            self._text = timestamp_text(day * DAY)[:8].decode()
+            self._text = timestamp_text(day * DAY_NS)[:8].decode()
         return self._text
 
-    def find_span(self, midnight: int) -> tuple[int, int]:
+    def find_span(self, midnight: UtcNs) -> tuple[UtcNs, UtcNs]:
         """Return the start and the end of a trade date, which is given as its midnight in UTC."""
-        return self._calendar.find_span(midnight // DAY)
+        return self._calendar.find_span(midnight // DAY_NS)
 
 
 UTC_DATES = TradeDates()

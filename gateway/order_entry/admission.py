@@ -12,14 +12,13 @@ from ordinal.exchange.records.trading.order_entry import OrderStreamPayload
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message, encode_reply_routing
 from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST, Tag
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS, GatewayLimits
 from ordinal.gateway.order_entry.converter import MASS_REQUEST_TYPES, RequestConverter, SessionReject
 from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
 from ordinal.gateway.transport.allowance import Allowance
+from ordinal.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, MonotonicNs
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
-_MILLISECOND = 1_000_000
 ELECTION_TIMEOUT_S = 15
 """Time that an order-entry session waits for its journal on JetStream. The client is then disconnected."""
 THROTTLE_BAN_S = 10
@@ -37,7 +36,7 @@ class Verdict(Enum):
 
 
 class Throttle:
-    """Limits the order rate of one session, over all its connections. Times are monotonic nanoseconds.
+    """Limits the order rate of one session, over all its connections.
 
     Cancels, status requests and mass requests are never throttled here, because a member in trouble needs them. Resends
     are exempt because they were already counted.
@@ -46,15 +45,17 @@ class Throttle:
     """
 
     def __init__(self, limits: GatewayLimits = DEFAULT_GATEWAY_LIMITS) -> None:
-        self._window = limits.throttle_window_ms * _MILLISECOND
-        interval = self._window // limits.throttle_orders
-        self._orders = Allowance(limits.throttle_orders, self._window, burst_ns=interval * (limits.throttle_burst - 1))
+        self._window_ns = limits.throttle_window_ms * MILLISECOND_NS
+        interval = self._window_ns // limits.throttle_orders
+        self._orders = Allowance(
+            limits.throttle_orders, self._window_ns, burst_ns=interval * (limits.throttle_burst - 1)
+        )
         self._breaches_allowed = limits.throttle_breaches
         self._breaches = 0
         self._last_breach = 0
-        self._ban_ends = 0
+        self._ban_ends: DeadlineNs = 0
 
-    def check(self, msg_type: bytes, is_resend: bool, now: int) -> Verdict:
+    def check(self, msg_type: bytes, is_resend: bool, now: MonotonicNs) -> Verdict:
         """Count a message and return the decision. `is_resend` means that it has PossDupFlag(43)=Y."""
         if is_resend or msg_type not in _ORDERS:
             return Verdict.ADMITTED
@@ -63,20 +64,20 @@ class Throttle:
         self._orders.charge(1, now)
         return Verdict.ADMITTED
 
-    def _breach(self, now: int) -> Verdict:
-        if now - self._last_breach > self._window:
+    def _breach(self, now: MonotonicNs) -> Verdict:
+        if now - self._last_breach > self._window_ns:
             self._breaches = 0
         self._last_breach = now
         self._breaches += 1
         if self._breaches <= self._breaches_allowed:
             return Verdict.REJECTED
         self._breaches = 0
-        self._ban_ends = now + THROTTLE_BAN_S * NANOSECONDS_PER_SECOND
+        self._ban_ends = now + THROTTLE_BAN_S * SECOND_NS
         return Verdict.REJECTED_WITH_LOGOUT
 
-    def ban_left_s(self, now: int) -> int:
+    def ban_left_s(self, now: MonotonicNs) -> int:
         """Return the seconds, rounded up, for which a Logon is still rejected as BANNED_FOR_BREACHES, or 0."""
-        return max(0, self._ban_ends - now + NANOSECONDS_PER_SECOND - 1) // NANOSECONDS_PER_SECOND
+        return max(0, self._ban_ends - now + SECOND_NS - 1) // SECOND_NS
 
 
 STALL_CHECK_MS = 250
@@ -86,7 +87,7 @@ _BLOCKED_DURING_STALL_MS = 500
 
 
 class StallGate:
-    """Decides how stalled partitions affect one connection (decision 38). Times are monotonic nanoseconds.
+    """Decides how stalled partitions affect one connection (decision 38).
 
     After a stall, the gate stays closed until the input that waited during the stall has been processed.
     """
@@ -94,24 +95,24 @@ class StallGate:
     def __init__(self, detector: StallDetector) -> None:
         self._detector = detector
         self._announced: list[str] = []
-        self._delayed_since: int | None = None
+        self._delayed_since: MonotonicNs | None = None
         self._was_delayed = False
         """Whether input has waited since the previous check."""
         self._blocked_on: tuple[str, int] | None = None
         self._blocked_ms = 0
 
-    def on_input_delayed(self, since: int) -> None:
+    def on_input_delayed(self, since: MonotonicNs) -> None:
         """Note that input is waiting in the socket or for a sequence gap to close."""
         self._was_delayed = True
         if self._delayed_since is None:
             self._delayed_since = since
 
-    def closed_partitions(self, now: int, age: int | None = None) -> list[str]:
-        """Return the partitions for which an order must be rejected. `age` is how long it waited before a resend."""
-        since = self._delayed_since if age is None else (self._delayed_since or now) - age
+    def closed_partitions(self, now: MonotonicNs, age_ns: int | None = None) -> list[str]:
+        """Return the partitions for which an order must be rejected. `age_ns` is how long it waited before a resend."""
+        since = self._delayed_since if age_ns is None else MonotonicNs((self._delayed_since or now) - age_ns)
         return self._detector.stalled_partitions(now, since)
 
-    def check(self, is_input_delayed: bool, now: int) -> list[Message]:
+    def check(self, is_input_delayed: bool, now: MonotonicNs) -> list[Message]:
         """Return a News for each partition that has stalled or recovered. Call this every STALL_CHECK_MS."""
         if not self._was_delayed:
             self._delayed_since = None
@@ -143,12 +144,12 @@ def admit(
     throttle: Throttle | None,
     message: ApplicationMessage,
     resend_end: int,
-    now: int,
+    now: MonotonicNs,
     stalled: Collection[str] = (),
 ) -> tuple[RoutedRequest | SessionReject, bool]:
     """Return the record or session reject for a message, and whether to log out for too many throttle breaches.
 
-    `resend_end` is the last MsgSeqNum that the member was asked to resend. `now` is in monotonic nanoseconds.
+    `resend_end` is the last MsgSeqNum that the member was asked to resend.
     Orders and replaces for `stalled` partitions are rejected.
     """
     verdict = Verdict.ADMITTED

@@ -5,7 +5,6 @@ from contextlib import suppress
 from weakref import WeakKeyDictionary
 
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import Nanoseconds
 from ordinal.exchange.records.trading.order_entry import MassCancel, MassStatusRequest, OrderStreamPayload
 from ordinal.exchange.streams.api import ClaimRejectedError, StreamClient
 from ordinal.exchange.telemetry.histogram import Histogram
@@ -13,7 +12,6 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.fix.codec.fields import parse_timestamp
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, Tag
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.fix.session.events import LoggedOn, LogonReceived
 from ordinal.gateway.limits import GatewayLimits
@@ -38,6 +36,7 @@ from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.order_latency import LatencyTracker
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import BULK_COST
+from ordinal.times import DeadlineNs, Instant, LogTimeNs, MonotonicNs
 
 log = logger()
 
@@ -148,7 +147,7 @@ class OrderEntryHandler(SessionHandler):
         self._renderer.is_order_list_due = self._session.entry.options.orders_at_logon
         self._session.check_in_flight()
 
-    def next_deadline(self) -> int | None:
+    def next_deadline(self) -> DeadlineNs | None:
         return self.orders.mass_requests.next_deadline()
 
     def on_time(self, now: Instant) -> None:
@@ -223,13 +222,13 @@ class OrderEntryHandler(SessionHandler):
         self._session.in_flight += len(payloads)
         self._application.requests += len(payloads)
         writer = self.orders.writers[partition]
-        writer.stage(payloads, Nanoseconds(self._dispatcher.stalls.receive_time(partition, now.wall)))
+        writer.stage(payloads, LogTimeNs(self._dispatcher.stalls.receive_time(partition, now.wall)))
         self._owned.on_published(first.sequence_index, first.msg_seq_num, writer)
         self._latency.on_published(partition, (first.sequence_index, first.msg_seq_num), now.monotonic)
 
     # --- stalled partitions
 
-    def on_input_delayed(self, since: int) -> None:
+    def on_input_delayed(self, since: MonotonicNs) -> None:
         self._gate.on_input_delayed(since)
 
     def check_stalls(self, timeout_ms: int, election_ms: int, now: Instant) -> None:

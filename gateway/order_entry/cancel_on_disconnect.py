@@ -19,6 +19,7 @@ from ordinal.gateway.order_entry.order_streams import OrderStreams
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
 from ordinal.gateway.sessions.handler import ConnectionEnd
+from ordinal.times import MILLISECOND_NS
 
 _HEARTBEAT_INTERVAL_S = 1.0
 """Gateway heartbeat interval. After GATEWAY_TIMEOUT_TICKS without one, its sessions count as disconnected."""
@@ -32,7 +33,7 @@ class CancelOnDisconnect:
 
     def __init__(self, gateway: str, clients: Mapping[str, StreamClient]) -> None:
         self._gateway = gateway
-        self._instance_id = time.time_ns() // 1_000_000
+        self._instance_id = time.time_ns() // MILLISECOND_NS
         self._clients = clients
         self._heartbeat_tasks: dict[str, asyncio.Task[None]] = {}
 

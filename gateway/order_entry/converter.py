@@ -44,7 +44,6 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_STATUS_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.messages.dictionary.inbound import ZERO, describe_unsupported_field
 from ordinal.gateway.messages.value_texts import ORDER_TYPE_CODES
@@ -58,6 +57,7 @@ from ordinal.gateway.order_entry.field_parsers import (
     lacks_options,
     parse_instructions,
 )
+from ordinal.times import SECOND_NS
 
 SINGLE_REQUEST_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)
@@ -229,7 +229,7 @@ class RequestConverter:
         poss_resend = msg_type == NEW_ORDER_SINGLE and fields.get(Tag.POSS_RESEND) == b"Y"
         if orig_sending_time is None and not poss_resend:
             return partition, request
-        sending_time, stale_after = parse_timestamp(fields[Tag.SENDING_TIME]), stale_after_s * NANOSECONDS_PER_SECOND
+        sending_time, stale_after = parse_timestamp(fields[Tag.SENDING_TIME]), stale_after_s * SECOND_NS
         return partition, PossDupRequest(orig_sending_time, sending_time, stale_after, poss_resend, request)
 
     def convert_mass_request(

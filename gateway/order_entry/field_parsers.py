@@ -27,6 +27,7 @@ from ordinal.gateway.fix.codec.fields import (
 )
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.messages.dictionary.inbound import ZERO
+from ordinal.times import UtcNs
 
 _ALLOWED_NUMBERS_TEXT = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
 _MAX_CACHED_VALUES = 16_384
@@ -211,7 +212,7 @@ class ValueParser:
         return max_floor
 
 
-def _parse_expire_time(text: bytes) -> int:
+def _parse_expire_time(text: bytes) -> UtcNs:
     time = parse_timestamp(text)
     if not 0 < time <= MAX_INT:
         raise InvalidTermError(RejectReason.INVALID_EXPIRY, text, b"send a future time before the year 2262")

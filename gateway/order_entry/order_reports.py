@@ -10,7 +10,6 @@ from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported,
 from ordinal.exchange.records.trading.user_feed import UserFeedPayload
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.value_texts import TradeDates
 from ordinal.gateway.order_entry.order_streams import OrderStreams
@@ -25,8 +24,9 @@ from ordinal.gateway.sessions.delivery.dispatcher import (
 )
 from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
 from ordinal.gateway.sessions.owned_session import OwnedSession
+from ordinal.times import SECOND_NS, Instant
 
-_ORDER_LIST_INTERVAL_NS = NANOSECONDS_PER_SECOND
+_ORDER_LIST_INTERVAL_NS = SECOND_NS
 """The least time between the lists of two Logons. The matcher never throttles these, so this bounds their records."""
 
 
@@ -90,7 +90,7 @@ class OrderReports:
         if not (is_idle and self.is_order_list_due):
             return False
         if (wait_ns := self._session.next_order_list_at - instant().monotonic) > 0:
-            await asyncio.sleep(wait_ns / NANOSECONDS_PER_SECOND)
+            await asyncio.sleep(wait_ns / SECOND_NS)
         else:
             self._request_order_list()
         return True

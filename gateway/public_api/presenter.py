@@ -16,6 +16,7 @@ from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.public_api import messages
+from ordinal.times import SECOND_NS
 
 _SNAPSHOT_TRADES = 50
 _INTERVALS = {"1s": (1, 1), "5s": (5, 1), "1m": (60, 60), "5m": (300, 60), "1h": (3_600, 3_600)}
@@ -107,7 +108,7 @@ class InstrumentPresenter:
         # Candles after the last trade are from before venue time was set back.
         now = summary.trades[-1].time if summary.trades else 0
         stored = (candle for candle in summary.candles[stored_seconds] if candle.start <= now)
-        merged = _merge_candles(stored, seconds * 1_000_000_000)
+        merged = _merge_candles(stored, seconds * SECOND_NS)
         if seconds > stored_seconds and merged and merged[0].start <= summary.last_dropped.get(stored_seconds, -1):
             del merged[0]  # its first part has been dropped
         candles = [messages.Candle(time_text(each.start), *self._format_candle(each)) for each in merged[-limit:]]

@@ -26,6 +26,7 @@ from ordinal.gateway.public_api.messages import Depth, Interval, Symbol, is_full
 from ordinal.gateway.public_api.presenter import MarketPresenter
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
+from ordinal.times import MonotonicNs
 
 STREAM_PATH = "/api/v1/stream"
 OPENAPI_PATH = "/api/v1/openapi.json"
@@ -89,7 +90,7 @@ class PublicApi:
     def __init__(self, source: MarketDataSource, limits: HttpLimits) -> None:
         self._source = source
         self._limits = limits
-        self._pacer = Pacer(_LOOP_PERCENT, time.monotonic_ns)
+        self._pacer = Pacer(_LOOP_PERCENT, lambda: MonotonicNs(time.monotonic_ns()))
         self._unsent_bytes = 0
         self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}
         self._heartbeat: asyncio.TimerHandle | None = None

@@ -15,6 +15,7 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.public_api.presenter import MarketPresenter
+from ordinal.times import MonotonicNs
 
 log = logger()
 
@@ -45,7 +46,7 @@ class MarketDataSource:
             )
         if self._feed is None:
             raise ApiError("not_ready", self._reason)
-        stale = self._feed.stale_partitions(time.time_ns(), time.monotonic_ns())
+        stale = self._feed.stale_partitions(time.time_ns(), MonotonicNs(time.monotonic_ns()))
         return MarketPresenter(self._feed.instruments, self._feed.markets, stale)
 
     def reload(self, config: ProcessConfig) -> None:

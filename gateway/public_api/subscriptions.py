@@ -11,6 +11,7 @@ from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.public_api import messages
 from ordinal.gateway.public_api.presenter import MarketPresenter
+from ordinal.times import UtcNs
 
 _decode: Callable[[str], messages.ClientMessage] = msgspec.json.Decoder(messages.ClientMessage).decode
 _EXAMPLE = '{"type": "subscribe", "symbol": "ALFA", "depth": 10} or {"type": "unsubscribe", "symbol": "ALFA"}'
@@ -99,7 +100,7 @@ def send_updates(
                 subscription.book_sequence = update.instrument.sequence
 
 
-def send_heartbeats(subscribers: Iterable[WebSocketSubscriber], market: MarketPresenter, now_ns: int) -> None:
+def send_heartbeats(subscribers: Iterable[WebSocketSubscriber], market: MarketPresenter, now_ns: UtcNs) -> None:
     """Send a heartbeat to every subscriber."""
     fields = _encode_fields(messages.Heartbeat(time_text(now_ns), market.list_stale_symbols()))
     for subscriber in subscribers:

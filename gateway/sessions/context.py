@@ -12,6 +12,7 @@ from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import QUEUED_COST, QUEUED_REQUESTS, REJECT_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
+from ordinal.times import DeadlineNs, UtcSeconds
 
 
 @dataclass(slots=True, weakref_slot=True, eq=False)
@@ -29,8 +30,8 @@ class SessionContext:
     `in_flight`: published requests whose responses have not been read. Neither a new logon nor a reset clears it,
     but missing history does.
     `rejections`: matcher rejects by code. The FIX session counts its own rejects.
-    `next_order_list_at`: the earliest time for the next Logon's list of open orders, in monotonic nanoseconds.
-    `announced_reset`: the last reset announced to the client in advance, in seconds UTC.
+    `next_order_list_at`: the earliest time for the next Logon's list of open orders.
+    `announced_reset`: the last reset announced to the client in advance.
     `authentication_failed`: set by a Logon with invalid credentials and cleared by a successful Logon.
     `logon_lock`: serializes Logons, because a rejected one also owns the session while its Logout is journalled.
     """
@@ -48,8 +49,8 @@ class SessionContext:
     last_numbers: tuple[int, int] | None = None
     in_flight: int = 0
     rejections: Counter[str] = field(default_factory=Counter)
-    next_order_list_at: int = 0
-    announced_reset: int = 0
+    next_order_list_at: DeadlineNs = 0
+    announced_reset: UtcSeconds = 0
     authentication_failed: bool = False
     logon_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 

@@ -23,6 +23,7 @@ from ordinal.exchange.streams.api import ClaimRejectedError, ExclusivePublicatio
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.journal_reader import read_records
 from ordinal.gateway.transport.acceptor import site_of
+from ordinal.times import MonotonicSeconds
 
 _hasher = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
 """19 MiB and two passes, which a gateway can afford. Verification uses the parameters stored in each hash."""
@@ -70,7 +71,7 @@ class FailedLogons:
         self._window = 0
         self._failed: Counter[tuple[str | int, str]] = Counter()
 
-    def is_too_many(self, address: str, session: str, now_s: float) -> bool:
+    def is_too_many(self, address: str, session: str, now_s: MonotonicSeconds) -> bool:
         """Return whether the address has reached `failed_logons` for the session. `now_s` is monotonic."""
         window = int(now_s // FAILED_LOGONS_S)
         if window > self._window:

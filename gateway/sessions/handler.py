@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from enum import Enum
 
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.session.events import LoggedOn, LogonReceived
 from ordinal.gateway.sessions.replayer import ReportSource
+from ordinal.times import DeadlineNs, Instant, MonotonicNs
 
 
 class ConnectionEnd(Enum):
@@ -36,8 +36,8 @@ class SessionHandler:
     async def prepare_logon(self, logon: LogonReceived) -> None:
         """Do the work that must precede the reply to a valid Logon."""
 
-    def on_input_delayed(self, since: int) -> None:
-        """Note that input has waited in the socket or behind a sequence gap since a monotonic time."""
+    def on_input_delayed(self, since: MonotonicNs) -> None:
+        """Note that input has waited in the socket or behind a sequence gap since a given time."""
 
     def on_logon(self, event: LoggedOn, now: Instant) -> None:
         """Start serving the client. Also called after a sequence reset in mid-session."""
@@ -48,8 +48,8 @@ class SessionHandler:
     def on_resend_request(self) -> None:
         """Note that the client has requested a resend, in which gap fills will replace the transient messages."""
 
-    def next_deadline(self) -> int | None:
-        """Return when `on_time` is next due, in monotonic nanoseconds, or None."""
+    def next_deadline(self) -> DeadlineNs | None:
+        """Return when `on_time` is next due, or None."""
         return None
 
     def on_time(self, now: Instant) -> None:

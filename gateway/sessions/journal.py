@@ -25,6 +25,7 @@ from ordinal.exchange.records.platform.session_journal import (
 from ordinal.gateway.fix.session.sent_messages import ReportsSent, SentEntry, SeqNumsReset, StoredMessageSent
 from ordinal.gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
 from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
+from ordinal.times import UtcNs
 
 _MAX_RUNS_BYTES = 65_536
 """Maximum bytes of runs per record. A longer run gets a record of its own."""
@@ -328,7 +329,7 @@ class SessionJournal:
         self._record_runs(payloads, sending_time, runs)
         return payloads
 
-    def _record_runs(self, payloads: list[bytes], sending_time: int, runs: list[Run]) -> None:
+    def _record_runs(self, payloads: list[bytes], sending_time: UtcNs, runs: list[Run]) -> None:
         """Append the record of `runs`, if there are any, preceded by the state if that is due."""
         if not runs:
             return

@@ -19,6 +19,7 @@ from ordinal.exchange.streams.api import HistoryRemovedError, RecordsLostError, 
 from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.clock import instant
 from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
+from ordinal.times import UtcNs
 
 _RETRY_S = 0.02
 """Retry interval for records that must first be republished by their owner or recovered by the sequencer."""
@@ -40,7 +41,7 @@ class SentRun(NamedTuple):
     """
 
     first: int
-    sending_time: int
+    sending_time: UtcNs
     run: Run | MissingRun
     wire_format: WireFormat
 

@@ -5,13 +5,14 @@ from collections import deque
 from collections.abc import Sequence
 
 from ordinal.exchange.telemetry.histogram import Histogram
+from ordinal.times import MonotonicNs
 
 MessageKey = tuple[int, int]
 """The sequence index and MsgSeqNum of an inbound message."""
 
 
 class LatencyTracker:
-    """Times the orders of one connection. Times are in monotonic nanoseconds.
+    """Times the orders of one connection.
 
     The orders of one read share a receive time, so the work is per read and not per order. A symbol partition answers
     a session's requests in order. Only the last `max_reads` reads are kept for each partition: `in_flight_orders`
@@ -21,12 +22,12 @@ class LatencyTracker:
     def __init__(self, histogram: Histogram, max_reads: int) -> None:
         self._histogram = histogram
         self._max_reads = max_reads
-        self._reads: dict[str, deque[tuple[MessageKey, int]]] = {}
+        self._reads: dict[str, deque[tuple[MessageKey, MonotonicNs]]] = {}
         """By symbol partition: the first request of each read, and its receive time."""
-        self.unwritten: deque[tuple[int, int, int]] = deque()
+        self.unwritten: deque[tuple[int, MonotonicNs, int]] = deque()
         """Reports in the output that the message store holds: journal position, receive time and number of orders."""
 
-    def on_published(self, partition: str, first: MessageKey, received: int) -> None:
+    def on_published(self, partition: str, first: MessageKey, received: MonotonicNs) -> None:
         """Record that the requests from `first` on were read at `received` and published to a partition."""
         reads = self._reads.get(partition)
         if reads is None:
@@ -48,7 +49,7 @@ class LatencyTracker:
         if start < len(orders):
             self.unwritten.append((journal_position, reads[0][1], len(orders) - start))
 
-    def on_written(self, journal_end: int, now: int) -> None:
+    def on_written(self, journal_end: int, now: MonotonicNs) -> None:
         """Observe the latency of the orders whose reports are below `journal_end` and have just been written."""
         unwritten = self.unwritten
         while unwritten and unwritten[0][0] < journal_end:

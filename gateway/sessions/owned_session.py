@@ -12,7 +12,6 @@ from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import printable_value
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import (
     Event,
@@ -34,6 +33,7 @@ from ordinal.gateway.sessions.order_latency import LatencyTracker
 from ordinal.gateway.sessions.replayer import Replayer, batch_size
 from ordinal.gateway.transport.allowance import BULK_COST, REJECT_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
+from ordinal.times import Instant
 
 _JOURNAL_WINDOW_BYTES = 512 * 1024
 """Output that a replay may queue ahead of the journal. Without a window, every batch would wait for a round trip."""

@@ -32,6 +32,7 @@ from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
 from ordinal.gateway.sessions.message_store import MessageStore
+from ordinal.times import UtcNs
 
 log = logger()
 
@@ -90,7 +91,7 @@ class _RemovedMessages:
     If `end` is given, the journal records up to that sequence number are missing too.
     """
 
-    def __init__(self, begin: int, sending_time: int, end: int = 0) -> None:
+    def __init__(self, begin: int, sending_time: UtcNs, end: int = 0) -> None:
         self._begin = begin
         self._end = end or begin
         self._sending_time = sending_time

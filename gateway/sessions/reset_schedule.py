@@ -1,13 +1,14 @@
 """Schedules for automatic sequence resets. Sans-I/O: the current time is an argument.
 
-A schedule is a string such as `daily 17:00 America/New_York` or `sunday 17:00 America/New_York`. Times are Unix
-seconds.
+A schedule is a string such as `daily 17:00 America/New_York` or `sunday 17:00 America/New_York`.
 """
 
 import re
 from datetime import datetime, time, timedelta
 from typing import NamedTuple
 from zoneinfo import ZoneInfo, available_timezones
+
+from ordinal.times import UtcSeconds
 
 _DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _PATTERN = rf"(?:daily|{'|'.join(_DAYS)}) (?:[01][0-9]|2[0-3]):[0-5][0-9] [A-Za-z0-9_+/-]+"
@@ -30,7 +31,7 @@ class ResetSchedule(NamedTuple):
         day, time_of_day, zone = text.split()
         return cls(None if day == "daily" else _DAYS.index(day), time.fromisoformat(time_of_day), load_zone(zone))
 
-    def around(self, now: int) -> tuple[int, int]:
+    def around(self, now: UtcSeconds) -> tuple[UtcSeconds, UtcSeconds]:
         """Return the last reset time at or before `now`, and the next one.
 
         A time skipped by a clock change is delayed by the size of the change. A repeated time means its first
@@ -63,32 +64,32 @@ class ScheduledResets:
 
     def __init__(self) -> None:
         self._schedule: ResetSchedule | None = None
-        self._since = 0
+        self._since: UtcSeconds = 0
         self._before = 0
         self._steps_back = 0
         self._around = 0, 0
 
-    def set(self, schedule: str, now: int) -> None:
+    def set(self, schedule: str, now: UtcSeconds) -> None:
         """Replace the schedule from `now` on; an empty string disables it. Earlier resets remain due."""
         self._before, self._since = self.last(now), now
         self._schedule = ResetSchedule.parse(schedule) if schedule else None
         self._around = 0, 0
 
-    def set_back(self, now: int, step: int) -> None:
-        """Follow venue time back by `step` seconds to `now`. Resets up to `now` remain due."""
+    def set_back(self, now: UtcSeconds, step_s: int) -> None:
+        """Follow venue time back by `step_s` seconds to `now`. Resets up to `now` remain due."""
         self._before, self._since = self.last(now), now
-        self._steps_back += step
+        self._steps_back += step_s
 
-    def last(self, now: int) -> int:
+    def last(self, now: UtcSeconds) -> int:
         """Return the number of the last reset at or before `now`, or 0 if there is none."""
         last, _ = self._instants(now)
         return last + self._steps_back if last > self._since else self._before
 
-    def following(self, now: int) -> int:
+    def following(self, now: UtcSeconds) -> UtcSeconds:
         """Return the next reset time, or 0 if there is none."""
         return self._instants(now)[1]
 
-    def _instants(self, now: int) -> tuple[int, int]:
+    def _instants(self, now: UtcSeconds) -> tuple[UtcSeconds, UtcSeconds]:
         if self._schedule is not None and not self._around[0] <= now < self._around[1]:
             self._around = self._schedule.around(now)
         return self._around

@@ -18,13 +18,13 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import RejectedLogon
 from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.fix.session.events import LogonReceived
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.message_log.writer import MessageLog
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.transport.fix_connection import LINGER_S, ConnectionHandler, ConnectionOwner, FixConnection
+from ordinal.times import SECOND_NS
 
 _Connection = TypeVar("_Connection")
 
@@ -289,7 +289,7 @@ class Acceptor:
 
     def _is_too_fast(self, address: str) -> bool:
         """Count a new connection, and return whether its address exceeds `connections_per_s`."""
-        second = instant().monotonic // NANOSECONDS_PER_SECOND
+        second = instant().monotonic // SECOND_NS
         if second > self._second:
             self._second = second
             self._recent_connections.clear()

@@ -11,10 +11,10 @@ from typing import Protocol, cast
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason, location_of, reason_of
 from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.message_log.writer import ConnectionLog, MessageLog
 from ordinal.gateway.transport.allowance import Allowance
+from ordinal.times import SECOND_NS, DeadlineNs, Instant
 
 LINGER_S = 2.0
 """How long a peer has to read the remaining output after the connection starts to close."""
@@ -103,7 +103,7 @@ class FixConnection(asyncio.Protocol):
         self._on_closing: Callable[[], None] | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._timer: asyncio.TimerHandle | None = None
-        self._timer_due = 0
+        self._timer_due: DeadlineNs = 0
         self._linger_timer: asyncio.TimerHandle | None = None
 
     def bind(self, session_name: str, allowance: Allowance, on_closing: Callable[[], None]) -> None:
@@ -226,7 +226,7 @@ class FixConnection(asyncio.Protocol):
     async def wait_for_allowance(self) -> None:
         """Wait, for at most a second, until the participant's allowance covers what has been charged so far."""
         if wait_ns := self._allowance.wait_ns(instant().monotonic):
-            await asyncio.sleep(wait_ns / NANOSECONDS_PER_SECOND)
+            await asyncio.sleep(wait_ns / SECOND_NS)
 
     def _process_slice(self) -> bool:
         """Process the start of the held input. Return whether the connection must then wait for the allowance."""
@@ -302,8 +302,8 @@ class FixConnection(asyncio.Protocol):
         if error is not None:
             self.failed(error)
 
-    def set_timer(self, deadline: int) -> None:
-        """Arm the timer unless it already fires before `deadline`, in monotonic nanoseconds.
+    def set_timer(self, deadline: DeadlineNs) -> None:
+        """Arm the timer unless it already fires before `deadline`.
 
         Most messages only postpone a deadline, and an early call of `on_time` costs less than a new timer for each.
         """
@@ -312,7 +312,7 @@ class FixConnection(asyncio.Protocol):
                 return
             self._timer.cancel()
         self._timer_due = deadline
-        delay = max(0, deadline - time.monotonic_ns()) / NANOSECONDS_PER_SECOND
+        delay = max(0, deadline - time.monotonic_ns()) / SECOND_NS
         self._timer = self._loop.call_later(delay, self._on_time)
 
     def stop_timer(self) -> None:

@@ -38,7 +38,7 @@ from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, Payload, encode
 from ordinal.exchange.records.partitions import COMMAND, SESSION
 from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.platform.passwords import PasswordSet
-from ordinal.exchange.records.positions import Nanoseconds, Position
+from ordinal.exchange.records.positions import Position
 from ordinal.exchange.records.trading import operator_commands, reference_data
 from ordinal.exchange.records.trading.operator_commands import (
     DECIMAL_PATTERN,
@@ -73,6 +73,7 @@ from ordinal.history.venue_log import (
     partitions_changed_error,
 )
 from ordinal.polling import poll_statuses
+from ordinal.times import LogTimeNs
 
 _Table = TypeVar("_Table", bound=Table)
 _POLL_S = 0.02
@@ -112,7 +113,7 @@ def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
         raise UnreachableError(f"{data_dir.resolve()}: no venue has run here; {DATA_DIR_HINT}")
     directories = [sequencer_dir(venue, data_dir, process.name) for process in venue.processes_in_family("sequencer")]
     try:
-        accept_lost_logs(directories, Nanoseconds(time.time_ns()), attribution.who, attribution.why)
+        accept_lost_logs(directories, LogTimeNs(time.time_ns()), attribution.who, attribution.why)
     except NotApplicableError as error:
         raise UsageError(str(error)) from error
     return f"loss accepted: the next start on {data_dir.resolve()} will use the longest remaining log"

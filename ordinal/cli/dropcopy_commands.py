@@ -28,6 +28,7 @@ from ordinal.cli.parameters import Json, progress_bars
 from ordinal.dropcopy.errors import DatabaseUnavailableError, IngestionError, InvalidInputError
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.record_text import printable
+from ordinal.times import DAY_NS, SECOND_NS, UtcNs
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection
@@ -266,7 +267,7 @@ def confirm(
     with _open(file, db) as (config, database):
         now = time.time_ns()
         confirm_current(database, config, by, why, now)
-    until = now + round(config.monitoring.staleness_limit_s * 10**9)
+    until = now + round(config.monitoring.staleness_limit_s * SECOND_NS)
     summary = f"confirmed until {format_time(until)}; health follows within a few seconds"
     print(json.dumps({"confirmed_at": now, "valid_until": until}) if as_json else summary)
 
@@ -287,7 +288,7 @@ def prune(
     from ordinal.dropcopy.consumers.retention import prune
 
     with _open(file, db) as (config, database), progress_bars() as progress:
-        result = prune(database, config, time.time_ns() - keep_days * 86_400 * 10**9, partial(progress, "pruning"))
+        result = prune(database, config, time.time_ns() - keep_days * DAY_NS, partial(progress, "pruning"))
     summary = f"deleted {result.rows} rows; the log starts at {result.first_position}, limited by {result.limited_by}"
     print(json.dumps(result._asdict()) if as_json else summary)
 
@@ -365,7 +366,7 @@ def rebuild_reporting(file: ConfigFile, db: Db = None) -> None:
     print(f"wrote {files} {'file' if files == 1 else 'files'}")
 
 
-def _parse_covered_time(text: str) -> int:
+def _parse_covered_time(text: str) -> UtcNs:
     from ordinal.dropcopy.config import to_nanoseconds
 
     with suppress(ValueError):

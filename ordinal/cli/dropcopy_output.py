@@ -10,6 +10,7 @@ from rich.console import Console
 from rich.table import Table
 
 from ordinal.exchange.record_text import printable
+from ordinal.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
 if TYPE_CHECKING:
     from ordinal.dropcopy.consumers.rebuild import Rebuild
@@ -24,12 +25,13 @@ class LogFormatter(logging.Formatter):
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - overrides the standard library
         """Format everything but the traceback."""
-        return f"{format_time(int(record.created * 10**9))} {record.levelname} {printable(record.message)}"
+        return f"{format_time(int(record.created * SECOND_NS))} {record.levelname} {printable(record.message)}"
 
 
-def format_time(nanoseconds: int) -> str:
+def format_time(nanoseconds: UtcNs) -> str:
     """Format a time since 1970 as ISO 8601 in UTC, with milliseconds."""
-    return f"{datetime.fromtimestamp(nanoseconds // 10**9, UTC):%Y-%m-%dT%H:%M:%S}.{nanoseconds // 10**6 % 1000:03}Z"
+    seconds, rest = divmod(nanoseconds, SECOND_NS)
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{rest // MILLISECOND_NS:03}Z"
 
 
 def print_table(columns: Sequence[str], rows: Iterable[Mapping[str, object]]) -> None:

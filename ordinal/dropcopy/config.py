@@ -30,13 +30,12 @@ from pydantic import (
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
 from ordinal.gateway.fix.codec.messages import ROUTING_TAGS
 from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.times import DAY_NS, MICROSECOND_NS, SECOND_NS, UtcNs
 
-SECOND = 1_000_000_000
-DAY = 86_400 * SECOND
 Weekday = Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
 _WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
 
-_SAMPLE_WEEK = 20_458 * DAY  # 5 January 2026
+_SAMPLE_WEEK: UtcNs = 20_458 * DAY_NS  # 5 January 2026
 _UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SESSION_TAGS = (
     Tag.BEGIN_STRING, Tag.BODY_LENGTH, Tag.CHECK_SUM, Tag.MSG_SEQ_NUM, Tag.MSG_TYPE, Tag.POSS_DUP_FLAG,
@@ -54,7 +53,7 @@ _RELATIVE_SQLITE = re.compile(f"{_SQLITE}(?!:memory:)[^/?]")
 
 
 class ResetCalendar(BaseModel):
-    """A reset at a local time on some days of the week. Arguments and results are nanoseconds since 1970 UTC.
+    """A reset at a local time on some days of the week.
 
     A local time that a daylight saving change skips or repeats uses the UTC offset from before the change.
     """
@@ -72,19 +71,19 @@ class ResetCalendar(BaseModel):
             raise ValueError('expected a local time such as "16:00"')
         return time
 
-    def previous_reset(self, now: int) -> int:
+    def previous_reset(self, now: UtcNs) -> UtcNs:
         """Return the last reset at or before `now`."""
         return max(reset for reset in self._resets_around(now) if reset <= now)
 
-    def next_reset(self, now: int) -> int:
+    def next_reset(self, now: UtcNs) -> UtcNs:
         """Return the first reset after `now`."""
         return min(reset for reset in self._resets_around(now) if reset > now)
 
-    def _resets_around(self, now: int) -> list[int]:
-        today = dt.datetime.fromtimestamp(now // SECOND, self.time_zone).date()
+    def _resets_around(self, now: UtcNs) -> list[UtcNs]:
+        today = dt.datetime.fromtimestamp(now // SECOND_NS, self.time_zone).date()
         days = (today + dt.timedelta(offset) for offset in range(-8, 9))
         return [
-            int(dt.datetime.combine(day, self.time, self.time_zone).timestamp()) * SECOND
+            int(dt.datetime.combine(day, self.time, self.time_zone).timestamp()) * SECOND_NS
             for day in days
             if _WEEKDAYS[day.weekday()] in self.days
         ]
@@ -315,13 +314,13 @@ class VenueProfile(StrictTable):
 
 def _spans_a_reset(resets: ResetCalendar, until: ResetCalendar) -> bool:
     """Return whether any no-trading period of a sample week contains a further reset."""
-    starts = (resets.next_reset(_SAMPLE_WEEK + day * DAY) for day in range(7))
+    starts = (resets.next_reset(_SAMPLE_WEEK + day * DAY_NS) for day in range(7))
     return any(resets.next_reset(start) < until.next_reset(start) for start in starts)
 
 
-def to_nanoseconds(moment: datetime) -> int:
+def to_nanoseconds(moment: datetime) -> UtcNs:
     """Convert a time with a UTC offset to nanoseconds since 1970 UTC."""
-    return (moment - _UNIX_EPOCH) // timedelta(microseconds=1) * 1000
+    return (moment - _UNIX_EPOCH) // timedelta(microseconds=1) * MICROSECOND_NS
 
 
 class InstrumentTerms(StrictTable):
@@ -337,7 +336,7 @@ class InstrumentTerms(StrictTable):
     """What a position keeps if it is open when this entry changes the multiplier. Without it, booking stops."""
 
     @property
-    def effective_at(self) -> int:
+    def effective_at(self) -> UtcNs:
         """`effective` in nanoseconds since 1970 UTC."""
         return to_nanoseconds(self.effective)
 

@@ -10,13 +10,14 @@ from sqlalchemy import Connection, insert, select
 
 from ordinal.dropcopy.booking.queries import describe_pending_amendment, read_order_mismatches
 from ordinal.dropcopy.booking.settings import CONFIG_CHANGED
-from ordinal.dropcopy.config import SECOND, DropCopyConfig, VenueProfile
+from ordinal.dropcopy.config import DropCopyConfig, VenueProfile
 from ordinal.dropcopy.consumers.loop import HOLE, WATERMARK_AHEAD
 from ordinal.dropcopy.consumers.reporting import REPORTING_WRITE_FAILED
 from ordinal.dropcopy.database.log import DATA_LOST, read_open_holes
 from ordinal.dropcopy.database.schema import confirmations, consumer_watermarks, dropcopy_log, source
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import USE_NEW_DATABASE, IngestionError
+from ordinal.times import SECOND_NS, UtcNs
 
 MAX_HOLES = 100
 
@@ -29,11 +30,11 @@ class SourceFacts:
     """The state that the recorder last stored."""
 
     last_position: int
-    updated_at: int | None
+    updated_at: UtcNs | None
     connected: bool
     recovering: bool
-    in_sync_at: int | None
-    current_at: int | None
+    in_sync_at: UtcNs | None
+    current_at: UtcNs | None
     reason: str | None
 
 
@@ -43,11 +44,11 @@ class ConsumerFacts:
 
     name: str
     watermark: int = 0
-    updated_at: int | None = None
-    current_at: int | None = None
+    updated_at: UtcNs | None = None
+    current_at: UtcNs | None = None
     stop_code: str | None = None
     stop_detail: str | None = None
-    pending_since: int | None = None
+    pending_since: UtcNs | None = None
     """When the first unprocessed message was received."""
 
 
@@ -58,7 +59,7 @@ class OpenHole:
     id: int
     position: int
     kind: str
-    detected_at: int
+    detected_at: UtcNs
     detail: str
 
 
@@ -112,7 +113,7 @@ class ComponentCheck:
 class ResendWindow:
     """When the venue discards the oldest message that the recorder may still need."""
 
-    closes_at: int
+    closes_at: UtcNs
     remaining_s: int
 
 
@@ -139,8 +140,8 @@ class IngestionHealth:
         return [f"{check.name}: {check.code}: {check.reason}" for check in self.checks if check.code]
 
 
-def assess_health(facts: Facts, config: DropCopyConfig, now: int) -> IngestionHealth:
-    """Check the source and every enabled consumer. `now` is in nanoseconds since 1970 UTC."""
+def assess_health(facts: Facts, config: DropCopyConfig, now: UtcNs) -> IngestionHealth:
+    """Check the source and every enabled consumer."""
     consumers = {consumer.name: consumer for consumer in facts.consumers}
     checks = (
         _check_source(facts, config, now),
@@ -165,7 +166,7 @@ def report_outage(reason: str) -> IngestionHealth:
     )
 
 
-def _check_source(facts: Facts, config: DropCopyConfig, now: int) -> ComponentCheck:
+def _check_source(facts: Facts, config: DropCopyConfig, now: UtcNs) -> ComponentCheck:
     limit_s = config.monitoring.staleness_limit_s
     source = facts.source
     running = _is_recent(source.updated_at, PROCESS_TIMEOUT_S, now)
@@ -188,7 +189,7 @@ def _check_source(facts: Facts, config: DropCopyConfig, now: int) -> ComponentCh
     return ComponentCheck("source", connected, caught_up, current, _age_s(source.current_at, now), code, reason)
 
 
-def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfig, now: int) -> ComponentCheck:
+def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfig, now: UtcNs) -> ComponentCheck:
     limit_s = config.monitoring.staleness_limit_s
     running = _is_recent(consumer.updated_at, PROCESS_TIMEOUT_S, now)
     lag, position = facts.source.last_position - consumer.watermark, consumer.watermark + 1
@@ -214,25 +215,25 @@ def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfi
     return ComponentCheck(consumer.name, running, caught_up, current, _age_s(consumer.current_at, now), code, reason)
 
 
-def _find_resend_window(profile: VenueProfile, in_sync_at: int, now: int) -> ResendWindow | None:
+def _find_resend_window(profile: VenueProfile, in_sync_at: UtcNs, now: UtcNs) -> ResendWindow | None:
     limits = []
     if profile.reset:
         limits.append(profile.reset.next_reset(in_sync_at))
     if profile.resend_window_s:
-        limits.append(in_sync_at + round(profile.resend_window_s * SECOND))
-    return ResendWindow(min(limits), max(0, (min(limits) - now) // SECOND)) if limits else None
+        limits.append(in_sync_at + round(profile.resend_window_s * SECOND_NS))
+    return ResendWindow(min(limits), max(0, (min(limits) - now) // SECOND_NS)) if limits else None
 
 
-def _is_recent(time: int | None, limit_s: float, now: int) -> bool:
+def _is_recent(time: UtcNs | None, limit_s: float, now: UtcNs) -> bool:
     # After the clock steps back, a dead process's last report lies in the future.
-    return time is not None and -min(limit_s, PROCESS_TIMEOUT_S) * SECOND <= now - time <= limit_s * SECOND
+    return time is not None and -min(limit_s, PROCESS_TIMEOUT_S) * SECOND_NS <= now - time <= limit_s * SECOND_NS
 
 
-def _age_s(time: int | None, now: int) -> float | None:
-    return round((now - time) / SECOND, 3) if time else None
+def _age_s(time: UtcNs | None, now: UtcNs) -> float | None:
+    return round((now - time) / SECOND_NS, 3) if time else None
 
 
-def _describe_hole(facts: Facts, profile: VenueProfile, now: int) -> str:
+def _describe_hole(facts: Facts, profile: VenueProfile, now: UtcNs) -> str:
     source, holes = facts.source, facts.holes
     # An unrecoverable hole explains why no replay closes the ones before it.
     hole = next((hole for hole in holes if hole.kind == "unrecoverable"), holes[0])
@@ -255,12 +256,12 @@ def _describe_mismatches(mismatches: tuple[str, ...]) -> str:
     return f"{mismatches[0]}{others}; book what is missing with `reconcile`, or run `accept-loss --order ID`"
 
 
-def _describe_silence(role: str, updated_at: int | None, now: int) -> str:
+def _describe_silence(role: str, updated_at: UtcNs | None, now: UtcNs) -> str:
     since = f"last reported {_age_s(updated_at, now):.0f} s ago" if updated_at else "has never reported"
     return f"the {role} {since}; start it or check its log"
 
 
-def _describe_stale_source(facts: Facts, config: DropCopyConfig, now: int) -> str:
+def _describe_stale_source(facts: Facts, config: DropCopyConfig, now: UtcNs) -> str:
     source, profile = facts.source, config.profile
     age = _describe_staleness(source.current_at, config.monitoring.staleness_limit_s, now)
     if profile.feed_heartbeats:
@@ -272,14 +273,14 @@ def _describe_stale_source(facts: Facts, config: DropCopyConfig, now: int) -> st
     return "; ".join(filter(None, (age, source.reason or cause, remedy)))
 
 
-def _describe_staleness(current_at: int | None, limit_s: float, now: int) -> str:
+def _describe_staleness(current_at: UtcNs | None, limit_s: float, now: UtcNs) -> str:
     if current_at is None:
         return "not yet known to be current"
     return f"last known to be current {_age_s(current_at, now):.0f} s ago; staleness_limit_s is {limit_s:g}"
 
 
-def confirm_current(database: Database, config: DropCopyConfig, who: str, why: str, now: int) -> None:
-    """Record evidence as of `now`, in nanoseconds since 1970 UTC. The recorder adopts it within a second.
+def confirm_current(database: Database, config: DropCopyConfig, who: str, why: str, now: UtcNs) -> None:
+    """Record evidence as of `now`. The recorder adopts it within a second.
 
     Raises IngestionError if the source has a problem other than old evidence, or has feed heartbeats.
     """

@@ -14,7 +14,7 @@ from typing import BinaryIO, NamedTuple
 from sqlalchemy import insert, update
 
 from ordinal.dropcopy.booking.queries import PositionRow, read_positions
-from ordinal.dropcopy.config import SECOND, DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.loop import PAGE_ROWS, UNREADABLE_MESSAGE, ConsumerStopError
 from ordinal.dropcopy.consumers.rebuild import sweep_all
 from ordinal.dropcopy.consumers.trades import TradeConsumer
@@ -25,6 +25,7 @@ from ordinal.dropcopy.errors import InvalidInputError, reason_of
 from ordinal.dropcopy.health import assess_health, read_facts
 from ordinal.gateway.fix.codec.fields import parse_timestamp
 from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, Tag
+from ordinal.times import DAY_NS, UtcNs
 
 MAX_MESSAGE_BYTES = 1 << 20
 _BEGIN_STRING = rb"8=FIXT?\.\d\.\d(?:SP\d)?"
@@ -34,7 +35,7 @@ _LONGEST_START = 20
 MAX_GROUPS = 100
 MAX_LINES = 20
 MAX_GAPS = 100
-_LONGEST_TIMEOUT = 7 * 86_400 * SECOND
+_LONGEST_TIMEOUT_NS = 7 * DAY_NS
 _HEADER_FIELD = re.compile(rb"\x01(35|34|49|56|52|43|36|123|141)=([^\x01]*)")
 _VARYING = re.compile(r"(?<=ExecID )\S+|(?<![\w('])(?<!= )-?\d[\d.]*")
 """What differs between two stops with one cause. Tags in parentheses, quoted values and settings are part of it."""
@@ -136,7 +137,7 @@ class LogCheck:
 
 
 def check_log(
-    config: DropCopyConfig, path: Path, now: int, progress: Callable[[int, int], object] = lambda done, total: None
+    config: DropCopyConfig, path: Path, now: UtcNs, progress: Callable[[int, int], object] = lambda done, total: None
 ) -> LogCheck:
     """Book the venue's messages in a file, leaving out each one at which the consumer stops.
 
@@ -165,7 +166,7 @@ def check_log(
 
 
 class _Trial:
-    def __init__(self, scratch: ScratchDatabase, config: DropCopyConfig, now: int) -> None:
+    def __init__(self, scratch: ScratchDatabase, config: DropCopyConfig, now: UtcNs) -> None:
         self._scratch, self._config, self._now = scratch, config, now
         self._consumer = TradeConsumer(config)
         self._comp_ids = config.source.target_comp_id.encode(), config.source.sender_comp_id.encode()
@@ -207,7 +208,7 @@ class _Trial:
     def finish(self) -> LogCheck:
         self._book_rows()
         # Judge the books as a live, idle pipeline would after every timeout.
-        now, end = self._now + _LONGEST_TIMEOUT, self.result.messages
+        now, end = self._now + _LONGEST_TIMEOUT_NS, self.result.messages
         times = {"updated_at": now, "current_at": now}
         with self._scratch.write() as connection:
             connection.execute(update(source).values(last_position=end, connected=True, in_sync_at=now, **times))

@@ -29,6 +29,7 @@ from ordinal.gateway.fix.codec.fields import parse_unsigned, timestamp_text
 from ordinal.gateway.fix.codec.framing import Framing, OtherBeginString
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS
+from ordinal.times import MICROSECOND_NS, UtcNs
 
 TRANSCRIPTS = "*.fix", "*.def"
 """File name patterns. The public acceptance suites use `*.def`."""
@@ -200,7 +201,7 @@ async def _require_no_open_orders(certification: Certification, logon: Mapping[b
     sender = logon[Tag.SENDER_COMP_ID]
     names = {"VERSION": begin_string, "SENDER": sender, "TARGET": logon[Tag.TARGET_COMP_ID]}
     try:
-        with closing(_Connection(names, time.time_ns() // 1_000)) as connection:
+        with closing(_Connection(names, time.time_ns() // MICROSECOND_NS)) as connection:
             async with asyncio.timeout(certification.wait_s):
                 connection.attach(*await _connect(certification))
                 count = await _count_open_orders(connection, logon)
@@ -256,11 +257,10 @@ async def _request(connection: _Connection, message: str, expected: Mapping[byte
     raise _StepFailed(f"the acceptor closed the connection without a reply to {message.partition('|')[0]}")
 
 
-def render_record(certification: Certification, outcomes: Sequence[TranscriptResult], started: int, ended: int) -> str:
-    """Return the JSON certification record: peer, times, settings and the result of each transcript.
-
-    `started` and `ended` are in nanoseconds UTC.
-    """
+def render_record(
+    certification: Certification, outcomes: Sequence[TranscriptResult], started: UtcNs, ended: UtcNs
+) -> str:
+    """Return the JSON certification record: peer, times, settings and the result of each transcript."""
     record = {
         "started": timestamp_text(started).decode(),
         "ended": timestamp_text(ended).decode(),
@@ -306,7 +306,7 @@ async def _listen(certification: Certification) -> AsyncIterator[AcceptQueue]:
 async def _play(certification: Certification, steps: list[Step], accepted: AcceptQueue) -> str:
     """Play one transcript. Return the failure, or an empty string if it passed."""
     connections: dict[int, _Connection] = {}
-    first_id = time.time_ns() // 1_000
+    first_id = time.time_ns() // MICROSECOND_NS
     try:
         for step in steps:
             connection = connections.setdefault(step.connection, _Connection(certification.names, first_id))

@@ -19,6 +19,7 @@ from ordinal.fix_tools.terminal_language import InvalidCommandError, Terminal, d
 from ordinal.fix_tools.terminal_market import GROUPS, BookCommand, BookUnavailableError, MarketView, fetch_book
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.times import MILLISECOND_NS
 
 _HEART_BT_INT_S = 30
 _APPLICATION_TYPES = frozenset((b"8", b"9", b"j", b"r", b"B", b"W", b"X", b"Y", b"f"))
@@ -118,7 +119,7 @@ class _Connection:
             logon, self._on_message, on_logon=self._on_logon, application_types=_APPLICATION_TYPES, groups=GROUPS
         )
         # The venue rejects duplicate ClOrdIDs, so each run uses a new prefix.
-        self._terminal = Terminal(f"{logon.session}-{time.time_ns() // 1_000_000:x}")
+        self._terminal = Terminal(f"{logon.session}-{time.time_ns() // MILLISECOND_NS:x}")
         self._market = MarketView(self.session.send)
         self.is_answered = True
 

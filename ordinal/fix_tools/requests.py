@@ -14,6 +14,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_STATUS_REQUEST,
     Tag,
 )
+from ordinal.times import UtcNs
 
 TERMINAL_STATUSES = (b"2", b"4", b"8", b"C")
 """The values of OrdStatus(39) for a filled, canceled, rejected and expired order."""
@@ -94,7 +95,7 @@ class CancelAll(Struct, frozen=True):
 Request = NewOrderSingle | Replace | Cancel | OrderStatusRequest | CancelAll
 
 
-def encode_request(request: Request, wall: int) -> Message:
+def encode_request(request: Request, wall: UtcNs) -> Message:
     """Return the MsgType and body of a request. `wall` is TransactTime(60), in nanoseconds."""
     fields = {Tag.CL_ORD_ID: request.cl_ord_id, Tag.TRANSACT_TIME: timestamp_text(wall).decode()}
     if not isinstance(request, CancelAll):

@@ -10,10 +10,9 @@ from dataclasses import dataclass
 from ordinal.errors import CheckFailedError, UnreachableError, connection_error
 from ordinal.exchange.record_text import printable
 from ordinal.fix_tools.requests import Request, encode_request
-from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS, Fields
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary, GroupDefinition
-from ordinal.gateway.fix.instant import MICROSECONDS
 from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
@@ -59,7 +58,7 @@ class ClientSession:
         self._on_logon = on_logon
         comp_ids = logon.session.encode(), logon.target.encode()
         dictionary = DataDictionary(b"FIX.4.4", groups=groups or {})
-        settings = SessionSettings(*comp_ids, dictionary, application_types, time_decimals=MICROSECONDS)
+        settings = SessionSettings(*comp_ids, dictionary, application_types, time_decimals=MICROSECOND_DECIMALS)
         self._initiator = Initiator(settings, self._on_events)
         self._changed = asyncio.Event()
         self._logout_text = ""

@@ -18,6 +18,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_STATUS_REQUEST,
     Tag,
 )
+from ordinal.times import UtcNs
 
 TIMES_IN_FORCE: Final = {"day": "0", "gtc": "1", "open": "2", "ioc": "3", "fok": "4", "gtd": "6", "close": "7"}
 _SELF_TRADE_MODES: Final = {"newest": "1", "oldest": "2", "both": "3", "decrement": "100"}
@@ -177,7 +178,7 @@ class Terminal:
         """Whether any request is unanswered."""
         return bool(self._pending)
 
-    def command(self, line: str, wall: int) -> Command | str | Table:
+    def command(self, line: str, wall: UtcNs) -> Command | str | Table:
         """Parse a line. Return a message to send or output to display. Raises InvalidCommandError."""
         line = " ".join(line.split())
         if not line.isprintable():
@@ -223,7 +224,7 @@ class Terminal:
         self._orders[number] = order
         return order
 
-    def _new_order(self, match: re.Match[str], wall: int) -> bytes:
+    def _new_order(self, match: re.Match[str], wall: UtcNs) -> bytes:
         options, price = {Tag.TIME_IN_FORCE: "0"} | parse_options(match["options"]), match["price"] or ""
         if price.lower() == "best":
             order_type, price = "K", ""
@@ -246,7 +247,7 @@ class Terminal:
             *options.items(),
         )
 
-    def _replace(self, match: re.Match[str], wall: int) -> bytes:
+    def _replace(self, match: re.Match[str], wall: UtcNs) -> bytes:
         order = self._get_by_number(match["number"])
         quantity, price = match["quantity"] or order.quantity, match["price"] or order.price
         options = parse_options(match["options"])
@@ -267,7 +268,7 @@ class Terminal:
             *options.items(),
         )
 
-    def _cancel(self, order: TerminalOrder, wall: int) -> bytes:
+    def _cancel(self, order: TerminalOrder, wall: UtcNs) -> bytes:
         return encode_body(
             (Tag.ORIG_CL_ORD_ID, order.cl_ord_id),
             (Tag.ORDER_ID, order.order_id),
@@ -357,7 +358,7 @@ def encode_body(*fields: tuple[bytes, str]) -> bytes:
     return bytes(message.encode(raw=True))
 
 
-def _time(wall: int) -> str:
+def _time(wall: UtcNs) -> str:
     return timestamp_text(wall).decode()
 
 

@@ -24,7 +24,7 @@ from typing import NamedTuple
 from ordinal.gateway.fix.codec.fields import SOH, timestamp_text
 from ordinal.gateway.fix.codec.framing import checksum
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
+from ordinal.times import SECOND_NS, UtcNs
 
 _LINE = re.compile(r"([IEWie])(?:(\d),)?(.+)")
 _PLACEHOLDER = re.compile(r"<([A-Z]+)(?:([+-]\d+))?>")
@@ -113,14 +113,14 @@ def _steps(text: str) -> Iterator[Step]:
         yield Step(number, _MESSAGES[letter], connection, message)
 
 
-def frame_to_send(message: str, placeholders: Placeholders, now: int) -> bytes:
-    """Encode a message. `now` is in nanoseconds UTC. Raises TranscriptError for an unknown placeholder."""
+def frame_to_send(message: str, placeholders: Placeholders, now: UtcNs) -> bytes:
+    """Encode a message. Raises TranscriptError for an unknown placeholder."""
 
     def substitute(match: re.Match[str]) -> str:
         name, shift = match[1], int(match[2] or 0)
         if name == "TIME":
             # Whole seconds, as in the public suites, whose deliberately wrong lengths assume this width.
-            return timestamp_text(now + shift * NANOSECONDS_PER_SECOND)[:_WHOLE_SECONDS].decode()
+            return timestamp_text(now + shift * SECOND_NS)[:_WHOLE_SECONDS].decode()
         return _resolve_placeholder(match[0], name, shift, placeholders) or "<NONE>"
 
     fields = _PLACEHOLDER.sub(substitute, _with_header(message, "SENDER", "TARGET", "<OUT>")).split("|")[:-1]

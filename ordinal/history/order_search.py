@@ -24,6 +24,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 from ordinal.exchange.streams.api import History, HistoryRemovedError
 from ordinal.history.audit.workers import Progress
 from ordinal.history.venue_log import VenueLayout
+from ordinal.times import UtcNs
 
 _VENUE_ID = re.compile(r"-(0|[1-9][0-9]{0,18})(?:-(0|[1-9][0-9]{0,18}))?")
 """What follows the partition in an OrderID or an ExecID."""
@@ -32,7 +33,7 @@ _VENUE_ID = re.compile(r"-(0|[1-9][0-9]{0,18})(?:-(0|[1-9][0-9]{0,18}))?")
 class OrderMatch(NamedTuple):
     """An order, and the time and session of the first record about it that has the identifier."""
 
-    time: int
+    time: UtcNs
     order_id: str
     session: str
 

@@ -18,6 +18,7 @@ from ordinal.exchange.records.positions import End, Record, StreamPosition
 from ordinal.exchange.streams.api import History, HistoryRemovedError
 from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.history.order_search import encode_needle
+from ordinal.times import UtcNs
 
 Location = tuple[str, int]
 """A report's user stream and stream position."""
@@ -29,11 +30,11 @@ class SentReport(NamedTuple):
     session: str
     sequence_index: int | None
     msg_seq_num: int
-    sending_time: int
+    sending_time: UtcNs
 
 
 def find_sent_reports(
-    log: History, locations: Collection[Location], since: int, end: End
+    log: History, locations: Collection[Location], since: UtcNs, end: End
 ) -> Iterator[tuple[Location, SentReport]]:
     """Yield each message with one of the reports, which were not sent before the time `since`.
 

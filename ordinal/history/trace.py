@@ -55,6 +55,7 @@ from ordinal.history.audit.workers import Progress
 from ordinal.history.order_search import encode_needle
 from ordinal.history.sent_reports import Location, SentReport, find_sent_reports
 from ordinal.history.venue_log import VenueLayout, parse_order_id
+from ordinal.times import UtcNs
 
 _HEADINGS = (
     "partition",
@@ -205,7 +206,7 @@ class _Search:
             key=lambda it: (-timelines[it.partition].count_later_steps(it.record.position), it.record.sequencing_time),
         )
 
-    def _find_earliest_time(self) -> int:
+    def _find_earliest_time(self) -> UtcNs:
         """Return a time before all the order's records, whichever partition's clock has stamped them."""
         order = self._order
         return Timeline(self._log, self._partition).correct(order.position, order.sequencing_time) - _CLOCK_MARGIN_NS

@@ -20,7 +20,6 @@ from ordinal.exchange.hosting.process_config import ProcessConfig, Role, Supervi
 from ordinal.exchange.hosting.status_client import name_supervisor
 from ordinal.exchange.records.ledger.names import TRANSACTOR
 from ordinal.exchange.records.partitions import CLEARING, PartitionKind, Ticks, select_by_ticks
-from ordinal.exchange.records.positions import Nanoseconds
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS, VenueClock
 from ordinal.exchange.telemetry.status import (
     DEGRADED,
@@ -51,6 +50,7 @@ from ordinal.polling import (
     select_indexer,
     select_statuses,
 )
+from ordinal.times import SECOND_NS, LogTimeNs, MonotonicSeconds
 
 NEW_PARTITION_GRACE_S = 30.0
 """How long a partition added to a running venue may take to start trading before health fails."""
@@ -94,16 +94,16 @@ class _PositionTracker:
         self._stale_after_s = stale_after_s
         self._past: deque[tuple[float, int]] = deque()
         self.end = -1
-        self.moved_at: float | None = None
+        self.moved_at: MonotonicSeconds | None = None
 
-    def observe(self, end: int, now: float) -> None:
+    def observe(self, end: int, now: MonotonicSeconds) -> None:
         if end != self.end:
             self.end, self.moved_at = end, now
         self._past.append((now, end))
         while len(self._past) > 1 and self._past[1][0] <= now - self._stale_after_s:
             self._past.popleft()
 
-    def stale(self, now: float) -> bool:
+    def stale(self, now: MonotonicSeconds) -> bool:
         return self.moved_at is None or now - self.moved_at > self._stale_after_s
 
     @property
@@ -114,7 +114,7 @@ class _PositionTracker:
         """
         return self._past[0][1] if len(self._past) > 1 else 0
 
-    def age_s(self, now: float) -> float:
+    def age_s(self, now: MonotonicSeconds) -> float:
         return 0.0 if self.moved_at is None else round(now - self.moved_at, 3)
 
 
@@ -126,9 +126,9 @@ class HealthEvaluator:
         self._trackers: dict[str, _PositionTracker] = {}
         self._states = ReplicaStates()
         self._homes: dict[str, str] = {}
-        self._grace_deadlines: dict[str, float] = {}
+        self._grace_deadlines: dict[str, MonotonicSeconds] = {}
         """For each recently added partition, the deadline to start trading."""
-        self._behind_since: dict[str, dict[str, float]] = {}
+        self._behind_since: dict[str, dict[str, MonotonicSeconds]] = {}
         """By partition and NATS server, the time since which a follower has not caught up."""
         self.expect(config)
 
@@ -155,8 +155,8 @@ class HealthEvaluator:
         others |= {*config.monitor.monitors, *list_indexers(config)}
         self.gateways = [name for name in config.monitor.processes if name not in others]
 
-    def evaluate(self, polled: Mapping[str, PollResult], now: float) -> Health:
-        """Evaluate one round. `now` is in monotonic seconds and must not decrease between calls."""
+    def evaluate(self, polled: Mapping[str, PollResult], now: MonotonicSeconds) -> Health:
+        """Evaluate one round. `now` must not decrease between calls."""
         node = _node_reasons(select_statuses(polled, NodeStatus).values())
         if not select_engine(self._config).is_clustered:
             partitions = {name: self._check_partition(name, polled, node, now) for name in self._homes}
@@ -187,7 +187,9 @@ class HealthEvaluator:
             return Health(FAILED, checks, states)
         return Health(DEGRADED if any(check.reason for check in checks) else OK, checks, states)
 
-    def _is_trading(self, partitions: Mapping[str, Check], replicas: list[tuple[Role, Check]], now: float) -> bool:
+    def _is_trading(
+        self, partitions: Mapping[str, Check], replicas: list[tuple[Role, Check]], now: MonotonicSeconds
+    ) -> bool:
         """Whether every partition is sequencing and has a live replica of each pair. New partitions are exempt."""
         pairs: dict[tuple[str | None, str], list[Check]] = {}
         for role, check in replicas:
@@ -205,7 +207,7 @@ class HealthEvaluator:
         return idle <= self._grace_deadlines.keys()
 
     def _check_partition(
-        self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float
+        self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: MonotonicSeconds
     ) -> Check:
         sequencer = self._homes[name]
         status = polled[sequencer].status
@@ -233,7 +235,7 @@ class HealthEvaluator:
         ]
         return Check(name, True, caught_up, current, tracker.age_s(now), _join_reasons(reasons))
 
-    def _check_replicated_partition(self, name: str, polled: Mapping[str, PollResult], now: float) -> Check:
+    def _check_replicated_partition(self, name: str, polled: Mapping[str, PollResult], now: MonotonicSeconds) -> Check:
         """Check a partition on JetStream, where every sequenced record is settled."""
         tracker, indexer = self._tracker(name), select_indexer(self._config, polled)
         if indexer is None:
@@ -265,7 +267,7 @@ class HealthEvaluator:
             yield _connection_check(entry.indexer, self._disconnect_reason(entry.indexer, polled, node))
 
     def _check_replica(
-        self, process: str, role: Role, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float
+        self, process: str, role: Role, polled: Mapping[str, PollResult], node: Mapping[str, str], now: MonotonicSeconds
     ) -> Check:
         name = str(role)
         tracker = self._tracker(name)
@@ -285,7 +287,7 @@ class HealthEvaluator:
         return replace(progress, reason=_join_reasons(reasons))
 
     def _check_committer(
-        self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float
+        self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: MonotonicSeconds
     ) -> Check:
         """Check an extra committer against the log it replicates, using the byte offsets its sequencer reports."""
         sequencer = self._committers[name]
@@ -301,7 +303,9 @@ class HealthEvaluator:
         tracker.observe(link.position, now)
         return self._check_progress(name, tracker, source.earlier_end, source, now)
 
-    def _check_gateway(self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: float) -> Check:
+    def _check_gateway(
+        self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: MonotonicSeconds
+    ) -> Check:
         down_reason = self._disconnect_reason(name, polled, node)
         status = polled[name].status
         if down_reason or not isinstance(status, GatewayStatus):
@@ -330,7 +334,12 @@ class HealthEvaluator:
         )
 
     def _check_ledger(
-        self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], can_execute: bool, now: float
+        self,
+        name: str,
+        polled: Mapping[str, PollResult],
+        node: Mapping[str, str],
+        can_execute: bool,
+        now: MonotonicSeconds,
     ) -> Check:
         """Check that a ledger service follows the clearing partition, and that its operations are executed."""
         tracker, source, status = self._tracker(f"{name} {CLEARING}"), self._tracker(CLEARING), polled[name].status
@@ -341,7 +350,7 @@ class HealthEvaluator:
         if not status.ready:
             return Check(name, True, False, False, tracker.age_s(now), status.reason)
         progress = self._check_progress(name, tracker, source.earlier_end, source, now)
-        waited_s = status.in_flight_age_ns / 1e9
+        waited_s = status.in_flight_age_ns / SECOND_NS
         stalls = [
             "" if can_execute else "no transactor is working",
             f"an operation has been in flight for {waited_s:.1f} s" if waited_s > self._stale_after_s else "",
@@ -350,7 +359,7 @@ class HealthEvaluator:
         return replace(progress, current=current, reason=_join_reasons([progress.reason, *stalls]))
 
     def _check_progress(
-        self, name: str, tracker: _PositionTracker, required_end: int, source: _PositionTracker, now: float
+        self, name: str, tracker: _PositionTracker, required_end: int, source: _PositionTracker, now: MonotonicSeconds
     ) -> Check:
         """Check that a reader of `source` has reached `required_end` and advances while the source does."""
         caught_up = tracker.end >= required_end
@@ -376,7 +385,7 @@ class HealthEvaluator:
         return self._trackers.setdefault(name, _PositionTracker(self._stale_after_s))
 
 
-def _disconnected_check(name: str, tracker: _PositionTracker, reason: str, now: float) -> Check:
+def _disconnected_check(name: str, tracker: _PositionTracker, reason: str, now: MonotonicSeconds) -> Check:
     return Check(name, False, False, False, tracker.age_s(now), reason)
 
 
@@ -385,7 +394,7 @@ def _connection_check(name: str, reason: str) -> Check:
     return Check(name, not reason, not reason, not reason, 0.0, reason)
 
 
-def _describe_silence(tracker: _PositionTracker, now: float) -> str:
+def _describe_silence(tracker: _PositionTracker, now: MonotonicSeconds) -> str:
     return f"nothing was sequenced for {tracker.age_s(now):.1f} s: no clock ticks reach it"
 
 
@@ -416,14 +425,14 @@ def _explain_cluster_clock(indexer: str, status: IndexerStatus, partition: Parti
         # Stall detection compares the times of two partitions (decision 94).
         return f"{source}: {reason}; until then, gateways may reject new orders as in a stall"
     if (behind_ns := partition.system_time - status.now) > TOLERANCE_NS:
-        problem = f"the system clock of the host of {indexer} is {behind_ns // 10**9} s behind the latest timestamp"
+        problem = f"the system clock of the host of {indexer} is {behind_ns // SECOND_NS} s behind the latest timestamp"
         return f"{problem} of {source}; synchronize the clocks of the hosts"
     return ""
 
 
 def read_clock(partition: PartitionStatus) -> VenueClock:
     """Return the state of a running partition's clock."""
-    return VenueClock(Nanoseconds(partition.venue_time), Nanoseconds(partition.system_time))
+    return VenueClock(LogTimeNs(partition.venue_time), LogTimeNs(partition.system_time))
 
 
 def _join_reasons(reasons: Iterable[str]) -> str:

@@ -43,9 +43,8 @@ from ordinal.polling import (
     select_indexer,
     select_statuses,
 )
+from ordinal.times import MICROSECOND_NS, SECOND_NS
 
-_NANOSECONDS = 1_000_000_000
-_MICROSECONDS = 1_000_000
 _FREE_BYTES = "Free bytes on the log's disk."
 _REPLICA_DIFFERENCES = "Streams whose replicas wrote different bytes at one position."
 
@@ -109,11 +108,11 @@ def _counter(name: str, text: str, labels: tuple[str, ...], samples: Samples) ->
 
 def _histogram(name: str, text: str, label: str, histograms: Mapping[str, Histogram | None]) -> Metric:
     family = HistogramMetricFamily(f"ordinal_{name}", text, labels=(label,))
-    bounds = [*(str(bound / _NANOSECONDS) for bound in BOUNDS_NS), "+Inf"]
+    bounds = [*(str(bound / SECOND_NS) for bound in BOUNDS_NS), "+Inf"]
     for value, histogram in histograms.items():
         if histogram is not None:
             buckets = list(zip(bounds, accumulate(histogram.counts), strict=False))
-            family.add_metric((value,), buckets, histogram.sum_ns / _NANOSECONDS)
+            family.add_metric((value,), buckets, histogram.sum_ns / SECOND_NS)
     return family
 
 
@@ -146,11 +145,11 @@ def _process_metrics(polled: Mapping[str, PollResult], supervisors: Container[st
     )  # fmt: skip
     yield _counter(
         "process_cpu_seconds", "CPU time used.", label,
-        (((name,), status.cpu_us / _MICROSECONDS) for name, status in processes.items()),
+        (((name,), status.cpu_us * MICROSECOND_NS / SECOND_NS) for name, status in processes.items()),
     )  # fmt: skip
     yield _gauge(
         "process_start_time_seconds", "When the process started, in seconds UTC.", label,
-        (((name,), status.started / _NANOSECONDS) for name, status in processes.items()),
+        (((name,), status.started / SECOND_NS) for name, status in processes.items()),
     )  # fmt: skip
     supervised = [child for node in select_statuses(polled, NodeStatus).values() for child in node.processes]
     yield _counter(
@@ -260,7 +259,7 @@ def _log_metrics(sequencers: Mapping[str, SequencerStatus]) -> Iterator[Metric]:
     yield _gauge("log_free_bytes", _FREE_BYTES, label, ((key, log.free_bytes) for key, log in logs))
     yield _gauge(
         "log_sync_seconds_median", "Median time of the last syncs.", label,
-        (((name,), status.log.sync_us_p50 / _MICROSECONDS) for name, status in sequencers.items()),
+        (((name,), status.log.sync_us_p50 * MICROSECOND_NS / SECOND_NS) for name, status in sequencers.items()),
     )  # fmt: skip
     yield _histogram(
         "log_sync_seconds", "Time to write and sync each group of blocks.", "sequencer",
@@ -314,7 +313,7 @@ def _decoder_metrics(statuses: Iterable[DecoderHostStatus], health: Health) -> I
     yield _gauge(
         "checkpoint_hold_seconds_longest", "Longest decoder pause caused by a checkpoint.", labels,
         (
-            (key, decoder.checkpoint.longest_pause_ns / _NANOSECONDS)
+            (key, decoder.checkpoint.longest_pause_ns / SECOND_NS)
             for key, decoder in zip(keys, decoders, strict=True)
             if decoder.checkpoint is not None  # clocks have no checkpoints
         ),

@@ -18,6 +18,7 @@ from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import Pipeline, PipelineObserver
 from ordinal.polling import INTERVAL_S, PollResult, StatusPoller, list_supervisors, select_statuses
+from ordinal.times import MonotonicSeconds
 
 log = logger()
 
@@ -26,15 +27,15 @@ _TRANSITION_S = 30.0
 
 
 class HealthLog:
-    """Logs changes of health, except those that a start or an orderly stop causes. Times are monotonic seconds."""
+    """Logs changes of health, except those that a start or an orderly stop causes."""
 
-    def __init__(self, now: float) -> None:
+    def __init__(self, now: MonotonicSeconds) -> None:
         self._logged = OK
         self._previous: Health | None = None
         self._in_transition: set[str] = set()
         self._quiet_until = now + _TRANSITION_S
 
-    def observe(self, health: Health, in_transition: set[str], now: float) -> None:
+    def observe(self, health: Health, in_transition: set[str], now: MonotonicSeconds) -> None:
         """Take one round's result, and the names of the supervisors that are starting or stopping their processes."""
         # Each result is logged one round late, because a stopped process can be polled before its supervisor.
         previous, self._previous = self._previous, health

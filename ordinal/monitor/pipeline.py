@@ -30,6 +30,7 @@ from ordinal.exchange.telemetry.status import (
 )
 from ordinal.monitor.health import find_decoder_status
 from ordinal.polling import NOT_POLLED, NodeRow, PollResult, list_indexers, list_nodes, select_indexer, select_statuses
+from ordinal.times import SECOND_NS, UtcNs
 
 KEPT_EVENTS = 50
 Severity = Literal["info", "warning", "error"]
@@ -65,7 +66,7 @@ class EventLog:
     def __init__(self) -> None:
         self.events: deque[Event] = deque(maxlen=KEPT_EVENTS)
         self.processes: dict[str, ProcessRow] = {}
-        self._started: dict[str, int] = {}
+        self._started: dict[str, UtcNs] = {}
         self._down: set[str] = set()
         self._children: dict[str, list[str]] = {}
         """The processes that each supervisor last listed."""
@@ -181,7 +182,7 @@ class PipelineObserver:
 
     def __init__(self) -> None:
         self._events = EventLog()
-        self._samples: dict[Hashable, deque[tuple[int, int]]] = {}
+        self._samples: dict[Hashable, deque[tuple[UtcNs, int]]] = {}
 
     def observe(
         self,
@@ -219,7 +220,7 @@ class _StageBuilder:
         config: ProcessConfig,
         polled: Mapping[str, PollResult],
         health: Health,
-        samples: dict[Hashable, deque[tuple[int, int]]],
+        samples: dict[Hashable, deque[tuple[UtcNs, int]]],
     ) -> None:
         self._config = config
         self._polled = polled
@@ -334,7 +335,9 @@ class _StageBuilder:
         if not samples or status.now != samples[-1][0]:
             samples.append((status.now, count))
         first_time, first_count = samples[0]
-        return round((count - first_count) * 1e9 / (status.now - first_time), 1) if status.now > first_time else None
+        return (
+            round((count - first_count) * SECOND_NS / (status.now - first_time), 1) if status.now > first_time else None
+        )
 
 
 def _find_stage(partition: str) -> str:

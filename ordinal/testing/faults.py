@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from ordinal.gateway.fix.codec.framing import TRAILERS, checksum
 from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.times import MonotonicSeconds
 
 _TRAILER = re.compile(rb"\x0110=[0-9]{3}\x01")
 _FRAME = re.compile(rb"(8=FIX[^\x01]*\x01)9=0*([0-9]{1,9})\x01(35=.*\x01)(10=[0-9]{3}\x01)", re.DOTALL)
@@ -81,7 +82,7 @@ class FaultScript:
 class Delivery(NamedTuple):
     """Bytes for the client, and the earliest time to send them, in seconds."""
 
-    at: float
+    at: MonotonicSeconds
     data: bytes
 
 
@@ -124,7 +125,7 @@ class FaultFilter:
         frame = b"%b9=%d\x01%b" % (message.begin_string, len(body), body)
         return frame + TRAILERS[checksum(frame)]
 
-    def filter_outbound(self, data: bytes, now: float) -> list[Delivery]:
+    def filter_outbound(self, data: bytes, now: MonotonicSeconds) -> list[Delivery]:
         """Return what to send to the client, in order, for bytes from the venue. Then check `must_disconnect`."""
         deliveries = []
         for frame in _take_frames(self._outbound, data):

@@ -7,7 +7,7 @@ from ordinal.exchange.record_text import payload_text, record_to_json, record_to
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.session_journal import AdministrativeRun, MessagesSent, StoredRun
-from ordinal.exchange.records.positions import Nanoseconds, Position, Record, StreamPosition
+from ordinal.exchange.records.positions import Position, Record, StreamPosition
 from ordinal.exchange.records.registry import AnyRecord
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
 from ordinal.exchange.records.trading.order_entry import (
@@ -22,13 +22,14 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import OrderRejected, OrderStatus, Trade, TradeHalf
 from ordinal.history.trace import TraceEntry
+from ordinal.times import LogTimeNs
 from tests.kit.records import amend, new_order
 
-TIME = Nanoseconds(1_700_000_000_123_456_789)
+TIME = LogTimeNs(1_700_000_000_123_456_789)
 
 
 def record(stream: str, payload: bytes) -> Record:
-    return Record(Position(12), stream, StreamPosition(3), Nanoseconds(TIME - 1), TIME, payload)
+    return Record(Position(12), stream, StreamPosition(3), LogTimeNs(TIME - 1), TIME, payload)
 
 
 NEW_ORDER = new_order(1, 2, "C1", None, "ALFA", Side.BUY, OrderType.LIMIT, TimeInForce.DAY, 100, 10_050)

@@ -28,7 +28,6 @@ from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.codec.parser import split_fields
 from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
 from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST, Version
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.session.events import Event, ResetReceived
 from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
 from ordinal.gateway.fix.session.state import SequenceState
@@ -45,6 +44,7 @@ from ordinal.gateway.order_entry.converter import (
     RequestConverter,
     SessionReject,
 )
+from ordinal.times import Instant
 from tests.fuzzing.frames import Member
 from tests.gateway.order_entry.requests import Reference
 from tests.kit.records import new_order

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ordinal.gateway.fix.instant import MICROSECONDS, Instant
+from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.fix.session.events import Event, LoggedOn, ResetReceived
 from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
@@ -13,6 +13,7 @@ from ordinal.gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.venue_session import create_session
+from ordinal.times import Instant
 
 NINE_O_CLOCK = 1_767_603_600_000_000_000
 """2026-01-05 09:00:00 UTC in nanoseconds."""
@@ -88,7 +89,7 @@ def code_of(reject_text: str) -> str:
 
 def member_settings(name: str, venue: str, types: frozenset[bytes], limits: Limits = DEFAULT_LIMITS) -> SessionSettings:
     """Return the settings of a FIX 4.4 client that accepts the given application messages."""
-    return SessionSettings(name.encode(), venue.encode(), FIX44, types, limits, MICROSECONDS)
+    return SessionSettings(name.encode(), venue.encode(), FIX44, types, limits, MICROSECOND_DECIMALS)
 
 
 class ResendItem(NamedTuple):

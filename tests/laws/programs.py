@@ -22,7 +22,7 @@ from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.platform.epochs import EpochBegan
 from ordinal.exchange.records.platform.projection import ProjectionEntry
-from ordinal.exchange.records.positions import Nanoseconds, Outputs, Position, Record, StreamPosition
+from ordinal.exchange.records.positions import Outputs, Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import (
@@ -70,6 +70,7 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import OrderAccepted, Trade, decode_tape
+from ordinal.times import LogTimeNs
 from tests.kit.clearing_partition import TRADES, funded
 from tests.kit.records import UNITS, amend, day_end_at
 from tests.laws.clearing_programs import clearing_program
@@ -135,7 +136,7 @@ class SequencedPartition:
         position = len(self.records)
         stream_position = self._stream_ends.get(stream, 0)
         self._stream_ends[stream] = stream_position + 1
-        now = Nanoseconds(1_750_000_000_000_000_000 + position * FIVE_MINUTES)
+        now = LogTimeNs(1_750_000_000_000_000_000 + position * FIVE_MINUTES)
         record = Record(Position(position), stream, StreamPosition(stream_position), now, now, payload)
         self.records.append(record)
         return record

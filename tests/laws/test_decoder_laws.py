@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import encode, try_decode
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.positions import Nanoseconds, Position, Record, StreamPosition
+from ordinal.exchange.records.positions import Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
 from ordinal.exchange.records.trading.trade_tape import MassResponse, decode_tape
@@ -27,6 +27,7 @@ from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.sessions.delivery.dispatcher import recipients
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
+from ordinal.times import LogTimeNs
 from tests.kit.clearing_partition import funded
 from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS
@@ -325,7 +326,7 @@ def render_reject(reject: Any, session: str) -> bytes:
 
 
 def _record(position: int, stream: str, payload: bytes) -> Record:
-    now = Nanoseconds(position)
+    now = LogTimeNs(position)
     return Record(Position(position), stream, StreamPosition(position * 3), now, now, payload)
 
 

@@ -11,7 +11,6 @@ from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import SOH, Fields, Group
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.dictionary.tags import HEADER_TAGS, NEW_ORDER_SINGLE, POSS_RESEND
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from ordinal.gateway.fix.session.events import LogonReceived
 from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
 from ordinal.gateway.fix.session.memory_store import MemoryStore
@@ -19,6 +18,7 @@ from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from ordinal.gateway.messages.venue_session import create_session
+from ordinal.times import SECOND_NS
 
 COMP_ID = b"ISLD"
 KEPT_SESSIONS = (b"FIRM-1", b"FIRM-2")
@@ -148,7 +148,7 @@ class EchoServer:
 async def _read(reader: asyncio.StreamReader, deadline: int) -> bytes:
     """Return the next input, or nothing at `deadline` (monotonic nanoseconds). Raises EOFError after the last input."""
     try:
-        async with asyncio.timeout((deadline - instant().monotonic) / NANOSECONDS_PER_SECOND):
+        async with asyncio.timeout((deadline - instant().monotonic) / SECOND_NS):
             data = await reader.read(65_536)
     except TimeoutError:
         return b""

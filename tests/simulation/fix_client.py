@@ -13,11 +13,11 @@ from typing import cast
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.dictionary.tags import HEARTBEAT, LOGON, RESEND_REQUEST
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, ResendRequested
 from ordinal.gateway.fix.session.memory_store import MemoryStore
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.fix.session.settings import Limits
+from ordinal.times import Instant
 from tests.kit.wire import member_settings
 from tests.simulation.hosting import PASSWORD
 from tests.simulation.world import SimulatedProcess

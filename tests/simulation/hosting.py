@@ -211,7 +211,7 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
     return [
         *((module, "GATEWAY_TIMEOUT_TICKS", GATEWAY_TIMEOUT_TICKS) for module in (connection_tracker, oracle)),
         (ordinal.gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
-        (ordinal.gateway.drop_copy.application, "NANOSECONDS_PER_SECOND", FEED_HEARTBEAT_NS),
+        (ordinal.gateway.drop_copy.application, "SECOND_NS", FEED_HEARTBEAT_NS),
         (deduplication, "PAGE_TRANSACTIONS", PAGE_TRANSACTIONS),
         (sandbox, "Sandbox", _compile_once),
         (run_ledger, "ApiServer", _LedgerPort),

@@ -6,7 +6,7 @@ from typing import Any
 from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.platform.session_journal import StateChangeReason
-from ordinal.exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
+from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.streams.local import client
 from ordinal.exchange.streams.local.appender import Appender
 from ordinal.exchange.streams.local.stream_writer import OwnedWriter
@@ -18,6 +18,7 @@ from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
 from ordinal.gateway.sessions.journal import JournalState, SessionJournal
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.sessions.replayer import Replayer
+from ordinal.times import LogTimeNs
 from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
 
@@ -35,7 +36,7 @@ def fencing_tokens_lost(_: World) -> Iterator[Replacement]:
         if not self.starts_at_end and end > self.next:
             payloads = [payload for run in self._retained for payload in run.payloads()]
             self.restart(StreamPosition(end))
-            self.stage(payloads, Nanoseconds(0))
+            self.stage(payloads, LogTimeNs(0))
         opened(self, number, end, settled)
 
     yield Appender, "__init__", init_without_tokens

@@ -10,8 +10,9 @@ from ordinal.exchange.records.ledger.transactions import Alert, AlertReason, Sta
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.streams.api import ReadGapError, ReadRun
 from ordinal.exchange.telemetry.log import logger
+from ordinal.times import SECOND_NS, UtcNs
 
-_ALERT_INTERVAL_NS = 60 * 1_000_000_000
+_ALERT_INTERVAL_NS = 60 * SECOND_NS
 """The minimum sequencing time between two log events for one kind of alert. Every trade may raise one."""
 log = logger()
 
@@ -22,7 +23,7 @@ class TransactionActivity:
     def __init__(self) -> None:
         self.statuses: Counter[Status] = Counter()
         self._suppressed: Counter[AlertReason] = Counter()
-        self._quiet_until: dict[AlertReason, int] = {}
+        self._quiet_until: dict[AlertReason, UtcNs] = {}
 
     def observe(self, transactions: Sequence[Transaction]) -> None:
         """Record newly committed transactions."""

@@ -15,6 +15,7 @@ from ordinal.exchange.ledger.service.errors import OutcomeUnknownError
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.streams.api import Publication, ReadGapError
+from ordinal.times import MonotonicSeconds
 
 
 class WaitLevel(StrEnum):
@@ -36,7 +37,7 @@ class _Batch:
     end: int
     count: int
     size: int
-    submitted_at: float
+    submitted_at: MonotonicSeconds
     answer: asyncio.Future[list[Transaction]]
     committed: list[Transaction] = field(default_factory=list)
     computed: list[Transaction] = field(default_factory=list)
@@ -58,7 +59,7 @@ class Pipeline:
         self.in_flight = 0
 
     @property
-    def oldest_submitted_at(self) -> float | None:
+    def oldest_submitted_at(self) -> MonotonicSeconds | None:
         """The time at which the oldest batch in flight was published."""
         return self._batches[0].submitted_at if self._batches else None
 
@@ -70,7 +71,7 @@ class Pipeline:
         )
 
     def publish(
-        self, payloads: Sequence[bytes], wait: WaitLevel, now: float, count: int
+        self, payloads: Sequence[bytes], wait: WaitLevel, now: MonotonicSeconds, count: int
     ) -> asyncio.Future[list[Transaction]]:
         """Publish a non-empty batch of `count` operations. Cancelling the returned future does not withdraw it."""
         first, answer = self._publication.next, asyncio.get_running_loop().create_future()

@@ -23,6 +23,7 @@ from ordinal.exchange.records.ledger.transactions import FunctionChanged, Hold, 
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, ReadGapError, StreamClient
+from ordinal.times import SECOND_NS, MonotonicNs, MonotonicSeconds
 
 _MAX_CHARGE_NS = 20_000_000
 """The most that one read counts against `ledger_read_percent`. Any longer time is mostly spent in a queue."""
@@ -48,13 +49,15 @@ class PacedReader:
     """Reads from the sequencer, whose event loop also sequences orders.
 
     All queries take turns, one block at a time, and each read is followed by a pause in proportion to its duration. So
-    an order waits for at most one read. `clock` returns monotonic seconds.
+    an order waits for at most one read.
     """
 
-    def __init__(self, client: StreamClient, limits: LedgerServiceLimits, clock: Callable[[], float]) -> None:
+    def __init__(
+        self, client: StreamClient, limits: LedgerServiceLimits, clock: Callable[[], MonotonicSeconds]
+    ) -> None:
         self._client = client
         self._limits = limits
-        self._pacer = Pacer(limits.ledger_read_percent, lambda: round(clock() * 1e9))
+        self._pacer = Pacer(limits.ledger_read_percent, lambda: MonotonicNs(round(clock() * SECOND_NS)))
         self._waiting = 0
         self.reads = 0
 

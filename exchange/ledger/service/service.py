@@ -28,6 +28,7 @@ from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.streams.api import SEQUENCED, SETTLED, StreamClient, Subscription, retry_until_connected
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import LedgerIndexes, LedgerStatus
+from ordinal.times import SECOND_NS, MonotonicSeconds
 
 _SHUTTING_DOWN = "the ledger service is shutting down"
 
@@ -51,7 +52,7 @@ class LedgerService:
         clients: Mapping[str, StreamClient],
         process: str,
         limits: LedgerServiceLimits,
-        clock: Callable[[], float] | None = None,
+        clock: Callable[[], MonotonicSeconds] | None = None,
     ) -> None:
         self._clients = clients
         self._client = clients[CLEARING]
@@ -141,7 +142,7 @@ class LedgerService:
             indexes=self.indexes,
             position=0 if self._subscription is None else self._subscription.end,
             in_flight=self._pipeline.in_flight,
-            in_flight_age_ns=0 if oldest is None else int((self._clock() - oldest) * 1e9),
+            in_flight_age_ns=0 if oldest is None else int((self._clock() - oldest) * SECOND_NS),
             waiting_requests=self._waiting,
             accounts=len(state.accounts),
             holds=len(state.holds),

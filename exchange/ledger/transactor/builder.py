@@ -23,6 +23,7 @@ from ordinal.exchange.records.ledger.transactions import (
     FunctionRun,
     Status,
 )
+from ordinal.times import UtcNs
 
 _NEW_ACCOUNT = Account()
 
@@ -56,7 +57,7 @@ class TransactionBuilder:
 
     __slots__ = ("_balances", "_in_bounds", "alerts", "effects", "entries", "functions", "ledger", "state", "time")
 
-    def __init__(self, ledger: Ledger, time: int) -> None:
+    def __init__(self, ledger: Ledger, time: UtcNs) -> None:
         self.ledger = ledger
         self.state = ledger.state
         self.time = time

@@ -25,6 +25,7 @@ from ordinal.exchange.records.ledger.transactions import (
     TransactionReversed,
 )
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES
+from ordinal.times import UtcNs
 
 _PART = "booked-trades"
 
@@ -48,8 +49,8 @@ class ExpiryQueue:
             if len(self._heap) > 2 * len(self._holds):
                 self.rebuild()
 
-    def pop_due(self, now: int) -> Hold | None:
-        """Remove and return the first open hold that has expired at `now` (nanoseconds UTC), if any."""
+    def pop_due(self, now: UtcNs) -> Hold | None:
+        """Remove and return the first open hold that has expired at `now`, if any."""
         while self._heap and self._heap[0][0] <= now:
             expires_at, name = heappop(self._heap)
             hold = self._holds.get(name)

@@ -50,10 +50,10 @@ from ordinal.exchange.records.ledger.transactions import (
 )
 from ordinal.exchange.records.positions import skip_lost
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES
+from ordinal.times import SECOND_NS
 
 _LIMIT_NAMES = (*(field.name for field in fields(LedgerLimits)), REMEMBERED_TRADES)
 
-_SECOND_NS = 1_000_000_000
 _NOT_OPEN = {
     Status.UNKNOWN_HOLD: "does not exist",
     Status.HOLD_POSTED: "is already posted",
@@ -182,7 +182,7 @@ def place_hold(builder: TransactionBuilder, operation: PlaceHold) -> None:
         raise RejectedError(Status.HOLD_EXISTS, f"hold {name!a} is open or was closed recently; choose another name")
     pending = sum(isinstance(effect, Hold) - isinstance(effect, HoldClosed) for effect in builder.effects)
     check_capacity(len(builder.state.holds) + pending, builder.ledger.limits.open_holds, "open_holds")
-    expires_at = builder.time + operation.timeout_s * _SECOND_NS if operation.timeout_s else 0
+    expires_at = builder.time + operation.timeout_s * SECOND_NS if operation.timeout_s else 0
     builder.effects.append(Hold(name, source, target, asset, pack_amount(amount), expires_at, operation.timeout_s))
     builder.add_entry(source, asset, 0, amount)
 

@@ -38,6 +38,7 @@ from ordinal.exchange.records.ledger.transactions import (
 from ordinal.exchange.records.platform import epochs, venue_time
 from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import clock, reference_data
+from ordinal.times import UtcNs
 
 VERSION = 5
 """Increment this when output or snapshot bytes change for any input (docs/internals/decoder-versions.md)."""
@@ -67,7 +68,13 @@ class Transactor:
         return stream.startswith((OPERATIONS_PREFIX, TRADES_PREFIX)) or stream in _NAMED_INPUTS
 
     def apply(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         """Execute a record and return its transaction, or the expiries that a clock tick causes."""
         if stream.startswith(OPERATIONS_PREFIX):
@@ -99,7 +106,13 @@ class Transactor:
         return (output,)
 
     def reject_quarantined(
-        self, position: int, stream: str, stream_position: int, event_time: int, sequencing_time: int, payload: bytes
+        self,
+        position: int,
+        stream: str,
+        stream_position: int,
+        event_time: UtcNs,
+        sequencing_time: UtcNs,
+        payload: bytes,
     ) -> Outputs:
         """Reject a record without executing it. The holds that a skipped tick would expire are left to the next one.
 
@@ -120,7 +133,7 @@ class Transactor:
         self.ledger.restore(parts)
 
     def _on_submission(
-        self, stream: str, stream_position: int, now: int, payload: bytes, is_quarantined: bool = False
+        self, stream: str, stream_position: int, now: UtcNs, payload: bytes, is_quarantined: bool = False
     ) -> Outputs:
         ledger, submission = self.ledger, try_decode(decode_submission, payload)
         if submission is None:
@@ -154,12 +167,12 @@ class Transactor:
         ledger.apply(transaction)
         return ((self._destination, output),)
 
-    def _reject_unread(self, stream: str, stream_position: int, now: int, reason: tuple[Status, str]) -> Outputs:
+    def _reject_unread(self, stream: str, stream_position: int, now: UtcNs, reason: tuple[Status, str]) -> Outputs:
         """Reject a record that was not decoded."""
         builder = TransactionBuilder(self.ledger, now)
         return (self._emit(builder, stream, stream_position, None, _reject(builder, stream, RejectedError(*reason))),)
 
-    def _expire_holds(self, tick: int, now: int) -> Iterator[tuple[Destination, bytes]]:
+    def _expire_holds(self, tick: int, now: UtcNs) -> Iterator[tuple[Destination, bytes]]:
         for _ in range(self.ledger.limits.hold_expiries_per_tick):
             hold = self.ledger.expiries.pop_due(now)
             if hold is None:

@@ -9,6 +9,7 @@ from ordinal.exchange.matching.order_types import OVERNIGHT
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.trading.order_entry import DisconnectCompleted, SessionConnected, SessionDisconnected
 from ordinal.exchange.records.trading.trade_tape import CancelReason
+from ordinal.times import UtcNs
 
 
 class ConnectionStateHandler:
@@ -20,7 +21,10 @@ class ConnectionStateHandler:
         self._executor = executor
 
     def on_record(
-        self, source: OrderSource, record: SessionConnected | SessionDisconnected | DisconnectCompleted, event_time: int
+        self,
+        source: OrderSource,
+        record: SessionConnected | SessionDisconnected | DisconnectCompleted,
+        event_time: UtcNs,
     ) -> None:
         """Apply a connection state record that a gateway wrote at `event_time`."""
         tracker, participant, session = self._market.connections, source.participant, source.session
@@ -35,7 +39,7 @@ class ConnectionStateHandler:
                     self._cancel_orders([disconnect])
         self._report(participant, session)
 
-    def on_tick(self, now: int) -> None:
+    def on_tick(self, now: UtcNs) -> None:
         """Cancel the orders of the sessions whose grace period ends with this clock tick."""
         if disconnects := self._market.connections.tick(now):
             self._cancel_orders(disconnects)

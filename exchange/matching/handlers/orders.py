@@ -11,7 +11,7 @@ from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, is_moved_order, 
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.credit import CreditHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.market import MILLISECOND, Market, OrderSource
+from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import (
     DAY,
@@ -58,6 +58,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, Reject, RejectReason
 from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
+from ordinal.times import MILLISECOND_NS, UtcNs
 
 _ORDERS = Work.ORDERS
 _CONTINUOUS = TradingPhase.CONTINUOUS
@@ -81,7 +82,7 @@ class OrdersInScope(NamedTuple):
 class OrderHandler:
     """Validates the requests that enter, change or ask about one order.
 
-    `delay` is the time in nanoseconds from the gateway's receipt of a request to its sequencing. `stale` is whether it
+    `delay_ns` is the time from the gateway's receipt of a request to its sequencing. `stale` is whether it
     is a resent request that is too old to execute.
     """
 
@@ -91,7 +92,7 @@ class OrderHandler:
         self._executor = executor
         self._credit = credit
 
-    def on_new_order(self, source: OrderSource, request: NewOrder, delay: int, stale: bool = False) -> None:
+    def on_new_order(self, source: OrderSource, request: NewOrder, delay_ns: int, stale: bool = False) -> None:
         """Accept and execute a new order, or reject it."""
         attributes = request.attributes
         instrument = self._market.instruments.get(attributes.symbol)
@@ -101,7 +102,7 @@ class OrderHandler:
                 price = instrument.sides[attributes.side][1].best()
             attributes = structs.replace(attributes, price=price)
         is_plain = instrument is not None and _is_plain(attributes, instrument)
-        reject = self._validate_request(source, request.cl_ord_id, delay, stale)
+        reject = self._validate_request(source, request.cl_ord_id, delay_ns, stale)
         reject = reject or self._validate_order(source, request, attributes, instrument, is_plain)
         if reject is not None:
             self._reject_order(source, request, reject)
@@ -130,13 +131,13 @@ class OrderHandler:
         source.ids.remember(request.cl_ord_id, order.position, None, self._market.remembered_orders)
         self._executor.cancel(order, CancelReason.REQUESTED, _accept_change(source, request, order), ends_event=True)
 
-    def on_replace(self, source: OrderSource, request: ReplaceOrder, delay: int, stale: bool = False) -> None:
+    def on_replace(self, source: OrderSource, request: ReplaceOrder, delay_ns: int, stale: bool = False) -> None:
         """Replace an order, or reject the request."""
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
         if target is not None:
             request = _drop_repeats(request, target.order.attributes)
         reject = (
-            self._validate_request(source, request.cl_ord_id, delay, stale)
+            self._validate_request(source, request.cl_ord_id, delay_ns, stale)
             or self._validate_replace(request, target)
             or _validate_target(request, target, request.account)
         )
@@ -187,7 +188,7 @@ class OrderHandler:
         else:
             self._tape.write_status(source, request, target)
 
-    def on_poss_dup(self, source: OrderSource, poss_dup: PossDupRequest, delay: int) -> None:
+    def on_poss_dup(self, source: OrderSource, poss_dup: PossDupRequest, delay_ns: int) -> None:
         """Execute a resent order or replace at most once, and only if it is not stale."""
         request = poss_dup.request
         canceled_at = self._market.connections.canceled_at(source.participant, source.session)
@@ -197,14 +198,14 @@ class OrderHandler:
             # PossResend(97)=Y on a known order gets its status, not a second order (FIX 4.4 vol. 2, PossResend).
             self.on_status(source, _build_status_request(request))
         elif isinstance(request, NewOrder):
-            self.on_new_order(source, request, delay, stale)
+            self.on_new_order(source, request, delay_ns, stale)
         elif isinstance(request, ReplaceOrder):
-            self.on_replace(source, request, delay, stale)
+            self.on_replace(source, request, delay_ns, stale)
         else:
             self.on_invalid(source, request, stale)
 
     def _validate_request(
-        self, source: OrderSource, cl_ord_id: str, delay: int = 0, stale: bool = False, is_cancel: bool = False
+        self, source: OrderSource, cl_ord_id: str, delay_ns: int = 0, stale: bool = False, is_cancel: bool = False
     ) -> Reject | None:
         if source.ids is None:
             return Reject(RejectReason.UNKNOWN_PARTICIPANT)
@@ -214,9 +215,11 @@ class OrderHandler:
         if not is_cancel and (reject := quotas.admit(source.participant, _ORDERS, ORDER_RECORDS, self._tape.now)):
             return reject
         limit = self._market.stall_timeout_ns
-        if delay > limit:
-            return Reject(RejectReason.LATE_ORDER, f"delay {delay // MILLISECOND} ms, limit {limit // MILLISECOND} ms")
-        if delay < -MAX_CLOCK_STEP_NS:
+        if delay_ns > limit:
+            return Reject(
+                RejectReason.LATE_ORDER, f"delay {delay_ns // MILLISECOND_NS} ms, limit {limit // MILLISECOND_NS} ms"
+            )
+        if delay_ns < -MAX_CLOCK_STEP_NS:
             return Reject(RejectReason.CLOCK_NOT_ACCEPTED)
         if stale:
             return Reject(RejectReason.STALE_ORDER)
@@ -421,7 +424,7 @@ def _build_status_request(order: NewOrder | InvalidOrder) -> StatusRequest:
     )
 
 
-def _is_stale(poss_dup: PossDupRequest, now: int, canceled_at: int) -> bool:
+def _is_stale(poss_dup: PossDupRequest, now: UtcNs, canceled_at: UtcNs) -> bool:
     """Return whether a request was first sent too long ago, or before a cancel on disconnect.
 
     An old request must not execute when a FIX engine resends it automatically: the market may have moved, or the member

@@ -9,11 +9,11 @@ from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING
 from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.matching.volatility import SECOND
 from ordinal.exchange.records.trading.operator_commands import PhaseSet
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.reference.trading_calendar import find_period
+from ordinal.times import SECOND_NS, UtcNs
 
 _SUSPENDED = (TradingPhase.HALTED, TradingPhase.DELISTED)
 
@@ -35,11 +35,11 @@ class PhaseHandler:
         if market.scheduled_phase is not previous:
             self._enter_scheduled_phase()
 
-    def set_back(self, step: int) -> None:
-        """Follow venue time back by `step` nanoseconds. Auctions keep the time that they had left."""
+    def set_back(self, step_ns: int) -> None:
+        """Follow venue time back by `step_ns` nanoseconds. Auctions keep the time that they had left."""
         for instrument in self._market.instruments.values():
             if instrument.auction is not None and instrument.auction.end is not None:
-                instrument.auction.end = max(self._tape.now, instrument.auction.end - step)
+                instrument.auction.end = max(self._tape.now, instrument.auction.end - step_ns)
         if self._market.schedule is not None:
             self.on_schedule(self._market.schedule[0])
 
@@ -55,7 +55,7 @@ class PhaseHandler:
         if not instruments:
             subject = "every instrument that is not halted" if named is None else named.symbol
             self._tape.write_command_rejected(RejectReason.NOTHING_TO_DO, f"{subject} is in this phase already")
-        end = self._tape.now + command.duration_s * SECOND if command.duration_s else None
+        end = self._tape.now + command.duration_s * SECOND_NS if command.duration_s else None
         for instrument in instruments:
             self._change(instrument, phase, end)
 
@@ -81,7 +81,7 @@ class PhaseHandler:
         self._apply_due_changes(now)
         market.next_deadline = market.find_next_deadline(now)
 
-    def _apply_due_changes(self, now: int) -> None:
+    def _apply_due_changes(self, now: UtcNs) -> None:
         """Apply the transition that is due, or else end the auctions whose time limit has passed."""
         market = self._market
         if market.schedule is not None and market.schedule[1].end <= now:
@@ -93,8 +93,8 @@ class PhaseHandler:
                 closes = instrument.phase is TradingPhase.CLOSING_AUCTION
                 self._change(instrument, TradingPhase.CLOSED if closes else TradingPhase.CONTINUOUS)
 
-    def _change(self, instrument: TradedInstrument, phase: TradingPhase, end: int | None = None) -> None:
-        """Take an instrument to a phase, with any uncross. `end` is an auction's time limit, in nanoseconds UTC."""
+    def _change(self, instrument: TradedInstrument, phase: TradingPhase, end: UtcNs | None = None) -> None:
+        """Take an instrument to a phase, with any uncross. `end` is an auction's time limit."""
         executor, price = self._executor, None
         if instrument.phase is TradingPhase.HALTED:
             # Otherwise one outlier trade would block orders at the true price (docs/members/rules.md, halts).
@@ -134,5 +134,5 @@ class PhaseHandler:
         return [each for each in self._market.instruments.values() if each.phase not in _SUSPENDED]
 
 
-def _find_time_limit(instrument: TradedInstrument) -> int | None:
+def _find_time_limit(instrument: TradedInstrument) -> UtcNs | None:
     return None if instrument.auction is None else instrument.auction.end

@@ -14,6 +14,7 @@ from ordinal.exchange.records.ledger.amounts import InputAmount, Scale
 from ordinal.exchange.records.ledger.credit import SetAside
 from ordinal.exchange.records.ledger.names import Text
 from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.times import DAY_S
 
 MAX_BINARY_BYTES = 60 * 1024
 """Leaves room for the rest of a Submission within MAX_PAYLOAD_BYTES."""
@@ -21,7 +22,7 @@ MAX_BINARY_BYTES = 60 * 1024
 MAX_ARGUMENTS = 16
 
 MAX_CHAIN_LENGTH = 64
-MAX_HOLD_TIMEOUT_S = 10 * 366 * 86_400
+MAX_HOLD_TIMEOUT_S = 10 * 366 * DAY_S
 
 
 class RegisterFunction(Payload, frozen=True, tag=Kind.REGISTER_FUNCTION.value):

@@ -9,6 +9,7 @@ from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.ledger.amounts import Amount, InputAmount, Scale, to_exact
 from ordinal.exchange.records.ledger.credit import BudgetReport
 from ordinal.exchange.records.ledger.names import Text
+from ordinal.times import UtcNs
 
 DEFAULT_QUOTE_SCALE = 2
 """The scale of a quote asset that was not defined before its first use."""
@@ -39,7 +40,7 @@ class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
 
     cause: int
     number: int
-    transact_time: int
+    transact_time: UtcNs
     symbol: Text
     base: Text
     quote: Text

@@ -19,6 +19,7 @@ from ordinal.exchange.records.ledger.trades import MarketRecord, Remainder, Trad
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.trading.ids import format_trade_id
+from ordinal.times import UtcNs
 
 ENTRIES_BEFORE_FEES = 4
 MAX_ENTRIES = 256
@@ -169,7 +170,7 @@ class Hold(Payload, frozen=True, tag=Kind.HOLD.value):
     target: str
     asset: str
     amount: Amount
-    expires_at: int = 0
+    expires_at: UtcNs = 0
     timeout_s: int = 0
 
 
@@ -256,7 +257,7 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
     """
 
     id: int
-    time: int
+    time: UtcNs
     source: str
     source_position: int
     reference: str

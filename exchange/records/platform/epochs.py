@@ -9,6 +9,7 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
+from ordinal.times import UtcNs
 
 STREAM = "epochs"
 LOSS_STREAM = "operator"
@@ -47,14 +48,14 @@ class LossAccepted(Payload, frozen=True, tag=Kind.LOSS_ACCEPTED.value):
 class RecordsLost(Payload, frozen=True, tag=Kind.RECORDS_LOST.value):
     """Notifies the readers of a symbol or clearing partition of a LossAccepted (decision 85).
 
-    The partition is intact below position `first`, up to the sequencing time `intact_until` (nanoseconds UTC; 0 if
+    The partition is intact below position `first`, up to the sequencing time `intact_until` (0 if
     nothing survived). Every identifier that the lost records can have used is below `next_id`.
     """
 
     who: str
     why: str
     first: int
-    intact_until: int
+    intact_until: UtcNs
     next_id: int
 
 

@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
+from ordinal.times import UtcNs
 
 STREAMS = "projection/"
 """The name prefix of projection streams. No decoder reads them."""
@@ -33,7 +34,7 @@ class Projected(Payload, frozen=True, tag=Kind.PROJECTED.value):
     partition: str
     stream: str
     stream_position: int
-    sequencing_time: int
+    sequencing_time: UtcNs
     record: bytes
 
 

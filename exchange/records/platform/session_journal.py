@@ -12,6 +12,7 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
+from ordinal.times import UtcNs
 
 STATE_EVERY = 256
 """Every multiple of this stream position holds a SessionState, so any sequence number is found in a few reads."""
@@ -121,13 +122,13 @@ Run = AdministrativeRun | ReportRun | StoredRun
 
 
 class MessagesSent(Payload, frozen=True, tag=Kind.MESSAGES_SENT.value):
-    """Consecutive outbound messages from MsgSeqNum `first_seq_num`, sent at `sending_time` (nanoseconds UTC).
+    """Consecutive outbound messages from MsgSeqNum `first_seq_num`, sent at `sending_time`.
 
     See SessionState for `settled_inbound_seq_num`.
     """
 
     first_seq_num: int
-    sending_time: int
+    sending_time: UtcNs
     settled_inbound_seq_num: int
     runs: list[Run]
 

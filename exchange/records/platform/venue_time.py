@@ -1,6 +1,6 @@
 """The record with which the operator sets venue time to the system clock, and the limit that requires it (decision 94).
 
-Venue time is the sequencing time that a partition would assign now. Times are in nanoseconds UTC.
+Venue time is the sequencing time that a partition would assign now.
 """
 
 from collections.abc import Callable
@@ -9,13 +9,14 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload, try_decode
 from ordinal.exchange.records.kinds import Kind
+from ordinal.times import DAY_NS, UtcNs
 
 STREAM = "_time"
 """The stream of ClockAccepted in every partition. Retention never removes it. No CompID has such a name."""
 
 MAX_CLOCK_STEP_DAYS = 7
 """The longest forward step of the system clock that venue time follows without a ClockAccepted."""
-MAX_CLOCK_STEP_NS = MAX_CLOCK_STEP_DAYS * 86_400 * 1_000_000_000
+MAX_CLOCK_STEP_NS = MAX_CLOCK_STEP_DAYS * DAY_NS
 
 
 class ClockAccepted(Payload, frozen=True, tag=Kind.CLOCK_ACCEPTED.value):
@@ -24,7 +25,7 @@ class ClockAccepted(Payload, frozen=True, tag=Kind.CLOCK_ACCEPTED.value):
     Sequencing time can decrease only at this record. `previous_time` is venue time just before it.
     """
 
-    previous_time: int
+    previous_time: UtcNs
     who: str
     why: str
 
@@ -37,7 +38,7 @@ def decode_clock_accepted(payload: bytes) -> ClockAccepted:
     return _decode(payload)
 
 
-def measure_step_back(payload: bytes, now: int) -> int:
+def measure_step_back_ns(payload: bytes, now: UtcNs) -> int:
     """Return the nanoseconds by which a record sequenced at `now` set venue time back, or 0 if it did not."""
     record = try_decode(decode_clock_accepted, payload)
     return 0 if record is None else max(0, record.previous_time - now)

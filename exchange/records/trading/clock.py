@@ -10,6 +10,7 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
+from ordinal.times import UtcNs
 
 STREAM = "clock"
 TICK_PAYLOAD = b""
@@ -24,10 +25,10 @@ HEARTBEAT_STREAM = "heartbeat"
 
 
 class MatcherHeartbeat(Payload, frozen=True, tag=Kind.MATCHER_HEARTBEAT.value):
-    """The matcher has processed clock tick number `tick`, which was sequenced at `tick_time` (nanoseconds UTC)."""
+    """The matcher has processed clock tick number `tick`, which was sequenced at `tick_time`."""
 
     tick: int
-    tick_time: int
+    tick_time: UtcNs
 
 
 decode_heartbeat: Callable[[bytes], MatcherHeartbeat] = msgspec.msgpack.Decoder(MatcherHeartbeat).decode

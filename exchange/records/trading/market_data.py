@@ -1,7 +1,7 @@
 """Records of a symbol partition's `market-data` stream. They identify no participant, session, account or ClOrdID.
 
 An event is everything that one order, command or uncross changed. Readers publish the book only between events
-(decisions 57 and 107). Prices are in ticks, quantities in lots, and times in nanoseconds UTC.
+(decisions 57 and 107). Prices are in ticks, and quantities in lots.
 """
 
 from collections.abc import Callable
@@ -14,6 +14,7 @@ from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import Units
 from ordinal.exchange.records.trading.trade_tape import Notional
+from ordinal.times import UtcNs
 
 STREAM = "market-data"
 DECODER = "marketdata"
@@ -46,7 +47,7 @@ class InstrumentRedefined(Payload, frozen=True, tag=Kind.INSTRUMENT_REDEFINED.va
 
     definition: InstrumentDefined
     cause: int
-    time: int
+    time: UtcNs
     phase: TradingPhase
 
     @property
@@ -60,7 +61,7 @@ class PublicTrade(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid
 
     cause: int
     number: int
-    time: int
+    time: UtcNs
     price: int
     quantity: int
     aggressor: Side | None
@@ -80,7 +81,7 @@ class BookChanged(Payload, frozen=True, tag=Kind.BOOK_CHANGED.value):
 
     symbol: str
     cause: int
-    time: int
+    time: UtcNs
     levels: tuple[LevelUpdate, ...]
     trade: PublicTrade | None
     ends_event: bool
@@ -91,7 +92,7 @@ class PhaseChanged(Payload, frozen=True, tag=Kind.PHASE_CHANGED.value):
 
     symbol: str
     cause: int
-    time: int
+    time: UtcNs
     phase: TradingPhase
 
 
@@ -103,7 +104,7 @@ class IndicationChanged(Payload, frozen=True, tag=Kind.INDICATION_CHANGED.value)
 
     symbol: str
     cause: int
-    time: int
+    time: UtcNs
     price: int | None
     volume: Notional
     imbalance: Notional
@@ -119,7 +120,7 @@ class PublicTradeAmended(Payload, frozen=True, tag=Kind.PUBLIC_TRADE_AMENDED.val
 
     symbol: str
     cause: int
-    time: int
+    time: UtcNs
     trade: PublicTrade
     candles: dict[int, PackedCandle | None]
     statistics: PackedCandle | None
@@ -130,7 +131,7 @@ class PublicTradeAmended(Payload, frozen=True, tag=Kind.PUBLIC_TRADE_AMENDED.val
 class TradingDayStarted(Payload, frozen=True, tag=Kind.TRADING_DAY_STARTED.value):
     """The previous trading day has ended. The statistics of every instrument start again."""
 
-    time: int
+    time: UtcNs
 
 
 class TimeSetBack(Payload, frozen=True, tag=Kind.TIME_SET_BACK.value):
@@ -140,7 +141,7 @@ class TimeSetBack(Payload, frozen=True, tag=Kind.TIME_SET_BACK.value):
     """
 
     symbol: str
-    time: int
+    time: UtcNs
     statistics: PackedCandle | None
     previous_close: PublicTrade | None
 
@@ -148,7 +149,7 @@ class TimeSetBack(Payload, frozen=True, tag=Kind.TIME_SET_BACK.value):
 class MarketHeartbeat(Payload, frozen=True, tag=Kind.MARKET_HEARTBEAT.value):
     """The stream is complete up to `time`. Written once a second, and to end an event that is still open."""
 
-    time: int
+    time: UtcNs
 
 
 class InputSkipped(Payload, frozen=True, tag=Kind.INPUT_SKIPPED.value):

@@ -17,11 +17,13 @@ from ordinal.exchange.records.codec import MAX_INT, Options, Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.reference_data import ValidUnits
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.times import UtcNs
 
 NO_ORDER = -1
 """The order position of a ClOrdID that never identified an order, or of a malformed OrderID(37)."""
 
 Unsigned = Annotated[int, msgspec.Meta(ge=0, le=MAX_INT)]
+_Time = Annotated[UtcNs, msgspec.Meta(ge=0, le=MAX_INT)]
 
 Route = bytes
 """The FIX-encoded routing fields of a reply, such as `57=DESK-1` followed by SOH. Empty if there are none.
@@ -121,8 +123,8 @@ class OrderOptions(Options, frozen=True):
     """MaxFloor(111) in lots: the most that an iceberg displays."""
     post_only: bool = False
     """ExecInst(18)=6: the order may not trade on entry."""
-    expire_time: Unsigned = 0
-    """ExpireTime(126) of a GTD order, in nanoseconds UTC."""
+    expire_time: _Time = 0
+    """ExpireTime(126) of a GTD order."""
     expire_date: Unsigned = 0
     """ExpireDate(432) of a GTD order, as the number YYYYMMDD: its last trading day."""
     self_trade_mode: SelfTradeMode | None = None
@@ -300,13 +302,13 @@ class ScopedStatusRequest(Payload, frozen=True, tag=Kind.SCOPED_STATUS_REQUEST.v
 class PossDupRequest(Payload, frozen=True, tag=Kind.POSS_DUP_REQUEST.value):
     """A new order or replace that the member flagged with PossDupFlag(43) or PossResend(97).
 
-    `orig_sending_time` and `sending_time` are in nanoseconds UTC by the member's clock; `orig_sending_time` is None
+    `orig_sending_time` and `sending_time` are by the member's clock; `orig_sending_time` is None
     without PossDupFlag. The request is rejected if it was first sent more than `stale_after` nanoseconds earlier; 0
     disables this check. `poss_resend` is PossResend(97)=Y.
     """
 
-    orig_sending_time: Unsigned | None
-    sending_time: Unsigned
+    orig_sending_time: _Time | None
+    sending_time: _Time
     stale_after: Unsigned
     poss_resend: bool
     request: NewOrder | InvalidOrder | ReplaceOrder | InvalidReplace

@@ -9,8 +9,10 @@ from typing import Annotated
 
 import msgspec
 
+from ordinal.times import UtcSeconds
+
 _Offset = Annotated[int, msgspec.Meta(gt=-86_400, lt=86_400)]
-_Seconds = Annotated[int, msgspec.Meta(ge=0, le=2**33)]
+_Seconds = Annotated[UtcSeconds, msgspec.Meta(ge=0, le=2**33)]
 
 _TimeOfDay = Annotated[int, msgspec.Meta(ge=0, le=86_399)]
 _Weekday = Annotated[int, msgspec.Meta(ge=0, le=6)]
@@ -31,7 +33,7 @@ class ZoneOffsets(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid
         if any(earlier >= later for (earlier, _), (later, _) in pairwise(self.transitions)):
             raise ValueError("transitions must be in ascending order")
 
-    def to_utc(self, local: int) -> int:
+    def to_utc(self, local: int) -> UtcSeconds:
         """Return the first time at which the zone's clocks show `local` or later. Both are seconds since 1970.
 
         A repeated local time therefore means its first occurrence, and a skipped one the moment of the transition.
@@ -43,8 +45,8 @@ class ZoneOffsets(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid
             time = max(transition, local - offset)
         return time
 
-    def between(self, start: int, end: int) -> "ZoneOffsets":
-        """Return the offsets from `start` to `end` inclusive, in seconds UTC."""
+    def between(self, start: UtcSeconds, end: UtcSeconds) -> "ZoneOffsets":
+        """Return the offsets from `start` to `end` inclusive."""
         earlier = [offset for time, offset in self.transitions if time <= start]
         transitions = tuple(each for each in self.transitions if start < each[0] <= end)
         return ZoneOffsets(self.name, earlier[-1] if earlier else self.first_offset, transitions)

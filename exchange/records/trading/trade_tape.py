@@ -19,6 +19,7 @@ from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrdSta
 from ordinal.exchange.records.trading.phases import TradingPhase as TradingPhase
 from ordinal.exchange.records.trading.reference_data import Units, ValidUnits
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.times import UtcNs
 
 STREAM = "tape"
 
@@ -84,12 +85,12 @@ class TapeRecord(Payload, frozen=True):
     """The base of all tape records.
 
     `cause` is the partition position of the input record, and `ordinal` counts that cause's reports from 0. Together
-    they form the ExecID. `transact_time` is the cause's sequencing time, in nanoseconds UTC.
+    they form the ExecID. `transact_time` is the cause's sequencing time.
     """
 
     cause: int
     ordinal: int
-    transact_time: int
+    transact_time: UtcNs
 
 
 class Report(TapeRecord, frozen=True):
@@ -217,7 +218,7 @@ class TradeAmended(TapeRecord, frozen=True, tag=Kind.TRADE_AMENDED.value):
 
     trade_cause: int
     trade_number: int
-    trade_time: int
+    trade_time: UtcNs
     ref_cause: int
     ref_ordinal: int
     is_auction: bool

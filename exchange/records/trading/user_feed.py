@@ -14,6 +14,7 @@ from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.trade_tape import OrderReport, Report, ReportPayload
+from ordinal.times import UtcNs
 
 ALL_PARTICIPANTS = "*"
 """Replaces the participant name in the stream shared by a whole user partition. Not a valid participant name."""
@@ -44,7 +45,7 @@ class FillAmended(OrderReport, frozen=True, tag=Kind.FILL_AMENDED.value):
 
     trade_cause: int
     trade_number: int
-    trade_time: int
+    trade_time: UtcNs
     ref_cause: int
     ref_ordinal: int
     old_price: int
@@ -70,7 +71,7 @@ class FeedHeartbeat(Payload, frozen=True, tag=Kind.FEED_HEARTBEAT.value):
     """
 
     symbol_position: int
-    sequencing_time: int
+    sequencing_time: UtcNs
 
 
 class NotDelivered(Payload, frozen=True, tag=Kind.NOT_DELIVERED.value):

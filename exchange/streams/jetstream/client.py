@@ -37,6 +37,7 @@ from ordinal.exchange.streams.jetstream.tailer import RETRY_S, JetStreamSubscrip
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.times import MonotonicSeconds
 
 _LINGER_S = 2.0
 """How long `close` waits for staged records to settle."""
@@ -312,8 +313,8 @@ class _Probe(msgspec.Struct, array_like=True):
 class _Silence(NamedTuple):
     """The monotonic times of the first and the last of a series of unanswered probes."""
 
-    first: float
-    last: float
+    first: MonotonicSeconds
+    last: MonotonicSeconds
 
 
 class Ownership:
@@ -396,7 +397,7 @@ class Ownership:
         if answer is None and self._extend_silence(owner, sent_at) < self._grace_s:
             raise ClaimRejectedError(ClaimRejectReason.RETURNING, f"{described}, which does not answer")
 
-    def _extend_silence(self, owner: tuple[str, str], probed_at: float) -> float:
+    def _extend_silence(self, owner: tuple[str, str], probed_at: MonotonicSeconds) -> float:
         """Record an unanswered probe, and return the seconds from the first probe of this silence to this one."""
         self._silences = {each: old for each, old in self._silences.items() if probed_at - old.last <= _SILENCE_GAP_S}
         first = self._silences[owner].first if owner in self._silences else probed_at

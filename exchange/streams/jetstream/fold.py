@@ -10,12 +10,13 @@ import msgspec
 import zstandard
 
 from ordinal.exchange.records.platform import venue_time
-from ordinal.exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+from ordinal.exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import ReadRun
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, NatsLogEntry, Release, Share
 from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 from ordinal.exchange.streams.positional_rule import absorbed_count
 from ordinal.exchange.streams.venue_time import VenueClock
+from ordinal.times import LogTimeNs
 
 EPOCH = Epoch(1)
 """The only epoch. Readers see only committed messages, so a leader election never removes a record."""
@@ -65,7 +66,7 @@ class Placement(msgspec.Struct, array_like=True, frozen=True, gc=False):
     sequence: int
     count: int
     position: Position
-    sequencing_time: Nanoseconds
+    sequencing_time: LogTimeNs
 
 
 class PartitionFold(msgspec.Struct, array_like=True):
@@ -80,7 +81,7 @@ class PartitionFold(msgspec.Struct, array_like=True):
     sequence: int = 0
     clock: VenueClock = msgspec.field(default_factory=VenueClock)
     end: End = End(0)
-    sequencing_time: Nanoseconds = Nanoseconds(0)
+    sequencing_time: LogTimeNs = LogTimeNs(0)
     streams: dict[str, StreamFold] = {}
     placements: list[Placement] = []
     first_fenced: dict[str, dict[int, int]] = {}
@@ -123,7 +124,7 @@ class PartitionFold(msgspec.Struct, array_like=True):
         return StreamEnd(0) if state is None else state.end
 
 
-def place_records(attempt: Append, count: int, position: Position, sequencing_time: Nanoseconds) -> list[ReadRun]:
+def place_records(attempt: Append, count: int, position: Position, sequencing_time: LogTimeNs) -> list[ReadRun]:
     """Return the last `count` records of an attempt as runs that start at `position`."""
     runs = []
     skip = attempt.count - count

@@ -29,6 +29,7 @@ from ordinal.exchange.telemetry.status import (
     ReplicationStatus,
     StoreStatus,
 )
+from ordinal.times import MonotonicSeconds
 
 _POLL_S = 0.5
 _CHECK_S, _SUSPECT_S = 5.0, 3.0
@@ -54,7 +55,7 @@ class _IndexedPartition:
         self.differences: dict[str, int] = {}
         """The first position at which replicas differed, by stream."""
         self._connection = connection
-        self._shortened_at: float | None = None
+        self._shortened_at: MonotonicSeconds | None = None
         self._messages = self._bytes = self._index_bytes = 0
         """The amount of log since the last index entry, and that entry's size."""
         self._active_at = time.monotonic()
@@ -86,8 +87,8 @@ class _IndexedPartition:
         if is_due and info is not None and fold.sequence >= info.state.last_seq:
             self._append_index_entry()
 
-    def check_clock(self, now: float) -> None:
-        """Log a change in the clock's state, and have the leader stamp an idle log. `now` is in monotonic seconds."""
+    def check_clock(self, now: MonotonicSeconds) -> None:
+        """Log a change in the clock's state, and have the leader stamp an idle log."""
         clock = self.tailer.fold.clock
         # Only a new timestamp can show that a wrong clock has been corrected.
         is_plausible = clock.agrees and clock.reading <= time.time_ns() + TOLERANCE_NS
@@ -110,7 +111,7 @@ class _IndexedPartition:
             remedy = "raise the NATS servers' max_payload; until then, processes start ever more slowly"
             log.error("index entry too large", partition=fold.partition, bytes=len(entry), remedy=remedy)
 
-    def check_end(self, now: float) -> None:
+    def check_end(self, now: MonotonicSeconds) -> None:
         """Raise LogError if the log has lost its last messages, as when an old backup has been restored."""
         info, sequence = self.tailer.info, self.tailer.fold.sequence
         if info is None or info.state.last_seq >= sequence:

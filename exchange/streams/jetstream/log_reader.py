@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 import msgspec
 import zstandard
 
-from ordinal.exchange.records.positions import Nanoseconds, Position
+from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, ReadRun
 from ordinal.exchange.streams.jetstream.connection import Connection, status_of
 from ordinal.exchange.streams.jetstream.fold import (
@@ -31,6 +31,7 @@ from ordinal.exchange.streams.jetstream.nats_library import Msg
 from ordinal.exchange.streams.jetstream.subjects import PERMANENT_STREAMS
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.times import SECOND_NS, LogTimeNs, UtcNs
 
 BATCH_MESSAGES, _BATCH_BYTES = 1024, 1024 * 1024
 """A batch ends with the message that reaches either limit."""
@@ -115,7 +116,7 @@ class LogInfo(msgspec.Struct):
     def count_active_followers(self, silence_s: float) -> int:
         """Return the number of followers that the leader has heard from in the last `silence_s`."""
         followers = [] if self.cluster is None else self.cluster.followers
-        return sum(0 < follower.active < silence_s * 1e9 for follower in followers)
+        return sum(0 < follower.active < silence_s * SECOND_NS for follower in followers)
 
 
 def log_metadata(venue: str, partition: str) -> dict[str, str]:
@@ -474,11 +475,11 @@ def _sequence_of(message: Msg) -> int:
     return int(message.headers["Nats-Sequence"])
 
 
-def parse_time(text: str) -> Nanoseconds:
+def parse_time(text: str) -> LogTimeNs:
     """Parse a UTC time in RFC 3339 format, with up to nine decimals."""
-    return Nanoseconds(_parse_seconds(text[:19]) + int(text[20:-1].ljust(9, "0")))
+    return LogTimeNs(_parse_seconds(text[:19]) + int(text[20:-1].ljust(9, "0")))
 
 
 @lru_cache(16)
-def _parse_seconds(text: str) -> int:
-    return int(datetime.fromisoformat(f"{text}Z").timestamp()) * 1_000_000_000
+def _parse_seconds(text: str) -> UtcNs:
+    return int(datetime.fromisoformat(f"{text}Z").timestamp()) * SECOND_NS

@@ -5,7 +5,8 @@ from typing import Annotated
 
 import msgspec
 
-from ordinal.exchange.records.positions import Nanoseconds, StreamPosition
+from ordinal.exchange.records.positions import StreamPosition
+from ordinal.times import LogTimeNs
 
 FORMAT = "1"
 """The version of these messages, of the fold and of index entries. Each log's metadata records it."""
@@ -28,7 +29,7 @@ class Append(_Attempt, frozen=True, tag=1):
     first: Annotated[StreamPosition, msgspec.Meta(ge=0)]
     fencing_token: int
     tag: str | None
-    runs: list[tuple[Nanoseconds, _Payloads]]
+    runs: list[tuple[LogTimeNs, _Payloads]]
 
     @property
     def count(self) -> int:
@@ -81,7 +82,7 @@ class NatsLogEntry(msgspec.Struct, frozen=True, gc=False):
     """
 
     sequence: int
-    time: Nanoseconds
+    time: LogTimeNs
     size: int
     attempt: Attempt | None
     is_index: bool = False

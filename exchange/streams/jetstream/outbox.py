@@ -19,6 +19,7 @@ from ordinal.exchange.streams.jetstream.nats_library import Msg
 from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
 from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from ordinal.exchange.telemetry.log import logger
+from ordinal.times import MonotonicSeconds
 
 RESEND_S = 0.5
 """The time without progress after which a message counts as lost."""
@@ -55,7 +56,7 @@ class Outbox:
         self._unsent: dict[JetStreamPublication, None] = {}
         self._progressed: dict[JetStreamPublication, None] = {}
         self._rounds: deque[_Round] = deque()
-        self._progressed_at = 0.0
+        self._progressed_at: MonotonicSeconds = 0.0
         self._resends = 0
         self._rejection = ""
         self._is_flush_due = self._is_standby_timer_set = False

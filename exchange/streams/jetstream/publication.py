@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
-from ordinal.exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
+from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import (
     ExclusivePublication,
     Publication,
@@ -14,6 +14,7 @@ from ordinal.exchange.streams.api import (
 )
 from ordinal.exchange.streams.jetstream.fold import StreamFold
 from ordinal.exchange.streams.jetstream.messages import Append
+from ordinal.times import LogTimeNs, MonotonicSeconds
 
 MESSAGE_BYTES = 256 * 1024
 """The size of a message with several records. It is well below the server's default `max_payload` of 1 MiB."""
@@ -27,10 +28,10 @@ _UNCOMPARED_BYTES = 256 * 1024
 class _Run(NamedTuple):
     first: int
     end: int
-    event_time: Nanoseconds
+    event_time: LogTimeNs
     payloads: list[bytes]
     size: int
-    staged_at: float
+    staged_at: MonotonicSeconds
 
 
 class Sender(Protocol):
@@ -86,7 +87,7 @@ class JetStreamPublication(Publication):
 
     # --- the writer's interface
 
-    def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds | None = None) -> None:
+    def stage(self, payloads: Sequence[bytes], event_time: LogTimeNs | None = None) -> None:
         """Stage the next records, unless the stream is lost. Those that the stream already has are not sent."""
         assert not self._from_end, "staged before the end was known"
         if self.lost or not payloads:
@@ -95,10 +96,10 @@ class JetStreamPublication(Publication):
         if self._uncompared:
             self._compare_staged(first, payloads)
         if self.next > self.end:
-            self._retain(first, list(payloads), Nanoseconds(time.time_ns()) if event_time is None else event_time)
+            self._retain(first, list(payloads), LogTimeNs(time.time_ns()) if event_time is None else event_time)
             self._sender.schedule(self)
 
-    def _retain(self, first: int, payloads: list[bytes], event_time: Nanoseconds) -> None:
+    def _retain(self, first: int, payloads: list[bytes], event_time: LogTimeNs) -> None:
         count = len(payloads)
         size = sum(map(len, payloads)) + count * _RECORD_OVERHEAD_BYTES + _RUN_OVERHEAD_BYTES
         if count > _RUN_RECORDS or (count > 1 and size > min(MESSAGE_BYTES, self._sender.record_bytes)):
@@ -161,7 +162,7 @@ class JetStreamPublication(Publication):
         self.restart(self.next)
 
     @property
-    def unsent_since(self) -> float | None:
+    def unsent_since(self) -> MonotonicSeconds | None:
         """The monotonic time at which the oldest unsent record was staged, or None if there is nothing to send."""
         return self._unsent[0].staged_at if self._unsent and self.is_open else None
 
@@ -173,7 +174,7 @@ class JetStreamPublication(Publication):
     def take_message(self) -> Append:
         """Dequeue unsent records for one message."""
         first, size = self._unsent[0].first, 0
-        runs: list[tuple[Nanoseconds, list[bytes]]] = []
+        runs: list[tuple[LogTimeNs, list[bytes]]] = []
         while self._unsent and (not runs or size + self._unsent[0].size <= MESSAGE_BYTES):
             run = self._unsent.popleft()
             runs.append((run.event_time, run.payloads))

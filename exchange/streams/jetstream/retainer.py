@@ -33,6 +33,7 @@ from ordinal.exchange.streams.retention import (
 )
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.times import SECOND_NS, UtcNs
 
 _MIN_POLL_S, _MAX_POLL_S = 2, 60
 """The bounds of the interval between passes, which is otherwise `history_s`."""
@@ -81,7 +82,7 @@ class NatsRetainer:
                 is_unexpected = not isinstance(error, LogError | ConnectionError)
                 log.warning("history not removed", reason=reason_of(error), exc_info=is_unexpected)
 
-    async def apply(self, now_ns: int) -> None:
+    async def apply(self, now_ns: UtcNs) -> None:
         """Purge up to the floors of the previous pass, which every server has stored by now, and raise the floors.
 
         `now_ns` is venue time, so that a wrong system clock removes nothing early.
@@ -96,7 +97,7 @@ class NatsRetainer:
             return
         needed = await self._find_needed()
         # As in one shared log, a checkpoint also keeps the later records of other partitions, which an audit needs.
-        cutoff = now_ns - self.retention.age_s * 1_000_000_000
+        cutoff = now_ns - self.retention.age_s * SECOND_NS
         for name in needed.keys() & tailers.keys():
             cutoff = await _lower_cutoff(tailers[name], needed[name], cutoff)
         for name in tailers.keys() - {COMMAND}:
@@ -121,7 +122,7 @@ class NatsRetainer:
             needed[STATE].streams[snapshots] = pin.snapshot
         return needed
 
-    async def _raise_floor(self, tailer: LogTailer, needed: _Needed, cutoff: int) -> None:
+    async def _raise_floor(self, tailer: LogTailer, needed: _Needed, cutoff: UtcNs) -> None:
         reader = tailer.log
         current, current_at = await reader.fetch_floor(), reader.floor_sequence
         try:
@@ -159,7 +160,7 @@ class NatsRetainer:
                     raise LogError(f"cannot purge JetStream stream {reader.name}: {error.description}")
 
 
-def _correct_time(fold: PartitionFold, tailer: LogTailer) -> int:
+def _correct_time(fold: PartitionFold, tailer: LogTailer) -> UtcNs:
     """Return the venue time of an earlier state, but at most that of any later permanent record.
 
     Time is set back only at such a record, so the result never decreases along the log.
@@ -168,7 +169,7 @@ def _correct_time(fold: PartitionFold, tailer: LogTailer) -> int:
     return min([fold.clock.time, *(placement.sequencing_time for placement in later)])
 
 
-async def _lower_cutoff(tailer: LogTailer, needed: _Needed, cutoff: int) -> int:
+async def _lower_cutoff(tailer: LogTailer, needed: _Needed, cutoff: UtcNs) -> UtcNs:
     """Return the time at which a partition's first needed record was stored, if that is before `cutoff`."""
     if needed.is_after(tailer.fold):
         return cutoff

@@ -25,6 +25,7 @@ from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES,
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import LogDamage, StoreStatus
+from ordinal.times import MonotonicSeconds
 
 _BATCH_MESSAGES, _BATCH_BYTES = 256, 64 * 1024
 _LEAST_BYTES = 8 * 1024
@@ -60,7 +61,7 @@ class _ScrubbedLog:
         self._tailer = tailer
         self._checked = self._last = 0
         """The sequence numbers up to which the current pass has read, and at which it ends."""
-        self._next_pass_at = 0.0
+        self._next_pass_at: MonotonicSeconds = 0.0
         self._findings: dict[str | None, _Finding] = {}
         """At most one per server, and under None a message that no server has."""
 
@@ -68,7 +69,7 @@ class _ScrubbedLog:
         partition = self._tailer.log.partition
         return [LogDamage(partition, server, it.sequence) for server, it in self._findings.items() if it.is_confirmed]
 
-    async def read_batch(self, now: float) -> int:
+    async def read_batch(self, now: MonotonicSeconds) -> int:
         """Check the next batch, if one is due. Return the number of bytes that it counts for."""
         if self._checked >= self._last and now < self._next_pass_at:
             return 0

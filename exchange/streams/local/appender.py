@@ -14,7 +14,7 @@ import msgspec
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.bindings import StreamBound, StreamOwned
 from ordinal.exchange.records.platform.epochs import EpochBegan, SurvivingStream
-from ordinal.exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+from ordinal.exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import COMMITTED_1
 from ordinal.exchange.streams.local.protocol.block import (
     BINDING_NUMBER,
@@ -27,6 +27,7 @@ from ordinal.exchange.streams.local.protocol.block import (
 )
 from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
 from ordinal.exchange.streams.positional_rule import absorbed_count
+from ordinal.times import LogTimeNs
 
 _CHECKSUMS_KEPT = 256
 _COMPACT_FROM = 1024
@@ -221,7 +222,7 @@ class Appender:
         """Return the named streams that exist, or all streams."""
         return self.streams if names is None else list(filter(None, map(self.stream, names)))
 
-    def bind(self, name: str, now: Nanoseconds, ignore_limit: bool = False) -> Stream | None:
+    def bind(self, name: str, now: LogTimeNs, ignore_limit: bool = False) -> Stream | None:
         """Return the named stream, binding it if necessary, or None if the partition is at its stream limit.
 
         `ignore_limit` bypasses the limit, for the sequencer's own streams.
@@ -240,7 +241,7 @@ class Appender:
         self._by_name[name] = stream
         return stream
 
-    def record_owner(self, stream: Stream, fencing_token: int, owner: str, now: Nanoseconds) -> None:
+    def record_owner(self, stream: Stream, fencing_token: int, owner: str, now: LogTimeNs) -> None:
         """Append a record of a stream's new owner."""
         bindings = self.streams[BINDING_NUMBER]
         payload = encode(StreamOwned(stream.number, fencing_token, owner))
@@ -275,7 +276,7 @@ class Appender:
         stream.end = run.end
         self._progressed[stream] = None
 
-    def seal(self, sequencing_time: Nanoseconds, synced: int) -> SealedBlock | None:
+    def seal(self, sequencing_time: LogTimeNs, synced: int) -> SealedBlock | None:
         """Seal the open block. Return None if it is empty."""
         runs = self._runs
         if not runs:

@@ -53,6 +53,7 @@ from ordinal.exchange.streams.local.stream_writer import OwnedWriter, StreamWrit
 from ordinal.exchange.streams.tls import streams_context
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason, reason_of
+from ordinal.times import UtcNs
 
 _NO_LIMIT = 2**32
 _FIRST_RETRY_S = 0.02
@@ -93,7 +94,7 @@ class LocalClient(asyncio.Protocol):
         address: SequencerAddress,
         process: str,
         limits: StreamLimits,
-        wall_clock: Callable[[], int] = time.time_ns,
+        wall_clock: Callable[[], UtcNs] = time.time_ns,
     ) -> None:
         self._address = address
         self._process = process

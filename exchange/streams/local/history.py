@@ -4,10 +4,11 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
-from ordinal.exchange.records.positions import End, Nanoseconds, Position, Record, StreamPosition
+from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import LogError, ReadRun, StoredPartition
 from ordinal.exchange.streams.local.protocol.block import BlockHeader, select_runs
 from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more, records_of
+from ordinal.times import LogTimeNs
 
 
 class LocalHistory:
@@ -54,7 +55,7 @@ class LocalHistory:
                 if position < end and skip < len(payloads):
                     yield ReadRun(
                         names[stream], Position(position + skip), StreamPosition(stream_position + skip),
-                        Nanoseconds(event_time), header.sequencing_time, payloads[skip : end - position],
+                        LogTimeNs(event_time), header.sequencing_time, payloads[skip : end - position],
                     )  # fmt: skip
 
     def search(self, partition: str, first: Position, end: End, patterns: Collection[bytes]) -> Iterator[Record]:

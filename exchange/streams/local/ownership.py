@@ -11,9 +11,9 @@ import math
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from ordinal.exchange.records.positions import Nanoseconds
 from ordinal.exchange.streams.api import NEXT_TOKEN, ClaimRejectReason
 from ordinal.exchange.streams.local.appender import Appender, Stream, Writer
+from ordinal.times import LogTimeNs, MonotonicSeconds
 
 
 def claim(
@@ -22,7 +22,7 @@ def claim(
     claimant: Writer,
     process: str,
     fencing_token: int,
-    now: Nanoseconds,
+    now: LogTimeNs,
     owner_may_reconnect: bool,
 ) -> ClaimRejectReason | None:
     """Make `claimant` the stream's only writer. Return a reject reason, or None on success.
@@ -66,7 +66,7 @@ class PendingClaim(NamedTuple):
 class ReconnectTracker:
     """Tracks which processes have reconnected and reclaimed their streams since the sequencer started.
 
-    The grace period for the others ends `grace_s` after the first one reconnects. Times are monotonic seconds.
+    The grace period for the others ends `grace_s` after the first one reconnects.
     """
 
     def __init__(self, grace_s: float) -> None:
@@ -74,11 +74,11 @@ class ReconnectTracker:
         self._deadline = math.inf
         self._reconnected: set[str] = set()
 
-    def mark_reconnected(self, process: str, now: float) -> None:
+    def mark_reconnected(self, process: str, now: MonotonicSeconds) -> None:
         """Record that a process has reconnected and reclaimed its streams."""
         self._deadline = min(self._deadline, now + self._grace_s)
         self._reconnected.add(process)
 
-    def is_waiting_for(self, processes: Iterable[str], now: float) -> bool:
+    def is_waiting_for(self, processes: Iterable[str], now: MonotonicSeconds) -> bool:
         """Return whether the grace period is still running for any of `processes`."""
         return now < self._deadline and not self._reconnected.issuperset(processes)

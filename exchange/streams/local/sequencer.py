@@ -16,7 +16,7 @@ from typing import Protocol
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform import epochs
-from ordinal.exchange.records.positions import End, Nanoseconds, StreamPosition
+from ordinal.exchange.records.positions import End, StreamPosition
 from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.api import SEQUENCED, ClaimRejectReason, level_name
 from ordinal.exchange.streams.limits import StreamLimits
@@ -37,6 +37,7 @@ from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.histogram import Histogram
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDifference, SequencerStatus
+from ordinal.times import MICROSECOND_NS, LogTimeNs, UtcNs
 
 _SYNC_SAMPLES = 1024
 _UPDATES_PER_TURN = 10
@@ -78,7 +79,7 @@ class Sequencer:
         access: AccessTable,
         limits: StreamLimits,
         secret: str | None,
-        wall_clock: Callable[[], int] = time.time_ns,
+        wall_clock: Callable[[], UtcNs] = time.time_ns,
         committers: Sequence[CommitterLink] = (),
         settle_level: int = 1,
         loss: AcceptedLoss | None = None,
@@ -91,7 +92,7 @@ class Sequencer:
         self._wall_clock = wall_clock
         self.log = repaired
         self.log.committed = self._on_committed
-        started = Nanoseconds(wall_clock())
+        started = LogTimeNs(wall_clock())
         tables = self.log.reader.partitions.values()
         self._unused_id = 0 if loss is None else first_unused_id(max(started, loss.at), tables)
         self.log.begin_epochs(partitions, started, settle_level, 1 if loss is None else loss.min_epoch, self._unused_id)
@@ -100,7 +101,7 @@ class Sequencer:
         self._levels = range(1, len(committers) + 2)
         # Strictly later than the whole log, so that new records never reorder a merge of the old ones (decision 61).
         last_time = max(self.log.reader.partitions[name].sequencing_time for name in partitions)
-        self._clock = VenueClock(Nanoseconds(last_time + 1)) if last_time else VenueClock()
+        self._clock = VenueClock(LogTimeNs(last_time + 1)) if last_time else VenueClock()
         self._clocks: dict[Appender, VenueClock] = {}
         """Each partition's clock. It differs from `_clock` only while the partition awaits its ClockAccepted."""
         self._clock_agreed = True
@@ -180,7 +181,7 @@ class Sequencer:
         self._append_epoch_record(appender, loss.at, encode(record), epochs.LOSS_STREAM)
 
     def _append_epoch_record(
-        self, appender: Appender, event_time: Nanoseconds, payload: bytes, stream_name: str = epochs.STREAM
+        self, appender: Appender, event_time: LogTimeNs, payload: bytes, stream_name: str = epochs.STREAM
     ) -> None:
         """Append one of the sequencer's own records."""
         stream = appender.bind(stream_name, self.now(), ignore_limit=True)
@@ -240,8 +241,8 @@ class Sequencer:
             size -= len(blocks[-1])
         return blocks
 
-    def now(self) -> Nanoseconds:
-        """Return venue time, in nanoseconds UTC."""
+    def now(self) -> LogTimeNs:
+        """Return venue time."""
         return self._clock.advance(self._wall_clock())
 
     def accept_clock(self, appender: Appender) -> None:
@@ -515,7 +516,7 @@ class Sequencer:
                 unsettled_bytes=self._unsettled_bytes,
                 free_bytes=free_bytes,
                 free_bytes_low=disk_error is None and free_bytes < self.limits.log_free_bytes,
-                sync_us_p50=int(statistics.median(syncs)) // 1000 if syncs else 0,
+                sync_us_p50=int(statistics.median(syncs)) // MICROSECOND_NS if syncs else 0,
                 failed=self.failed or disk_error,
                 sync_times=self._sync_times,
             ),

@@ -8,13 +8,14 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from ordinal.exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
+from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import (
     ExclusivePublication,
     ForeignRecordsError,
     Publication,
 )
 from ordinal.exchange.streams.local.protocol.block import Run, make_run, split_run, tail_of_run
+from ordinal.times import LogTimeNs, UtcNs
 
 _RUN_RECORDS = 4096
 """Maximum records per run, because a reader handles a whole run in one call."""
@@ -27,7 +28,7 @@ class LostRecordsError(AssertionError):
 class WriterConnection(Protocol):
     """The connection that performs a writer's I/O."""
 
-    wall_clock: Callable[[], int]
+    wall_clock: Callable[[], UtcNs]
     run_bytes: int
     """Maximum encoded size of a run of several records, so that it fits in a frame."""
 
@@ -109,7 +110,7 @@ class StreamWriter(Publication):
         self._unsent = []
         self.retained_bytes = 0
 
-    def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds | None = None) -> None:
+    def stage(self, payloads: Sequence[bytes], event_time: LogTimeNs | None = None) -> None:
         """Stage the next records. A batch below the settled end would be absorbed and is not sent."""
         assert not self._from_end, "staged before the end was known"
         if len(payloads) > _RUN_RECORDS:
@@ -121,7 +122,7 @@ class StreamWriter(Publication):
         if self.next <= self.settled or not payloads:
             return
         if event_time is None:
-            event_time = Nanoseconds(self._connection.wall_clock())
+            event_time = LogTimeNs(self._connection.wall_clock())
         whole = make_run(self.number or 0, first, event_time, payloads)
         max_bytes = self._connection.run_bytes
         for run in (whole,) if len(whole.data) <= max_bytes else split_run(whole, max_bytes):
@@ -217,7 +218,7 @@ class OwnedWriter(StreamWriter):
         if self.on_lost is not None:
             self.on_lost()
 
-    def stage(self, payloads: Sequence[bytes], event_time: Nanoseconds | None = None) -> None:
+    def stage(self, payloads: Sequence[bytes], event_time: LogTimeNs | None = None) -> None:
         """Stage the next records, unless the stream is lost."""
         if not self.lost:
             super().stage(payloads, event_time)

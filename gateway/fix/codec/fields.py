@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from ordinal.gateway.fix.dictionary.tags import CREDENTIAL_TAGS
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from ordinal.times import MICROSECOND_NS, SECOND_NS, UtcNs, UtcSeconds
 
 Fields = dict[bytes, bytes]
 """Raw tags and values. The value of a group's count tag is a Group."""
@@ -72,28 +72,32 @@ def parse_unsigned(text: bytes, digits: int) -> int:
     return -1
 
 
+MILLISECOND_DECIMALS = 3
+MICROSECOND_DECIMALS = 6
+"""Timestamp precisions, in decimals of a second."""
+
 _TIMESTAMP_CACHE_SECONDS = 1_024
-_seconds_of_text: dict[bytes, int] = {}
-_text_of_seconds: dict[int, bytes] = {}
+_seconds_of_text: dict[bytes, UtcSeconds] = {}
+_text_of_seconds: dict[UtcSeconds, bytes] = {}
 TIMESTAMP_UNITS = {
-    17: NANOSECONDS_PER_SECOND,
+    17: SECOND_NS,
     **{18 + decimals: int(10 ** (9 - decimals)) for decimals in range(1, 10)},
 }
 """The resolution of a timestamp in nanoseconds, by the length of its text."""
 
 
-def parse_timestamp(text: bytes) -> int:
-    """Parse `YYYYMMDD-HH:MM:SS` with 0 to 9 decimals into nanoseconds since 1970 UTC; -1 if invalid.
+def parse_timestamp(text: bytes) -> UtcNs:
+    """Parse `YYYYMMDD-HH:MM:SS` with 0 to 9 decimals; -1 if invalid.
 
     Second 60 is allowed (FIX 4.4 vol. 1, UTCTimestamp: leap seconds) and counts as the second after 59.
     """
     seconds = whole_seconds(text)
     if seconds < 0:
         return -1
-    return seconds * NANOSECONDS_PER_SECOND + int(text[18:] or b"0") * TIMESTAMP_UNITS[len(text)]
+    return seconds * SECOND_NS + int(text[18:] or b"0") * TIMESTAMP_UNITS[len(text)]
 
 
-def whole_seconds(text: bytes) -> int:
+def whole_seconds(text: bytes) -> UtcSeconds:
     """Parse a timestamp like `parse_timestamp`, but return whole seconds; -1 if invalid."""
     seconds = _seconds_of_text.get(text[:17])
     if seconds is None:
@@ -104,7 +108,7 @@ def whole_seconds(text: bytes) -> int:
     return -1
 
 
-def _parse_seconds(text: bytes) -> int:
+def _parse_seconds(text: bytes) -> UtcSeconds:
     digits = text[:8] + text[9:11] + text[12:14] + text[15:17]
     if len(text) != 17 or not digits.isdigit() or text[8] != 0x2D or text[11] != 0x3A or text[14] != 0x3A:
         return -1
@@ -122,16 +126,16 @@ def _parse_seconds(text: bytes) -> int:
     return seconds
 
 
-def timestamp_text(nanoseconds: int) -> bytes:
+def timestamp_text(nanoseconds: UtcNs) -> bytes:
     """Format a UTCTimestamp, truncated to microseconds."""
-    seconds, rest = divmod(nanoseconds, NANOSECONDS_PER_SECOND)
+    seconds, rest = divmod(nanoseconds, SECOND_NS)
     text = _text_of_seconds.get(seconds)
     if text is None:
         text = _render_seconds(seconds)
-    return b"%b%06d" % (text, rest // 1_000)
+    return b"%b%06d" % (text, rest // MICROSECOND_NS)
 
 
-def _render_seconds(seconds: int) -> bytes:
+def _render_seconds(seconds: UtcSeconds) -> bytes:
     moment = datetime.fromtimestamp(seconds, UTC)
     text = moment.strftime("%Y%m%d-%H:%M:%S.").encode("ascii")
     if len(_text_of_seconds) >= _TIMESTAMP_CACHE_SECONDS:

@@ -9,11 +9,11 @@ from functools import lru_cache
 from typing import NamedTuple
 from zlib import adler32
 
-from ordinal.gateway.fix.codec.fields import SOH, timestamp_text
+from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS, SOH, timestamp_text
 from ordinal.gateway.fix.codec.layouts import Layout
 from ordinal.gateway.fix.dictionary.tags import SEQUENCE_RESET
-from ordinal.gateway.fix.instant import MICROSECONDS
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
+from ordinal.times import UtcNs
 
 _BEGIN = b"8=FIX"
 _BEGIN_STRING_BYTES = 16
@@ -313,7 +313,7 @@ class FrameEncoder:
         begin_string: bytes,
         sender_comp_id: bytes,
         target_comp_id: bytes,
-        decimals: int = MICROSECONDS,
+        decimals: int = MICROSECOND_DECIMALS,
         header: bytes = b"",
     ) -> None:
         self._begin_string = begin_string
@@ -323,11 +323,11 @@ class FrameEncoder:
         self._template = b"35=%b\x01" + identity.replace(b"%", b"%%") + b"34=%d\x0152=%b\x01%b"
 
     def add_frames(
-        self, out: list[bytes], msg_seq_num: int, sending_time: int, messages: Iterable[tuple[bytes, bytes]]
+        self, out: list[bytes], msg_seq_num: int, sending_time: UtcNs, messages: Iterable[tuple[bytes, bytes]]
     ) -> None:
         """Encode (MsgType, body) pairs, numbered from `msg_seq_num`, and append the chunks to `out`.
 
-        `sending_time` is in nanoseconds UTC. A body is everything after tag 52. It may start with header fields (43,
+        A body is everything after tag 52. It may start with header fields (43,
         122, 97), because FIX allows any header order after MsgType(35).
         """
         template, prefixes, time = self._template, self._prefixes, _format_time(sending_time, self._decimals)
@@ -339,26 +339,26 @@ class FrameEncoder:
             out += (prefix, text, TRAILERS[total & 0xFF])
             msg_seq_num += 1
 
-    def frame(self, msg_type: bytes, msg_seq_num: int, sending_time: int, body: bytes) -> bytes:
+    def frame(self, msg_type: bytes, msg_seq_num: int, sending_time: UtcNs, body: bytes) -> bytes:
         """Encode one frame; see `add_frames`."""
         pieces: list[bytes] = []
         self.add_frames(pieces, msg_seq_num, sending_time, ((msg_type, body),))
         return b"".join(pieces)
 
     def encode_resend(
-        self, msg_type: bytes, msg_seq_num: int, sending_time: int, body: bytes, original_sending_time: int
+        self, msg_type: bytes, msg_seq_num: int, sending_time: UtcNs, body: bytes, original_sending_time: UtcNs
     ) -> bytes:
         """Encode a resend with PossDupFlag(43)=Y and OrigSendingTime(122) (FIX 4.4 vol. 2, possible duplicates)."""
         # Engines reject an OrigSendingTime after SendingTime, which a clock step or a failover could produce.
         header = b"43=Y\x01122=%b\x01" % _format_time(min(original_sending_time, sending_time), self._decimals)
         return self.frame(msg_type, msg_seq_num, sending_time, header + body)
 
-    def gap_fill(self, begin: int, new_seq_no: int, sending_time: int) -> bytes:
+    def gap_fill(self, begin: int, new_seq_no: int, sending_time: UtcNs) -> bytes:
         """Encode a SequenceReset-GapFill for [begin, new_seq_no), with MsgSeqNum `begin` (FIX 4.4 vol. 2)."""
         return self.encode_resend(SEQUENCE_RESET, begin, sending_time, b"123=Y\x0136=%d\x01" % new_seq_no, sending_time)
 
-    def format_time(self, nanoseconds: int) -> bytes:
-        """Return a time in nanoseconds UTC as it appears in SendingTime(52)."""
+    def format_time(self, nanoseconds: UtcNs) -> bytes:
+        """Return a time as it appears in SendingTime(52)."""
         return _format_time(nanoseconds, self._decimals)
 
     def _build_prefix(self, length: int) -> tuple[bytes, int]:
@@ -370,6 +370,6 @@ class FrameEncoder:
 
 
 @lru_cache(maxsize=4)  # all sessions that get reports of one block share its sending time
-def _format_time(nanoseconds: int, decimals: int) -> bytes:
+def _format_time(nanoseconds: UtcNs, decimals: int) -> bytes:
     text = timestamp_text(nanoseconds)
-    return text if decimals == MICROSECONDS else text[: decimals - MICROSECONDS].rstrip(b".")
+    return text if decimals == MICROSECOND_DECIMALS else text[: decimals - MICROSECOND_DECIMALS].rstrip(b".")

@@ -15,7 +15,6 @@ from ordinal.gateway.fix.codec.framing import Framing, OtherBeginString
 from ordinal.gateway.fix.codec.parser import split_fields
 from ordinal.gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
 from ordinal.gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import LoggedOn, LoggedOut, LogonReceived, ResetReceived, SeqNumTooLow
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
@@ -23,8 +22,9 @@ from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import ProtocolState, SessionPhase, SessionTrigger
 from ordinal.gateway.fix.session.validator import MessageValidator
 from ordinal.gateway.fix.session.writer import MessageWriter, encode_text
+from ordinal.times import DAY_NS, SECOND_NS, DeadlineNs, Instant
 
-_MAX_LOGON_SKEW = 24 * 3600 * NANOSECONDS_PER_SECOND
+_MAX_LOGON_SKEW_NS = DAY_NS
 """A larger SendingTime offset indicates a replayed Logon rather than clock skew, so the peer gets no reply."""
 HEART_BT_INT_MIN_S = 1
 """Minimum HeartBtInt(108). A Logon with a lower value is rejected with a Logout."""
@@ -43,8 +43,8 @@ class UnidentifiedConnection:
         self._dictionaries = dictionaries
         self.close_reason: Reason | None = None
         self.framing = Framing(next(iter(dictionaries)), limits.message_bytes, limits.garbled_messages)
-        self.next_deadline = now.monotonic + limits.logon_timeout_s * NANOSECONDS_PER_SECOND
-        """The logon deadline, in monotonic nanoseconds."""
+        self.next_deadline: DeadlineNs = now.monotonic + limits.logon_timeout_s * SECOND_NS
+        """The logon deadline."""
         self._logon_timeout_s = limits.logon_timeout_s
 
     def receive(self, data: bytes, now: Instant) -> LogonReceived | None:
@@ -83,7 +83,7 @@ class UnidentifiedConnection:
         msg_seq_num = parse_seq_num(fields, Tag.MSG_SEQ_NUM)
         if msg_seq_num < 1 or Tag.SENDER_COMP_ID not in fields or Tag.TARGET_COMP_ID not in fields:
             return "no SenderCompID(49), TargetCompID(56) or MsgSeqNum(34)"
-        if abs(parse_timestamp(fields.get(Tag.SENDING_TIME, b"")) - now.wall) > _MAX_LOGON_SKEW:
+        if abs(parse_timestamp(fields.get(Tag.SENDING_TIME, b"")) - now.wall) > _MAX_LOGON_SKEW_NS:
             return "SendingTime(52) is missing, malformed or over a day off"
         if self.framing.begin_string == FIXT and Tag.DEFAULT_APPL_VER_ID not in fields:
             return "no DefaultApplVerID(1137)"
@@ -139,7 +139,7 @@ class Handshake:
         """Whether the pending Logon has ResetSeqNumFlag(141)=Y."""
         return self._pending is not None and self._pending.fields.get(Tag.RESET_SEQ_NUM_FLAG) == b"Y"
 
-    def on_first_logon(self, logon: InboundMessage, deadline: int) -> None:
+    def on_first_logon(self, logon: InboundMessage, deadline: DeadlineNs) -> None:
         """Hold an accepted connection's Logon for `accept` or `reject`."""
         self._pending, self._first_logon = logon, logon.fields
         self._state.handshake_deadline = deadline
@@ -338,7 +338,7 @@ class Handshake:
 
     def _wait(self, trigger: SessionTrigger, timeout_s: int, now: Instant) -> None:
         self._state.transition(trigger)
-        self._state.handshake_deadline = now.monotonic + timeout_s * NANOSECONDS_PER_SECOND
+        self._state.handshake_deadline = now.monotonic + timeout_s * SECOND_NS
 
     @property
     def _default_appl_ver_id(self) -> bytes | None:
@@ -368,7 +368,7 @@ class Handshake:
     def _validate_options(self, fields: Fields, now: Instant, first: Fields | None = None) -> Reason | None:
         """Check a Logon's fields other than its sequence numbers."""
         skew_s, version = self._limits.sending_time_skew_s, self._default_appl_ver_id
-        if abs(parse_timestamp(fields[Tag.SENDING_TIME]) - now.wall) > skew_s * NANOSECONDS_PER_SECOND:
+        if abs(parse_timestamp(fields[Tag.SENDING_TIME]) - now.wall) > skew_s * SECOND_NS:
             return SessionRejectReason.CLOCK_TOO_FAR_OFF.format(skew_s)
         if reason := self._settings.policy.validate_logon(fields, first):
             return reason

@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 from ordinal.gateway.fix.codec.fields import Fields, FieldViolation
 from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.times import MonotonicNs
 
 _TRANSMISSION_TAGS = frozenset(
     (Tag.BODY_LENGTH, Tag.CHECK_SUM, Tag.POSS_DUP_FLAG, Tag.SENDING_TIME, Tag.POSS_RESEND, Tag.ORIG_SENDING_TIME)
@@ -69,8 +70,8 @@ class InboundGap:
         """The highest MsgSeqNum received out of sequence; 0 if there is no gap."""
         self.is_request_deferred = False
         """Whether the request is deferred: the gap follows a garbled message, which the peer may resend unprompted."""
-        self.progress_at = 0
-        """When the request was sent or the gap last shrank, in monotonic nanoseconds."""
+        self.progress_at = MonotonicNs(0)
+        """When the request was sent or the gap last shrank."""
 
     def enqueue(self, msg_seq_num: int, message: InboundMessage) -> None:
         """Queue a message. If the queue is full, drop the message; it is requested again later."""
@@ -93,8 +94,8 @@ class InboundGap:
                 self._processed_digests[msg_seq_num] = _digest(message.fields)
         return message
 
-    def advance(self, expected: int, now: int) -> None:
-        """Record the next expected MsgSeqNum, which may be unchanged. `now` is in monotonic nanoseconds."""
+    def advance(self, expected: int, now: MonotonicNs) -> None:
+        """Record the next expected MsgSeqNum, which may be unchanged."""
         if expected > self._last_expected:
             self._last_expected = expected
             self.progress_at = now
@@ -111,10 +112,10 @@ class InboundGap:
         self._queued_bytes -= sum(message.size for message in skipped)  # never processed, so no digest is kept
         return skipped
 
-    def start_request(self, expected: int, now: int) -> bool:
+    def start_request(self, expected: int, now: MonotonicNs) -> bool:
         """Mark a ResendRequest from `expected` as outstanding if one is due, and return whether it is.
 
-        Only one request is outstanding at a time. `now` is in monotonic nanoseconds.
+        Only one request is outstanding at a time.
         """
         if self.highest < expected or self.requested_until:
             return False

@@ -19,7 +19,6 @@ from ordinal.gateway.fix.dictionary.tags import (
     TEST_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import (
     ExpectedSeqNumAdvanced,
@@ -39,6 +38,7 @@ from ordinal.gateway.fix.session.validator import (
     validate_resend_request,
 )
 from ordinal.gateway.fix.session.writer import MessageWriter
+from ordinal.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant
 
 _FATAL_REJECTS = (SessionRejectReason.COMP_ID_PROBLEM, SessionRejectReason.SENDING_TIME_ACCURACY)
 GARBLED_WAIT_MS = 200
@@ -285,13 +285,13 @@ class MessageReceiver:
             else:
                 self._send_resend_request(now)
 
-    def gap_deadline(self) -> int:
-        """Return when `on_gap_timeout` is due for the outstanding request, in monotonic nanoseconds."""
+    def gap_deadline(self) -> DeadlineNs:
+        """Return when `on_gap_timeout` is due for the outstanding request."""
         gap = self._state.gap
         if gap.is_request_deferred:
-            return gap.progress_at + GARBLED_WAIT_MS * 1_000_000
+            return gap.progress_at + GARBLED_WAIT_MS * MILLISECOND_NS
         timeout_s = RESEND_TIMEOUT_S if gap.request_seq_num else RESEND_RETRY_S
-        return gap.progress_at + timeout_s * NANOSECONDS_PER_SECOND
+        return gap.progress_at + timeout_s * SECOND_NS
 
     def on_gap_timeout(self, now: Instant) -> None:
         """End the session if the peer has ignored our ResendRequest, or send one if it may not have seen any."""

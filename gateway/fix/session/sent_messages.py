@@ -9,16 +9,18 @@ from typing import NamedTuple
 
 import msgspec
 
+from ordinal.times import DeadlineNs, UtcNs
+
 
 class ReportsSent(msgspec.Struct, frozen=True, gc=False):
     """Messages rendered from records of one stream, numbered consecutively from `msg_seq_num`.
 
     The driver defines `stream` and `positions`. `poss_resend` means that the messages carried PossResend(97)=Y, and
-    `replayed` that the peer requested these records. `sending_time` is in nanoseconds UTC.
+    `replayed` that the peer requested these records.
     """
 
     msg_seq_num: int
-    sending_time: int
+    sending_time: UtcNs
     stream: int
     positions: Sequence[int]
     poss_resend: bool
@@ -29,7 +31,7 @@ class StoredMessageSent(NamedTuple):
     """A message without a source record, such as a Reject. Its bytes must be stored for a resend."""
 
     msg_seq_num: int
-    sending_time: int
+    sending_time: UtcNs
     msg_type: bytes
     body: bytes
 
@@ -38,7 +40,7 @@ class AdministrativeSent(NamedTuple):
     """A message that is gap-filled instead of resent (FIX 4.4 vol. 2, Resend Request)."""
 
     msg_seq_num: int
-    sending_time: int
+    sending_time: UtcNs
 
 
 class SeqNumsReset(NamedTuple):
@@ -78,7 +80,7 @@ class AckTracker:
 
     def on_connected(self) -> None:
         """Discard the previous connection's outstanding TestRequest."""
-        self.request_at = 0
+        self.request_at: DeadlineNs = 0
         self._request_seq_num = 0
         self._resend_requested = False
 

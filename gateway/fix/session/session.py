@@ -24,7 +24,6 @@ from ordinal.gateway.fix.codec.fields import Fields, FieldViolation, encode_fiel
 from ordinal.gateway.fix.codec.framing import Framing
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import HEARTBEAT, TEST_REQUEST, Tag
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import Event, LogonReceived, MessageRejected, ResendRange
 from ordinal.gateway.fix.session.handshake import Handshake, UnidentifiedConnection
@@ -41,22 +40,23 @@ from ordinal.gateway.fix.session.state import (
 )
 from ordinal.gateway.fix.session.validator import MessageValidator
 from ordinal.gateway.fix.session.writer import MessageWriter
+from ordinal.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs, UtcNs
 
-_GRACE = NANOSECONDS_PER_SECOND * 6 // 5
+_GRACE_NS = SECOND_NS * 6 // 5
 """Silence allowed per second of HeartBtInt, with 20% for transmission. A TestRequest's reply gets as long again."""
 PROBE_TIMEOUT_S = 2
 """Time to answer the TestRequest of a probe. The idle connection is then closed, so that the next Logon succeeds."""
 
 
 class HeartbeatTimer:
-    """The liveness timers of an established session. Times are in monotonic nanoseconds."""
+    """The liveness timers of an established session."""
 
     def __init__(self, limits: Limits, state: ProtocolState, writer: MessageWriter) -> None:
         self._limits = limits
         self._state = state
         self._writer = writer
-        self._test_request_at = -1
-        self._probe_deadline = 0
+        self._test_request_at = MonotonicNs(-1)
+        self._probe_deadline: DeadlineNs = 0
         """The deadline for the reply to a probe; 0 if no probe is outstanding."""
 
     def on_connected(self, now: Instant) -> None:
@@ -64,15 +64,15 @@ class HeartbeatTimer:
         self._state.last_received = now.monotonic
         self._probe_deadline = 0
 
-    def next_deadline(self) -> int:
+    def next_deadline(self) -> DeadlineNs:
         """Return when `check_peer` or `send_due` next has work."""
         state = self._state
         # This runs after every read and write, and a comparison costs a fraction of min().
         if self._test_request_at > state.last_received:
-            deadline = state.last_received + 2 * state.heart_bt_int * _GRACE
+            deadline = state.last_received + 2 * state.heart_bt_int * _GRACE_NS
         else:
-            silent_at = state.last_received + state.heart_bt_int * _GRACE
-            heartbeat_at = state.last_sent + state.heart_bt_int * NANOSECONDS_PER_SECOND
+            silent_at = state.last_received + state.heart_bt_int * _GRACE_NS
+            heartbeat_at = state.last_sent + state.heart_bt_int * SECOND_NS
             deadline = silent_at if silent_at < heartbeat_at else heartbeat_at
         if 0 < state.acks.request_at < deadline:
             deadline = state.acks.request_at
@@ -81,11 +81,11 @@ class HeartbeatTimer:
     def check_peer(self, now: Instant) -> Reason | None:
         """Return the reason to disconnect if the peer has been silent for too long."""
         state = self._state
-        if state.last_received > self._probe_deadline - PROBE_TIMEOUT_S * NANOSECONDS_PER_SECOND:
+        if state.last_received > self._probe_deadline - PROBE_TIMEOUT_S * SECOND_NS:
             self._probe_deadline = 0
         if state.resends.active and state.acks.request_at:
             state.schedule_ack_request(now)  # the peer cannot acknowledge until the resend completes
-        if now.monotonic - state.last_received >= 2 * state.heart_bt_int * _GRACE:
+        if now.monotonic - state.last_received >= 2 * state.heart_bt_int * _GRACE_NS:
             return SessionRejectReason.PEER_SILENT.format(state.heart_bt_int)
         if 0 < self._probe_deadline <= now.monotonic:
             return SessionRejectReason.PROBE_UNANSWERED.format(PROBE_TIMEOUT_S)
@@ -95,17 +95,17 @@ class HeartbeatTimer:
         """Send a TestRequest or a Heartbeat if one is due."""
         state = self._state
         awaits_reply = self._test_request_at > state.last_received
-        is_silent = now.monotonic - state.last_received >= state.heart_bt_int * _GRACE
+        is_silent = now.monotonic - state.last_received >= state.heart_bt_int * _GRACE_NS
         if (is_silent and not awaits_reply) or 0 < state.acks.request_at <= now.monotonic:
             self._send_test_request(now)
-        elif now.monotonic - state.last_sent >= state.heart_bt_int * NANOSECONDS_PER_SECOND and not awaits_reply:
+        elif now.monotonic - state.last_sent >= state.heart_bt_int * SECOND_NS and not awaits_reply:
             self._writer.send(HEARTBEAT, b"", now)
 
     def probe(self, now: Instant) -> None:
         """Send a TestRequest with a short timeout if the peer is idle."""
-        is_idle = now.monotonic - self._state.last_received >= self._limits.probe_after_s * NANOSECONDS_PER_SECOND
+        is_idle = now.monotonic - self._state.last_received >= self._limits.probe_after_s * SECOND_NS
         if self._state.is_established and is_idle and not self._probe_deadline:
-            self._probe_deadline = now.monotonic + PROBE_TIMEOUT_S * NANOSECONDS_PER_SECOND
+            self._probe_deadline = now.monotonic + PROBE_TIMEOUT_S * SECOND_NS
             self._send_test_request(now)
 
     def _send_test_request(self, now: Instant) -> None:
@@ -368,7 +368,7 @@ class Session:
         return None if requested is None else ResendRange(self._state.generation, *requested)
 
     def resend(
-        self, generation: int, msg_seq_num: int, sending_time: int, msg_type: bytes, body: bytes, now: Instant
+        self, generation: int, msg_seq_num: int, sending_time: UtcNs, msg_type: bytes, body: bytes, now: Instant
     ) -> bool:
         """Resend one message of the range from `next_resend`, preceded by a gap fill if needed.
 
@@ -388,8 +388,8 @@ class Session:
     # Timers.
 
     @property
-    def next_deadline(self) -> int | None:
-        """When `on_time` is due, in monotonic nanoseconds; None if no timer is running."""
+    def next_deadline(self) -> DeadlineNs | None:
+        """When `on_time` is due; None if no timer is running."""
         state = self._state
         if not state.is_established:
             return state.handshake_deadline if self.connected and not state.is_closing else None

@@ -4,10 +4,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.gateway.fix.codec.fields import MILLISECOND_DECIMALS, Fields
 from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, Message, RoutedMessage
 from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
-from ordinal.gateway.fix.instant import MILLISECONDS
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 
 
@@ -108,7 +107,7 @@ class SessionSettings:
     application_types: frozenset[bytes] | None = None
     """The application MsgTypes to accept; None for all. Others get a BusinessMessageReject(j)."""
     limits: Limits = DEFAULT_LIMITS
-    time_decimals: int = MILLISECONDS
+    time_decimals: int = MILLISECOND_DECIMALS
     """Decimals of a second in SendingTime(52) and OrigSendingTime(122), from 0 to 6."""
     ignored_tags: frozenset[bytes] = frozenset()
     """Tags that are accepted in any message, with any value."""

@@ -15,12 +15,12 @@ from typing import Final, NamedTuple, Protocol
 
 from ordinal.gateway.fix.codec.fields import parse_seq_num
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.fix.session.events import Event, MessageQueued, MessageReceived, ResendRequested
 from ordinal.gateway.fix.session.inbound_gap import InboundGap, InboundMessage
 from ordinal.gateway.fix.session.sent_messages import AckTracker, Resends, SentEntry, SeqNumsReset
 from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs
 
 
 class SessionPhase(Enum):
@@ -156,7 +156,7 @@ class SessionProgress(Protocol):
 
 
 class ProtocolState:
-    """A session's sequence numbers and its phase in the state machine. Times are in monotonic nanoseconds."""
+    """A session's sequence numbers and its phase in the state machine."""
 
     def __init__(self, settings: SessionSettings, numbers: SequenceState) -> None:
         self._settings = settings
@@ -173,10 +173,10 @@ class ProtocolState:
         # These three follow from `phase`. They are stored because every read and write tests them.
         self.is_established = self.is_receiving = self.is_closing = False
         self.close_reason = ""
-        self.handshake_deadline = 0
+        self.handshake_deadline: DeadlineNs = 0
         """When the Logon or Logout exchange times out."""
         self.heart_bt_int = 0
-        self.last_sent = self.last_received = 0
+        self.last_sent = self.last_received = MonotonicNs(0)
         self.events: list[Event] = []
         self.sent: list[SentEntry] = []
         self.rejections: Counter[str] = Counter()
@@ -275,7 +275,7 @@ class ProtocolState:
 
     def schedule_ack_request(self, now: Instant) -> None:
         """Schedule a TestRequest one heartbeat interval from now, to obtain an acknowledgement."""
-        self.acks.request_at = now.monotonic + self.heart_bt_int * NANOSECONDS_PER_SECOND
+        self.acks.request_at = now.monotonic + self.heart_bt_int * SECOND_NS
 
     def _create_gap(self) -> InboundGap:
         limits = self._settings.limits

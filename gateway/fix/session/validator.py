@@ -13,10 +13,10 @@ from ordinal.gateway.fix.dictionary.tags import (
     TEST_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
 from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.times import SECOND_NS, Instant
 
 _RESEND_TAGS: Final = frozenset((Tag.POSS_DUP_FLAG, Tag.POSS_RESEND, Tag.ORIG_SENDING_TIME))
 """Header tags that are accepted anywhere, because some engines, such as asyncfix, append them on a resend."""
@@ -34,7 +34,7 @@ class MessageValidator:
     def __init__(self, settings: SessionSettings) -> None:
         self._settings = settings
         self._dictionary = settings.dictionary
-        self._max_skew = settings.limits.sending_time_skew_s * NANOSECONDS_PER_SECOND
+        self._max_skew_ns = settings.limits.sending_time_skew_s * SECOND_NS
 
     def accepts(self, msg_type: bytes) -> bool:
         """Whether this is an application MsgType that the session accepts."""
@@ -67,8 +67,8 @@ class MessageValidator:
 
         Only whole seconds are compared, so values within a second of the limit are left to the slow path.
         """
-        age = whole_seconds(sending_time) * NANOSECONDS_PER_SECOND - now.wall
-        return abs(age) <= self._max_skew - NANOSECONDS_PER_SECOND and (
+        age = whole_seconds(sending_time) * SECOND_NS - now.wall
+        return abs(age) <= self._max_skew_ns - SECOND_NS and (
             timestamp == sending_time or whole_seconds(timestamp) >= 0
         )
 
@@ -78,7 +78,7 @@ class MessageValidator:
         if fields.get(Tag.SENDER_COMP_ID, theirs) != theirs or fields.get(Tag.TARGET_COMP_ID, ours) != ours:
             return FieldViolation(SessionRejectReason.COMP_ID_PROBLEM, b"", "", fields)
         sending_time = parse_timestamp(fields.get(Tag.SENDING_TIME, b""))
-        if sending_time >= 0 and abs(sending_time - now.wall) > self._max_skew:
+        if sending_time >= 0 and abs(sending_time - now.wall) > self._max_skew_ns:
             return FieldViolation(SessionRejectReason.SENDING_TIME_ACCURACY, b"", "", fields)
         return None
 

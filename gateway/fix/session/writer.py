@@ -15,12 +15,12 @@ from ordinal.gateway.fix.dictionary.tags import (
     TEST_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import MessageRejected
 from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, GapFill, SentEntry, StoredMessageSent
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import ProtocolState
+from ordinal.times import Instant, UtcNs
 
 _REF_MSG_TYPE_BYTES = 8
 """A longer MsgType(35) is not repeated in RefMsgType(372)."""
@@ -121,7 +121,7 @@ class MessageWriter:
         body = encode_business_reject(msg_seq_num, fields, code.reason)
         self.send(BUSINESS_MESSAGE_REJECT, self._encode_routing(fields) + body, now, code.format())
 
-    def resend(self, msg_seq_num: int, sending_time: int, msg_type: bytes, body: bytes, now: Instant) -> None:
+    def resend(self, msg_seq_num: int, sending_time: UtcNs, msg_type: bytes, body: bytes, now: Instant) -> None:
         """Resend a message of the current range, and gap-fill the sequence numbers before it."""
         self._write_gap_fill(self._state.resends.advance_past(msg_seq_num), now)
         self.chunks.append(self._frames.encode_resend(msg_type, msg_seq_num, now.wall, body, sending_time))

@@ -9,7 +9,7 @@ from functools import cache
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from ordinal.gateway.fix.codec.fields import SOH
+from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS, SOH
 from ordinal.gateway.fix.dictionary.tags import (
     BY_BEGIN_STRING,
     INCREMENTAL_REFRESH,
@@ -20,7 +20,6 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
     Version,
 )
-from ordinal.gateway.fix.instant import MICROSECONDS
 from ordinal.gateway.messages.dictionary.message_table import (
     HEADER,
     Derived,
@@ -79,7 +78,7 @@ class Translation:
         sides = (part for message in messages(version, dialect) for part in message.parts if part.tag == no_sides)
         self._side_tags = [b"%d" % member.tag for group in sides for member in group.parts]
         """The members of a TradeCaptureReport's side, whose order depends on the version."""
-        self._dropped_decimals = MICROSECONDS - wire_format.decimals
+        self._dropped_decimals = MICROSECOND_DECIMALS - wire_format.decimals
 
     def translate(self, msg_type: bytes, body: bytes) -> tuple[bytes, bytes]:
         """Translate a message. A message type that the version does not define becomes a News(B)."""

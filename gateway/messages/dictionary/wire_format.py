@@ -3,8 +3,8 @@
 from enum import StrEnum
 from typing import NamedTuple
 
+from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS, MILLISECOND_DECIMALS
 from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.fix.instant import MICROSECONDS, MILLISECONDS
 
 
 class Dialect(StrEnum):
@@ -28,7 +28,7 @@ class WireFormat(NamedTuple):
 
     begin_string: str = Version.FIX_4_4.value
     dialect: str = Dialect.STRICT.value
-    decimals: int = MICROSECONDS
+    decimals: int = MICROSECOND_DECIMALS
 
 
 CANONICAL = WireFormat()
@@ -40,5 +40,5 @@ def select_wire_format(begin_string: str, dialect: str, decimals: int | None) ->
     FIX 4.2 supports at most milliseconds (vol. 1, UTCTimestamp).
     """
     if decimals is None:
-        decimals = MILLISECONDS if begin_string == Version.FIX_4_2 else MICROSECONDS
+        decimals = MILLISECOND_DECIMALS if begin_string == Version.FIX_4_2 else MICROSECOND_DECIMALS
     return WireFormat(begin_string, dialect, decimals)

@@ -46,13 +46,13 @@ from ordinal.exchange.streams.api import SEQUENCED, LogError, ReadGapError, Read
 from ordinal.exchange.telemetry.status import ReaderStatus
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
 from ordinal.gateway.sessions.order_latency import MessageKey
+from ordinal.times import Instant, MonotonicNs, UtcNs
 
 Records = Sequence[UserFeedPayload]
 
@@ -152,8 +152,8 @@ class ReportDispatcher:
         self.partition = partition
         self.ready = asyncio.Event()
         self.client = client
-        self.last_ticks: dict[str, int] = {}
-        """By symbol partition: the time of the last feed heartbeat received, in nanoseconds UTC."""
+        self.last_ticks: dict[str, UtcNs] = {}
+        """By symbol partition: the time of the last feed heartbeat received."""
         self._now: Instant | None = None
         """The arrival time of the current batch of blocks, used as the sending time of all its reports."""
         self._next_update: asyncio.Future[None] | None = None
@@ -227,12 +227,13 @@ class ReportDispatcher:
                 self._touched[session] = None
         self._unflushed_records += len(records)
 
-    def _on_heartbeat(self, feed: Feed, payload: bytes, sequencing_time: int) -> None:
+    def _on_heartbeat(self, feed: Feed, payload: bytes, sequencing_time: UtcNs) -> None:
         heartbeat = decode_user_feed(payload)
         if isinstance(heartbeat, FeedHeartbeat):
             partition = feed.symbol_partition_name
             self.last_ticks[partition] = heartbeat.sequencing_time
-            self.stalls.on_heartbeat(partition, heartbeat.sequencing_time, sequencing_time, time.monotonic_ns())
+            now = MonotonicNs(time.monotonic_ns())
+            self.stalls.on_heartbeat(partition, heartbeat.sequencing_time, sequencing_time, now)
 
     async def read_stored_heartbeats(self, symbol_partitions: Iterable[str]) -> None:
         """Pass each partition's last heartbeat to the stall detector, so that a start need not wait for a tick."""

@@ -10,6 +10,7 @@ from ordinal.exchange.streams.api import HistoryRemovedError, ReadRun, StreamCli
 from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportDispatcher
 from ordinal.gateway.sessions.journal_reader import find_first_retained
+from ordinal.times import UtcNs
 
 _NO_LIMIT = 2**63
 _LEVEL_POLL_S = 0.02
@@ -142,8 +143,8 @@ class FeedReader:
         end = next(feed.end for feed in self.feeds_of(stream.partition("/")[2]) if feed.name == stream)
         return await find_first_retained(lambda position: self.read(stream, position, 1), removed, end)
 
-    async def find_time(self, feed: Feed, since: int, batch_size: int) -> int:
-        """Return the first position that may be at or after `since`, in nanoseconds UTC. Removed records may be."""
+    async def find_time(self, feed: Feed, since: UtcNs, batch_size: int) -> int:
+        """Return the first position that may be at or after `since`. Removed records may be."""
         first, search = 0, LogSearch(0, feed.end)
         for position in search:
             try:

@@ -27,8 +27,8 @@ from ordinal.gateway.fix.dictionary.tags import EXECUTION_REPORT, ORDER_MASS_CAN
 from ordinal.gateway.fix.reject_reasons import OTHER
 from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
 from ordinal.gateway.messages.rejects import format_request_reject
+from ordinal.times import SECOND_NS, DeadlineNs, MonotonicNs
 
-_SECOND = 1_000_000_000
 MAX_STATE_BYTES = 32_768
 """Maximum bytes of open requests in the session state. The state is one record, and thousands may be open."""
 # MassCancelRejectReason(532): 0 not supported, 1 unknown security (FIX 4.4 vol. 4, OrderMassCancelReport).
@@ -58,7 +58,7 @@ _decode_state = msgspec.msgpack.Decoder(list[_SavedRequest]).decode
 class _OpenRequest:
     """A request and its responses so far, by target. `requested_at` is None after a partial response."""
 
-    def __init__(self, request: _Request, requested_at: int | None) -> None:
+    def __init__(self, request: _Request, requested_at: MonotonicNs | None) -> None:
         self.request = request
         self.requested_at = requested_at
         self.responses: dict[str, _Response] = {}
@@ -131,22 +131,22 @@ class _OpenRequest:
 
 
 class MassRequests:
-    """The open requests of one session. Times are monotonic nanoseconds."""
+    """The open requests of one session."""
 
     def __init__(self, session: str, answer_s: int = DEFAULT_GATEWAY_LIMITS.mass_timeout_s) -> None:
         self._session = session
-        self._timeout = answer_s * _SECOND
+        self._timeout_ns = answer_s * SECOND_NS
         self._open: dict[tuple[int, int], _OpenRequest] = {}
         self._at_logon: _OpenRequest | None = None
         """The gateway's own request for the current Logon."""
 
-    def track(self, request: _Request, now: int) -> None:
+    def track(self, request: _Request, now: MonotonicNs) -> None:
         """Track a request that is being published to its targets. Idempotent."""
         key = request.sequence_index, request.msg_seq_num
         if key not in self._open:
             self._open[key] = _OpenRequest(request, now)
 
-    def track_logon_request(self, request: _Request, now: int) -> None:
+    def track_logon_request(self, request: _Request, now: MonotonicNs) -> None:
         """Track the gateway's own request for the session's live orders, which is being published to its targets."""
         self._at_logon = _OpenRequest(request, now)
 
@@ -162,7 +162,7 @@ class MassRequests:
         """Return whether a partition has finished its part of the order list for the Logon."""
         return self._at_logon is not None and symbol_partition in self._at_logon.responses
 
-    def on_record(self, symbol_partition: str, response: _Response, now: int) -> Message | None:
+    def on_record(self, symbol_partition: str, response: _Response, now: MonotonicNs) -> Message | None:
         """Handle the response of `symbol_partition`, after the reports that precede it have been sent.
 
         Return the final response if this was the last pending target. A request unknown to this gateway is
@@ -192,18 +192,18 @@ class MassRequests:
         self._at_logon = None
         return open_request.message()
 
-    def next_deadline(self) -> int | None:
+    def next_deadline(self) -> DeadlineNs | None:
         """Return when to call `overdue` next, or None if no request can time out."""
         if not self._open and self._at_logon is None:
             return None
         times = [request.requested_at for request in self._unanswered() if request.requested_at is not None]
-        return min(times) + self._timeout if times else None
+        return min(times) + self._timeout_ns if times else None
 
-    def overdue(self, now: int) -> list[Message]:
+    def overdue(self, now: MonotonicNs) -> list[Message]:
         """Return one partial response for each request that has timed out. The final response still follows."""
         messages = []
         for request in self._unanswered():
-            if request.requested_at is not None and now - request.requested_at >= self._timeout:
+            if request.requested_at is not None and now - request.requested_at >= self._timeout_ns:
                 request.requested_at = None
                 messages.append(request.message())
         return messages
@@ -226,7 +226,7 @@ class MassRequests:
             kept.append(saved)
         return encode(kept) if kept else b""
 
-    def restore(self, state: bytes, now: int) -> None:
+    def restore(self, state: bytes, now: MonotonicNs) -> None:
         """Restore the output of `state`. The `mass_timeout_s` timeouts restart at `now`."""
         for saved in _decode_state(state) if state else ():
             request = _OpenRequest(saved.request, None if saved.is_partly_answered else now)

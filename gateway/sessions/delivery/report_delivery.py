@@ -20,12 +20,12 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.messages.news import LostRange, never_sent_news
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportBatch, ReportDispatcher
 from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
 from ordinal.gateway.sessions.owned_session import OwnedSession
+from ordinal.times import Instant, UtcNs
 
 log = logger()
 
@@ -67,8 +67,8 @@ class FeedProgress(Protocol):
     def end(self, stream: str) -> int | None:
         """Return the end up to which a stream has been processed, or None if it has not been started."""
 
-    def reads_since(self, stream: str) -> int:
-        """Return the time at which to start a stream, in nanoseconds UTC."""
+    def reads_since(self, stream: str) -> UtcNs:
+        """Return the time at which to start a stream."""
 
     def start_at(self, stream: str, first: int) -> None:
         """Start a stream at position `first`."""

@@ -9,9 +9,9 @@ from typing import Protocol
 
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.messages.news import news
+from ordinal.times import MILLISECOND_NS, MonotonicNs, UtcNs
 
-_MILLISECOND = 1_000_000
-_REOPEN_DELAY_NS = 250 * _MILLISECOND
+_REOPEN_DELAY_NS = 250 * MILLISECOND_NS
 """The least time from the first timely heartbeat of a stalled partition to the reopening of the gate.
 
 If the gateway itself was suspended, this lets it read and reject the orders that waited in its sockets. Heartbeats that
@@ -32,52 +32,52 @@ class PartitionSettings(Protocol):
 
 
 class StallDetector:
-    """Tracks every symbol partition as seen through one user partition. `now` is in monotonic nanoseconds."""
+    """Tracks every symbol partition as seen through one user partition."""
 
     def __init__(self, partitions: Mapping[str, PartitionSettings]) -> None:
         self._partitions = partitions
-        self._last_tick_at: dict[str, int] = {}
+        self._last_tick_at: dict[str, MonotonicNs] = {}
         """By partition: the estimated monotonic time of the last acknowledged tick. `_tick_times` has it in UTC."""
-        self._recovering_since: dict[str, int] = {}
-        self._reopened_at: dict[str, int] = {}
-        self._tick_times: dict[str, int] = {}
+        self._recovering_since: dict[str, MonotonicNs] = {}
+        self._reopened_at: dict[str, MonotonicNs] = {}
+        self._tick_times: dict[str, UtcNs] = {}
 
-    def on_heartbeat(self, partition: str, tick_time: int, delivery_time: int, now: int) -> None:
+    def on_heartbeat(self, partition: str, tick_time: UtcNs, delivery_time: UtcNs, now: MonotonicNs) -> None:
         """Record a heartbeat, given the sequencing times of its clock tick and of its user-partition record."""
         settings = self._partitions.get(partition)
         lag = max(0, delivery_time - tick_time)
         # A late heartbeat shows only that the partition is working through a backlog.
-        if settings is None or settings.stall_timeout_ms is None or lag > settings.stall_timeout_ms * _MILLISECOND:
+        if settings is None or settings.stall_timeout_ms is None or lag > settings.stall_timeout_ms * MILLISECOND_NS:
             return
         if self._is_overdue(partition, now):
             self._recovering_since[partition] = now
         else:
             self._reopen_after_delay(partition, now)
-        self._last_tick_at[partition] = now - lag
+        self._last_tick_at[partition] = MonotonicNs(now - lag)
         self._tick_times[partition] = tick_time
 
-    def on_stored_heartbeat(self, partition: str, tick_time: int, wall_time: int, now: int) -> None:
+    def on_stored_heartbeat(self, partition: str, tick_time: UtcNs, wall_time: UtcNs, now: MonotonicNs) -> None:
         """Record the last heartbeat from before the gateway's start, if it is recent and no other has arrived."""
         if partition not in self._tick_times and self._is_recent(partition, tick_time, wall_time):
             self.on_heartbeat(partition, tick_time, wall_time, now)
 
-    def reopen_recovered(self, wall_time: int, now: int) -> None:
+    def reopen_recovered(self, wall_time: UtcNs, now: MonotonicNs) -> None:
         """Reopen the gate, without waiting for another heartbeat, for recovering partitions with a recent tick."""
         for partition in list(self._recovering_since):
             if self._is_recent(partition, self._tick_times[partition], wall_time):
                 self._reopen_after_delay(partition, now)
 
-    def _reopen_after_delay(self, partition: str, now: int) -> None:
+    def _reopen_after_delay(self, partition: str, now: MonotonicNs) -> None:
         if now - self._recovering_since.get(partition, now) >= _REOPEN_DELAY_NS:
             del self._recovering_since[partition]
             self._reopened_at[partition] = now
 
-    def _is_recent(self, partition: str, tick_time: int, wall_time: int) -> bool:
+    def _is_recent(self, partition: str, tick_time: UtcNs, wall_time: UtcNs) -> bool:
         """Return whether a tick is at most half the timeout old, which leaves time for the next one to arrive."""
         timeout_ms = self._partitions[partition].stall_timeout_ms
-        return timeout_ms is not None and 0 <= wall_time - tick_time <= timeout_ms * _MILLISECOND // 2
+        return timeout_ms is not None and 0 <= wall_time - tick_time <= timeout_ms * MILLISECOND_NS // 2
 
-    def stalled_partitions(self, now: int, since: int | None = None) -> list[str]:
+    def stalled_partitions(self, now: MonotonicNs, since: MonotonicNs | None = None) -> list[str]:
         """Return the symbol partitions for which new orders and replaces must be rejected.
 
         `since` is when the orders began to wait in the gateway. Partitions that recovered after that are included.
@@ -90,14 +90,14 @@ class StallDetector:
             or (since is not None and since < self._reopened_at.get(partition, since))
         ]
 
-    def _is_overdue(self, partition: str, now: int) -> bool:
+    def _is_overdue(self, partition: str, now: MonotonicNs) -> bool:
         timeout_ms = self._partitions[partition].stall_timeout_ms
         # A new partition has one timeout, from the first check, to deliver its first heartbeat.
         return (
-            timeout_ms is not None and now - self._last_tick_at.setdefault(partition, now) > timeout_ms * _MILLISECOND
+            timeout_ms is not None and now - self._last_tick_at.setdefault(partition, now) > timeout_ms * MILLISECOND_NS
         )
 
-    def is_initialized(self, now: int) -> bool:
+    def is_initialized(self, now: MonotonicNs) -> bool:
         """Return whether every monitored partition has either delivered a recent heartbeat or timed out."""
         stalled = self.stalled_partitions(now)
         return all(
@@ -105,8 +105,8 @@ class StallDetector:
             for partition, settings in self._partitions.items()
         )
 
-    def receive_time(self, partition: str, wall_time: int) -> int:
-        """Return the event time for an order received now, in nanoseconds UTC.
+    def receive_time(self, partition: str, wall_time: UtcNs) -> UtcNs:
+        """Return the event time for an order received now.
 
         It is never earlier than the last tick. Venue time does not follow a wall clock that is set back, so
         the matcher would otherwise reject every order as late.

@@ -8,7 +8,6 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import escape_value
 from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING, Tag
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason
 from ordinal.gateway.fix.session.events import LogonReceived
 from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
@@ -22,6 +21,7 @@ from ordinal.gateway.sessions.ports.registry import SessionRegistry
 from ordinal.gateway.transport.acceptor import RejectedLogons
 from ordinal.gateway.transport.allowance import BULK_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
+from ordinal.times import SECOND_NS, Instant, MonotonicNs
 
 NEW_PASSWORD_BYTES = 8
 """Minimum length of NewPassword(925) in bytes. A Logon with a shorter one is rejected."""
@@ -53,8 +53,8 @@ class LogonHandler:
         """The session whose Logon is being checked."""
         self._logon: LogonReceived | None = None
         """The Logon without its credentials, for the log."""
-        self._paused_since: int | None = None
-        """When messages began to wait behind the Logon, in monotonic nanoseconds."""
+        self._paused_since: MonotonicNs | None = None
+        """When messages began to wait behind the Logon."""
 
     def on_data(self, data: bytes, now: Instant) -> None:
         """See ConnectionHandler."""
@@ -167,7 +167,7 @@ class LogonHandler:
 
     def _restart_timer(self) -> None:
         self._connection.stop_timer()
-        self._connection.set_timer(instant().monotonic + self._timeout_s * NANOSECONDS_PER_SECOND)
+        self._connection.set_timer(instant().monotonic + self._timeout_s * SECOND_NS)
 
     # --- accepting
 

@@ -9,7 +9,6 @@ from typing import Protocol
 from ordinal.exchange.hosting.process_config import SessionEntry
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND, Instant
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.messages.news import data_lost_news, reset_news
 from ordinal.gateway.messages.rejects import GatewayRejectReason
@@ -20,6 +19,7 @@ from ordinal.gateway.sessions.journal import LOSS_NOTICE, Resets
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import Allowance
 from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.times import SECOND_NS, Instant, UtcSeconds
 
 log = logger()
 
@@ -141,14 +141,14 @@ class SessionRegistry:
                 owned.announce_resets(resets)
                 session.log_out(SessionRejectReason.SESSION_RESET.format(), ConnectionEnd.RESET)
 
-    def announce_resets(self, next_reset: Callable[[SessionEntry], int], now: Instant) -> None:
+    def announce_resets(self, next_reset: Callable[[SessionEntry], UtcSeconds], now: Instant) -> None:
         """Send one advance notice of each scheduled reset to sessions that have `reset_notice_s` set."""
         for session in self.sessions.values():
             notice_s, owned = session.entry.options.reset_notice_s, session.owned
             if not notice_s or owned is None or not owned.fix.established:
                 continue
             reset = next_reset(session.entry)
-            left_s = reset - now.wall // NANOSECONDS_PER_SECOND
+            left_s = reset - now.wall // SECOND_NS
             if reset != session.announced_reset and 0 < left_s <= notice_s:
                 session.announced_reset = reset
                 owned.fix.send_transient(*reset_news(reset, left_s), now)

@@ -13,15 +13,15 @@ from ordinal.dropcopy.booking.entry import (
     BookingError,
     JournalEntry,
     build_sort_key,
-    infer_resolution,
+    infer_resolution_ns,
     is_same_time,
     list_differences,
 )
 from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.orders import OrderTotals
 from ordinal.dropcopy.booking.rules import BookingRules
-from ordinal.dropcopy.config import SECOND
 from ordinal.dropcopy.database.schema import Fees
+from ordinal.times import SECOND_NS, UtcNs
 
 _ASK_VENUE = "ask the venue which is right"
 _MAX_CANDIDATES = 1000
@@ -33,7 +33,7 @@ class Bookkeeper:
     def __init__(self, journal: Journal, rules: BookingRules) -> None:
         self._journal, self._rules, self._orders = journal, rules, journal.orders
 
-    def book(self, report: JournalEntry, received_at: int) -> bool:
+    def book(self, report: JournalEntry, received_at: UtcNs) -> bool:
         """Book a report, and return False if it is a duplicate. Raise BookingError if it contradicts the journal."""
         with localcontext(EXACT):
             if (report.action == "status" or report.may_repeat_fill) and not self._is_new_fill(report):
@@ -47,7 +47,7 @@ class Bookkeeper:
             self._add(report, received_at)
             return True
 
-    def _add(self, report: JournalEntry, received_at: int) -> None:
+    def _add(self, report: JournalEntry, received_at: UtcNs) -> None:
         amendments = self._journal.by_ref_exec_id.get(report.exec_id, [])
         for amendment in amendments:
             if amendment.status != "pending" and self._rules.may_amend(amendment, report):
@@ -105,7 +105,10 @@ class Bookkeeper:
             if order.first_time is None or (shortfall := order.find_shortfall()) <= 0:
                 return
             # An earlier record may belong to any order. The margin allows for a file with times in whole seconds.
-            since, until = order.first_time - SECOND, min(max(order.first_time, order.last_time) + SECOND, 2**63 - 1)
+            since, until = (
+                order.first_time - SECOND_NS,
+                min(max(order.first_time, order.last_time) + SECOND_NS, 2**63 - 1),
+            )
             fills = self._journal.load_fills_without_order(order.symbol, order.side, since, until, _MAX_CANDIDATES)
             fills = [fill for fill in fills if order.account in ("", fill.account)]
             for fill in sorted(fills, key=lambda fill: fill.quantity != shortfall):
@@ -126,7 +129,7 @@ class Bookkeeper:
         fill.pairing, fill.waiting_since = "placeholder", None
         self._derive_state(fill)
 
-    def _merge_duplicate(self, known: JournalEntry, report: JournalEntry, received_at: int) -> None:
+    def _merge_duplicate(self, known: JournalEntry, report: JournalEntry, received_at: UtcNs) -> None:
         """Keep the details that only the duplicate has, as if it had arrived first."""
         if differences := list_differences(known, report):
             raise BookingError(
@@ -177,7 +180,7 @@ class Bookkeeper:
         entries = [fill, *self._journal.load_dependents(fill)]
         return next((entry.quantity for entry in entries if entry.is_in_force), ZERO)
 
-    def _pair(self, fill: JournalEntry, received_at: int) -> None:
+    def _pair(self, fill: JournalEntry, received_at: UtcNs) -> None:
         profile, find_generation = self._rules.profile, self._rules.find_generation
         if profile.pairing == "exec_id":
             candidates = self._journal.by_exec_id[fill.exec_id]
@@ -288,14 +291,14 @@ def _find_latest(versions: list[JournalEntry]) -> JournalEntry:
     return latest
 
 
-def _is_later(time: int, other: int) -> bool:
+def _is_later(time: UtcNs, other: int) -> bool:
     return time > other and not is_same_time(time, other)
 
 
 def _rank_time(report: JournalEntry) -> tuple[bool, int]:
     """Rank the most precise TransactTime first, and then the earliest SendingTime."""
     time = report.transact_time
-    return report.is_time_estimated, time if report.is_time_estimated else infer_resolution(time)
+    return report.is_time_estimated, time if report.is_time_estimated else infer_resolution_ns(time)
 
 
 def _compute_fee(entry: JournalEntry, reported: Fees | None, rate: Decimal) -> Fees:

@@ -21,6 +21,7 @@ from ordinal.dropcopy.booking.fields import (
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.database.schema import Fees
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
+from ordinal.times import UtcNs
 
 _REQUIRED = ("exec_id", "transact_time", "account", "symbol", "side", "quantity", "price")
 _OPTIONAL = ("liquidity", "fee", "trade_id", "order_id", "action", "ref_exec_id", "ref_time")
@@ -92,7 +93,7 @@ def _parse_fees(text: str) -> Fees:
     return sum_fees((parse_currency("fee", currency), parse_amount("fee", amount)) for amount, _, currency in parts)
 
 
-def _parse_any_time(name: str, value: str) -> int:
+def _parse_any_time(name: str, value: str) -> UtcNs:
     if iso := _ISO_TIME.fullmatch(value):
         with suppress(ValueError, OverflowError):
             value = f"{datetime.fromisoformat(iso[1] + iso[3]).astimezone(UTC):%Y%m%d-%H:%M:%S}{iso[2] or ''}"

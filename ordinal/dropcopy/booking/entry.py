@@ -8,9 +8,9 @@ from typing import Literal
 
 from msgspec import Struct
 
-from ordinal.dropcopy.config import DAY, SECOND
 from ordinal.dropcopy.database.schema import Fees, format_fees
 from ordinal.dropcopy.errors import IngestionError
+from ordinal.times import DAY_NS, MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, UtcNs
 
 ZERO, ONE = Decimal(0), Decimal(1)
 EXACT = Context(prec=400, rounding=ROUND_HALF_EVEN)
@@ -59,12 +59,12 @@ class JournalEntry(Struct, eq=False, gc=False):
     symbol: str
     quantity: Decimal = ZERO
     price: Decimal = ZERO
-    transact_time: int = 0
+    transact_time: UtcNs = 0
     reported_fee: Fees | None = None
     order_id: str | None = None
     trade_id: str | None = None
     ref_exec_id: str | None = None
-    ref_time: int | None = None
+    ref_time: UtcNs | None = None
     """The TransactTime of the entry that `ref_exec_id` names. Only a clearing record can supply it."""
     cum_qty: Decimal | None = None
     multileg: Multileg | None = None
@@ -88,14 +88,14 @@ class JournalEntry(Struct, eq=False, gc=False):
     fee: Fees = ()
     pairing: Literal["waiting", "placeholder", "paired"] | None = None
     """`waiting` or `placeholder` for a lone half; None if no counterpart has arrived and none is required."""
-    waiting_since: int | None = None
+    waiting_since: UtcNs | None = None
 
     # The remaining fields are not stored.
     identity: Identity | None = None
     """The result of `BookingRules.identify`, once it is known."""
     contract: dict[bytes, str] | None = None
     """The values of `profile.contract_tags` by tag; None for a clearing record or a bust."""
-    order_lifetime: int | None = DAY
+    order_lifetime_ns: int | None = DAY_NS
     """How long before this report its order may have had fills, in nanoseconds; None if there is no limit."""
     may_inherit_cum_qty: bool = False
     """Whether its OrderID may be new, and continue the CumQty of the order that it replaces."""
@@ -121,12 +121,12 @@ def sum_fees(fees: Iterable[tuple[str, Decimal]]) -> Fees:
     return tuple(sorted(item for item in totals.items() if item[1]))
 
 
-def encode_time(time: int) -> bytes:
+def encode_time(time: UtcNs) -> bytes:
     """Return the prefix of the sort keys at a time."""
     return time.to_bytes(8)
 
 
-def decode_time(sort_key: bytes) -> int:
+def decode_time(sort_key: bytes) -> UtcNs:
     """Return the time at which a sort key begins."""
     return int.from_bytes(sort_key[:8])
 
@@ -139,14 +139,14 @@ def build_sort_key(entry: JournalEntry) -> bytes:
     return b"%b%b\0%d" % (encode_time(entry.transact_time), b"".join(parts), entry.side == "sell")
 
 
-def infer_resolution(time: int) -> int:
+def infer_resolution_ns(time: UtcNs) -> int:
     """Return a timestamp's resolution in nanoseconds. Its length would mislead, because venues pad with zeros."""
-    return next(unit for unit in (SECOND, 1_000_000, 1000, 1) if time % unit == 0)
+    return next(unit for unit in (SECOND_NS, MILLISECOND_NS, MICROSECOND_NS, 1) if time % unit == 0)
 
 
-def is_same_time(first: int, second: int) -> bool:
+def is_same_time(first: UtcNs, second: UtcNs) -> bool:
     """Return whether one time may be the other, truncated or rounded."""
-    return first == second or abs(first - second) < max(infer_resolution(first), infer_resolution(second))
+    return first == second or abs(first - second) < max(infer_resolution_ns(first), infer_resolution_ns(second))
 
 
 def list_differences(known: JournalEntry, report: JournalEntry) -> list[str]:

@@ -14,6 +14,7 @@ from typing import TypeVar
 from ordinal.dropcopy.booking.entry import Action, BookingError
 from ordinal.gateway.fix.codec.fields import parse_timestamp
 from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, Tag
+from ordinal.times import UtcNs
 
 _STRUCTURAL_TAGS = frozenset((*DATA_TAGS, Tag.NO_SIDES))
 _NOT_SEPARATORS = bytes(set(range(256)).difference(b"=\x01"))
@@ -150,8 +151,8 @@ def parse_quantity(name: str, value: str | None, action: Action) -> Decimal:
 
 
 @lru_cache(maxsize=16)  # the fills of one event have one time
-def parse_time(name: str, value: str | None) -> int:
-    """Parse a UTCTimestamp into nanoseconds since 1970. Picoseconds are truncated."""
+def parse_time(name: str, value: str | None) -> UtcNs:
+    """Parse a UTCTimestamp. Picoseconds are truncated."""
     text = (value or "").encode()
     time = parse_timestamp(text[:27] if text[27:].isdigit() else text)
     if not 0 <= time < 2**63:

@@ -12,16 +12,16 @@ from ordinal.dropcopy.booking.entry import CONFLICTING_CONTRACT, BookingError, I
 from ordinal.dropcopy.booking.orders import Orders
 from ordinal.dropcopy.booking.positions import update_positions
 from ordinal.dropcopy.booking.rules import BookingRules
-from ordinal.dropcopy.config import DAY
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import contracts, fill_journal
 from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.times import DAY_NS, UtcNs
 
 _DISTINGUISHING_TAGS = (Tag.SYMBOL_SFX, Tag.PUT_OR_CALL, Tag.STRIKE_PRICE)
 """A fill that lacks one of these is in another contract than a fill that has it."""
 
 _COLUMNS = fill_journal.c
-_LONGEST_GENERATION = 8 * DAY
+_LONGEST_GENERATION_NS = 8 * DAY_NS
 _get_row = attrgetter(*_COLUMNS.keys())
 _get_effect = attrgetter("status", "account", "sort_key", "quantity", "price", "multiplier", "fee")
 
@@ -131,12 +131,12 @@ class Journal:
             searched |= exec_ids
             exec_ids = {entry.exec_id for entry in self._load_among(_COLUMNS.ref_exec_id, exec_ids, oldest)} - searched
 
-    def load_lone_halves(self, until: int, limit: int) -> list[JournalEntry]:
+    def load_lone_halves(self, until: UtcNs, limit: int) -> list[JournalEntry]:
         """Return fills that have waited for their counterpart since the time `until` or longer."""
         return self._load(_COLUMNS.waiting_since <= until, limit=limit)
 
     def load_fills_without_order(
-        self, symbol: str, side: str, since: int, until: int, limit: int
+        self, symbol: str, side: str, since: UtcNs, until: UtcNs, limit: int
     ) -> list[JournalEntry]:
         """Return the clearing records of fills that name no order, between two times and in time order."""
         lacks_order = text("order_id IS NULL AND log_position IS NULL")  # as in the partial index
@@ -207,7 +207,7 @@ class Journal:
         if not oldest_generation:
             return self._load(among)
         # A fill that was booked under another calendar, or under none, has another stored generation.
-        recent = self._load(among, _COLUMNS.generation >= oldest_generation - _LONGEST_GENERATION)
+        recent = self._load(among, _COLUMNS.generation >= oldest_generation - _LONGEST_GENERATION_NS)
         return recent + self._load(among, _COLUMNS.generation == 0)
 
     def _load(self, *conditions: ColumnElement[bool] | TextClause, limit: int | None = None) -> list[JournalEntry]:

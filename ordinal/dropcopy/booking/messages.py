@@ -16,9 +16,10 @@ from ordinal.dropcopy.booking.fields import (
     parse_time,
     split_message,
 )
-from ordinal.dropcopy.config import DAY, DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.database.schema import Fees, format_amount
 from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.times import DAY_NS
 
 _Actions = dict[str, Action | None]
 
@@ -285,7 +286,7 @@ class MessageReader:
 def _read_order(entry: JournalEntry, side: Fields) -> None:
     """Read the IDs of a report's order, and what shows where its CumQty may come from."""
     entry.order_id = parse_optional_text("OrderID(37)", side.get(Tag.ORDER_ID))
-    entry.order_lifetime = _LIFETIMES.get(side.get(Tag.TIME_IN_FORCE, ""), DAY)
+    entry.order_lifetime_ns = _LIFETIMES.get(side.get(Tag.TIME_IN_FORCE, ""), DAY_NS)
     entry.may_inherit_cum_qty = side.get(Tag.EXEC_TYPE) == "5"
     if side.get(Tag.ORD_STATUS) not in _ENDED_STATUSES and Tag.CUM_QTY in side:
         entry.cl_ord_id = parse_optional_text("ClOrdID(11)", side.get(Tag.CL_ORD_ID)) or ""

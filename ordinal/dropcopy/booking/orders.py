@@ -11,10 +11,11 @@ import msgspec
 from msgspec.structs import replace
 from sqlalchemy import ColumnElement, Connection, delete, select
 
-from ordinal.dropcopy.booking.entry import EXACT, ZERO, JournalEntry, infer_resolution
+from ordinal.dropcopy.booking.entry import EXACT, ZERO, JournalEntry, infer_resolution_ns
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import epochs, format_amount, orders
+from ordinal.times import UtcNs
 
 _UNBOUNDED = Decimal("Infinity")
 _LOG_START = select(epochs.c.started_at).filter_by(epoch=1)
@@ -35,14 +36,14 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
     """The quantity of its fills, after busts and corrections."""
     removed: Decimal = ZERO
     """The quantity that busts and corrections have taken away."""
-    first_time: int | None = None
+    first_time: UtcNs | None = None
     """The time of the first report with a CumQty. Nothing is compared until there is one."""
     first_qty: Decimal = ZERO
     """The CumQty before that report."""
     may_predate_log: bool = False
     """Whether `first_qty` can have been filled before the log began, or under another OrderID."""
     highest_qty: Decimal = ZERO
-    last_time: int = 0
+    last_time: UtcNs = 0
     last_qtys: tuple[Decimal, Decimal] | None = None
     """The lowest and highest CumQty at `last_time`. Reports with one TransactTime have no known order."""
     checksum: Decimal | None = ZERO
@@ -59,7 +60,7 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
     has_counted_fill: bool = False
     has_uncounted_fill: bool = False
     """Whether a report of a fill had a CumQty, and whether one had none."""
-    accepted: tuple[int, Decimal] | None = None
+    accepted: tuple[UtcNs, Decimal] | None = None
     """The time and CumQty up to which an operator has accepted the books as they are."""
     is_restarted: bool = False
     """Whether a later report has arrived since. The totals then begin at `accepted`."""
@@ -74,7 +75,7 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
         return self.first_qty if self.may_predate_log else ZERO
 
     @property
-    def idle_since(self) -> int | None:
+    def idle_since(self) -> UtcNs | None:
         """The time of the last report if the order has ended without a trade, which lets `prune` delete the record."""
         has_traded = self.booked or self.removed or self.highest_qty or self.missing_legs or self.legs or self.accepted
         return (
@@ -83,7 +84,7 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
             else max(self.last_time, self.first_time or 0)
         )
 
-    def admit(self, time: int, cum_qty: Decimal | None) -> bool:
+    def admit(self, time: UtcNs, cum_qty: Decimal | None) -> bool:
         """Return whether a report counts. The first one beyond an operator's decision restarts the totals."""
         if self.accepted is None:
             return True
@@ -96,7 +97,7 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
             self.last_qtys, self.missing_legs, self.leg_count, self.has_uncounted_fill = None, 0, 0, False
         return True
 
-    def add_cum_qty(self, time: int, before: Decimal, after: Decimal) -> None:
+    def add_cum_qty(self, time: UtcNs, before: Decimal, after: Decimal) -> None:
         """Note the CumQty before and after a report, ahead of `add_change` for the same report."""
         if self.first_time is None:
             self.first_time, self.first_qty = time, max(ZERO, before - self.booked)
@@ -105,7 +106,7 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
         if after > self.highest_qty:
             self.highest_qty = after
 
-    def add_last_qtys(self, time: int, qtys: tuple[Decimal, Decimal] | None, is_time_estimated: bool = False) -> None:
+    def add_last_qtys(self, time: UtcNs, qtys: tuple[Decimal, Decimal] | None, is_time_estimated: bool = False) -> None:
         """Note the range in which a report leaves CumQty, or None if it does not say."""
         known = self.last_qtys
         if known and qtys and (time == self.last_time or is_time_estimated):  # either report may be the later one
@@ -114,7 +115,7 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
         elif time > self.last_time or (time == self.last_time and qtys):
             self.last_time, self.last_qtys = time, qtys
 
-    def add_change(self, time: int, change: Decimal, cum_qty: Decimal | None) -> None:
+    def add_change(self, time: UtcNs, change: Decimal, cum_qty: Decimal | None) -> None:
         """Add a change of the booked quantity. `cum_qty` is the CumQty that it led to, if that is known."""
         self.booked += change
         if change < 0:
@@ -178,7 +179,7 @@ class Orders:
         self._is_checked = rules.profile.cum_qty != "unchecked"
         # A GTC order looks new in each trade generation, because OrderIDs may restart with the ExecIDs.
         self._has_generations = rules.profile.exec_ids == "reused"
-        self._log_start: int | None = connection.scalar(_LOG_START)
+        self._log_start: UtcNs | None = connection.scalar(_LOG_START)
         self._stored: dict[str, bytes | None] = {}
         """The totals by key, with None for an order that is known to have no record."""
         self._used: dict[str, OrderTotals] = {}
@@ -284,7 +285,7 @@ class Orders:
         elif report.log_position is None or self._rules.profile.feed_heartbeats:
             # A clearing record or a trade replay supplies a lost report, which may follow all others of its time.
             qtys = ZERO, _UNBOUNDED
-            if 0 <= order.last_time - time < infer_resolution(time):
+            if 0 <= order.last_time - time < infer_resolution_ns(time):
                 time = order.last_time
         elif report.action == "fill" and is_exact:
             order.has_uncounted_fill = True
@@ -316,7 +317,7 @@ class Orders:
         if report.account and report.cum_qty is not None:
             order.account = report.account
         if not order.may_predate_log:
-            lifetime, log_start = report.order_lifetime, self._log_start
+            lifetime, log_start = report.order_lifetime_ns, self._log_start
             is_first = order.first_time is None or report.transact_time < order.first_time
             if lifetime is None or self._has_generations or (report.may_inherit_cum_qty and is_first):
                 order.may_predate_log = True

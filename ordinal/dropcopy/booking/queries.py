@@ -6,10 +6,11 @@ from sqlalchemy import Connection, select, text
 
 from ordinal.dropcopy.booking.entry import Action, JournalEntry
 from ordinal.dropcopy.booking.positions import NetPosition
-from ordinal.dropcopy.config import SECOND, DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.database.log import DATA_LOST, parse_losses
 from ordinal.dropcopy.database.schema import Fees, fill_journal, format_amount, holes, net_positions, orders
 from ordinal.dropcopy.errors import InvalidInputError
+from ordinal.times import SECOND_NS, UtcNs
 
 MAX_MISMATCHES = 100
 
@@ -31,7 +32,7 @@ class PositionRow(TypedDict):
 class FillRow(TypedDict):
     """An element of `fills --json`. `JournalEntry` describes the fields."""
 
-    transact_time: int
+    transact_time: UtcNs
     exec_id: str
     action: Action
     account: str
@@ -100,7 +101,7 @@ def read_lost_fills(connection: Connection, hole_id: int) -> list[FillRow]:
     if not (losses := parse_losses(detail)):
         raise InvalidInputError(f"--hole: {hole_id} is not a {DATA_LOST} hole; see `ordinal dropcopy status`")
     # A FIX 4.2 TransactTime may be truncated to seconds.
-    since = min(loss.after for loss in losses) - SECOND
+    since = min(loss.after for loss in losses) - SECOND_NS
     query = select(fill_journal).filter_by(status="booked").where(fill_journal.c.transact_time >= since)
     entries = (JournalEntry(*row) for row in connection.execute(query.order_by(fill_journal.c.sort_key)))
     return [_format_entry(entry) for entry in entries if any(loss.includes(entry.exec_id) for loss in losses)]

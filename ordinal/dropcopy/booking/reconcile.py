@@ -23,7 +23,7 @@ from ordinal.dropcopy.booking.entry import (
     Identity,
     JournalEntry,
     encode_time,
-    infer_resolution,
+    infer_resolution_ns,
     is_same_time,
     list_differences,
 )
@@ -32,14 +32,15 @@ from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.booking.positions import read_booked
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.booking.settings import CONFIG_CHANGED, BookingSettings
-from ordinal.dropcopy.config import DAY, SECOND, DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.log import read_log, read_open_holes, read_watermark, resolve_hole
 from ordinal.dropcopy.database.schema import clearing_records, fill_journal, holes, net_positions
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
+from ordinal.times import DAY_NS, SECOND_NS, UtcNs
 
-TOLERANCE = 30 * SECOND
+TOLERANCE_NS = 30 * SECOND_NS
 """How far a TransactTime may be from the arrival of its message, through the delay and the venue's clock."""
 _SEARCHED_ROWS = 10_000
 """How many log rows on each side of a hole are evidence."""
@@ -59,13 +60,13 @@ _LAST_FILL_TIME = (
 
 
 class TimeSpan(NamedTuple):
-    """Two times in nanoseconds since 1970 UTC. The text is rounded outward to seconds."""
+    """Two times. The text is rounded outward to seconds."""
 
-    start: int
-    end: int
+    start: UtcNs
+    end: UtcNs
 
     def __str__(self) -> str:
-        seconds = self.start // SECOND, -(-self.end // SECOND)
+        seconds = self.start // SECOND_NS, -(-self.end // SECOND_NS)
         return " to ".join(f"{datetime.fromtimestamp(second, UTC):%Y-%m-%dT%H:%M:%SZ}" for second in seconds)
 
 
@@ -76,10 +77,10 @@ class HoleCoverage:
         self._connection, self._path, self._holes = connection, path, holes
         self._rules, self._reader = BookingRules(config), MessageReader(config)
         self._periods = [_find_period(connection, hole) for hole in holes]
-        self._since = min(period.start for period in self._periods) - TOLERANCE
+        self._since = min(period.start for period in self._periods) - TOLERANCE_NS
         self._listed: dict[Identity, JournalEntry] = {}
         self._file: TimeSpan | None = None
-        until = max(period.end for period in self._periods) + TOLERANCE
+        until = max(period.end for period in self._periods) + TOLERANCE_NS
         for _, record, _ in read_clearing_records(path, config):
             time = record.transact_time
             self._file = (
@@ -109,7 +110,7 @@ class HoleCoverage:
             record.transact_time
             for record in self._drop_known(list(self._listed.values()), hole)
             if self._rules.identify(record) not in recorded
-            and period.start - TOLERANCE <= record.transact_time <= period.end + TOLERANCE
+            and period.start - TOLERANCE_NS <= record.transact_time <= period.end + TOLERANCE_NS
         }
         has_known_size = all(it.last_seq_num for it in self._holes)
         if has_known_size and len(lost_times) >= sum(it.last_seq_num - it.first_seq_num + 1 for it in self._holes):
@@ -121,17 +122,17 @@ class HoleCoverage:
             return None
         if file.start > period.end:
             return "it begins after the hole"
-        if file.start // DAY > (period.start + TOLERANCE) // DAY:
+        if file.start // DAY_NS > (period.start + TOLERANCE_NS) // DAY_NS:
             return "it lacks the UTC day on which the hole began"
         if file.end >= period.end:
             return None
         if later:
             # Skipped MsgSeqNums precede the fill after them, even if that fill was resent much later.
-            is_after = hole.last_seq_num or later[0].transact_time >= period.end - TOLERANCE
+            is_after = hole.last_seq_num or later[0].transact_time >= period.end - TOLERANCE_NS
             if is_after and self._rules.identify(later[0]) in self._listed:
                 return None
             return f"it may be cut off within the hole, after which ExecID {later[0].exec_id} was recorded"
-        if lost_times and file.end >= period.end - TOLERANCE:
+        if lost_times and file.end >= period.end - TOLERANCE_NS:
             return None
         return "it may be cut off within the hole" if lost_times else "none of them is from the hole or later"
 
@@ -203,7 +204,7 @@ def reconcile(
     path: Path,
     hole_ids: Sequence[int],
     who: str,
-    now: int,
+    now: UtcNs,
     progress: Callable[[int, int], object] = lambda done, total: None,
     dry_run: bool = False,
     covers: TimeSpan | None = None,
@@ -247,7 +248,7 @@ def reconcile(
             done += len(page)
             progress(done, total * len(passes))
         with database.read() as connection:
-            result = comparison.finish(connection, start, end + infer_resolution(end))
+            result = comparison.finish(connection, start, end + infer_resolution_ns(end))
     if hole_ids and result.confirms_books and not dry_run:
         with path.open("rb") as file:
             digest = hashlib.file_digest(file, "sha256").hexdigest()
@@ -266,7 +267,7 @@ def _check_settings(connection: Connection, settings: BookingSettings) -> None:
         raise IngestionError(f"{CONFIG_CHANGED}: {conflict}")
 
 
-def _keep_records(connection: Connection, records: list[_Columns], now: int) -> None:
+def _keep_records(connection: Connection, records: list[_Columns], now: UtcNs) -> None:
     watermark = read_watermark(connection, "trades")
     last_id = connection.scalar(select(func.max(clearing_records.c.id))) or 0
     rows = [(number, watermark, now, json.dumps(record)) for number, record in enumerate(records, last_id + 1)]
@@ -287,7 +288,7 @@ class _Comparison:
         """The line of each new fill, by `_hash_values`."""
 
     def add_page(
-        self, journal: Journal, path: Path, page: list[tuple[int, JournalEntry, _Columns]], now: int
+        self, journal: Journal, path: Path, page: list[tuple[int, JournalEntry, _Columns]], now: UtcNs
     ) -> list[_Columns]:
         """Compare records with the journal. Add those that it lacks, and return them."""
         journal.load_related([record for _, record, _ in page])
@@ -301,7 +302,7 @@ class _Comparison:
                 raise IngestionError(f"{path}:{line}: {reason_of(error)}") from None
         return new_records
 
-    def _add_record(self, journal: Journal, line: int, record: JournalEntry, now: int) -> None:
+    def _add_record(self, journal: Journal, line: int, record: JournalEntry, now: UtcNs) -> None:
         known = journal.by_identity.get(self._rules.identify(record))
         if known is None:
             Bookkeeper(journal, self._rules).book(record, now)
@@ -333,7 +334,7 @@ class _Comparison:
         else:
             self._result.matched += 1
 
-    def finish(self, connection: Connection, start: int, end: int) -> Reconciliation:
+    def finish(self, connection: Connection, start: UtcNs, end: UtcNs) -> Reconciliation:
         for amendments, conflict in self._outdated:
             if amendments & self._listed:
                 self._result.matched += 1
@@ -361,7 +362,7 @@ class _Comparison:
 
 
 def _hash_values(fill: JournalEntry) -> int:
-    return hash((fill.account, fill.symbol, fill.side, fill.quantity, fill.price, fill.transact_time // SECOND))
+    return hash((fill.account, fill.symbol, fill.side, fill.quantity, fill.price, fill.transact_time // SECOND_NS))
 
 
 def _with_booked_fee(entry: JournalEntry) -> JournalEntry:

@@ -5,26 +5,27 @@ from decimal import Decimal
 from ordinal.dropcopy.booking.entry import ONE, ZERO, BookingError, Identity, JournalEntry
 from ordinal.dropcopy.config import DropCopyConfig, InstrumentTerms, to_nanoseconds
 from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.times import UtcNs
 
 _FX_TYPES = ("FOR", "FXSPOT", "FXFWD", "FXNDF", "FXSWAP")  # SecurityType(167)
 _PER_UNIT, _PERCENT = "2", "1"  # PriceType(423)
 
 
 class BookingRules:
-    """A config, indexed for booking. Times are nanoseconds since 1970 UTC."""
+    """A config, indexed for booking."""
 
     def __init__(self, config: DropCopyConfig) -> None:
         self.profile, self.booking = config.profile, config.booking
         self._calendar = config.profile.reset if config.profile.exec_ids == "reused" else None
         self._per_side, self._per_symbol = config.profile.exec_ids_per_side, config.profile.exec_ids_per_symbol
-        self._generations: list[tuple[int, int]] = []
+        self._generations: list[tuple[UtcNs, UtcNs]] = []
         self.contract_tags = [b"%d" % tag for tag in config.profile.contract_tags]
-        self._terms: dict[str, list[tuple[int, InstrumentTerms]]] = {}
+        self._terms: dict[str, list[tuple[UtcNs, InstrumentTerms]]] = {}
         for terms in sorted(config.instrument, key=lambda terms: -terms.effective_at):
             self._terms.setdefault(terms.symbol, []).append((terms.effective_at, terms))
         self._patterns = sorted((name for name in self._terms if name.endswith("*")), key=len, reverse=True)
 
-    def find_generation(self, time: int) -> int:
+    def find_generation(self, time: UtcNs) -> int:
         """Return the start of the trade generation that contains `time`, or 0 if ExecIDs never repeat."""
         if self._calendar is None:
             return 0
@@ -80,14 +81,14 @@ class BookingRules:
                 return terms
         raise BookingError(f"ExecID {fill.exec_id} precedes every [[instrument]] of {fill.symbol}; add an earlier one")
 
-    def find_open_position_rule(self, symbol: str, after: int, until: int) -> str | None:
+    def find_open_position_rule(self, symbol: str, after: UtcNs, until: UtcNs) -> str | None:
         """Return `open_positions` of the symbol's last entry that sets it and takes effect between two times."""
         for effective_at, terms in self._list_terms(symbol):
             if after < effective_at <= until and terms.open_positions:
                 return terms.open_positions
         return None
 
-    def _list_terms(self, symbol: str) -> list[tuple[int, InstrumentTerms]]:
+    def _list_terms(self, symbol: str) -> list[tuple[UtcNs, InstrumentTerms]]:
         """Return the entries that apply to a symbol, latest first."""
         if symbol in self._terms:
             return self._terms[symbol]

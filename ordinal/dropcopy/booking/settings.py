@@ -25,6 +25,7 @@ from ordinal.dropcopy.database.schema import (
     format_amount,
     net_positions,
 )
+from ordinal.times import UtcNs
 
 CONFIG_CHANGED = "CONFIG_CHANGED"
 READING_KEYS = (
@@ -193,7 +194,7 @@ def _find_changed_terms(connection: Connection, old: DropCopyConfig, new: DropCo
     return None
 
 
-def _sample_fills(connection: Connection, position: Row[Any], times: list[int]) -> Iterator[JournalEntry]:
+def _sample_fills(connection: Connection, position: Row[Any], times: list[UtcNs]) -> Iterator[JournalEntry]:
     """Yield a net position's first and last fill between each two times. The terms change only at those times."""
     sort_key = fill_journal.c.sort_key
     fills = select(fill_journal).filter_by(account=position.account, symbol=position.symbol, status="booked").limit(1)

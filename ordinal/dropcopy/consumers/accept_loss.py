@@ -14,9 +14,10 @@ from ordinal.dropcopy.database.log import read_open_holes, record_decision, reso
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, fill_journal, holes, resolutions
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError
+from ordinal.times import UtcNs
 
 
-def accept_hole(database: Database, hole_id: int, who: str, why: str, now: int) -> str:
+def accept_hole(database: Database, hole_id: int, who: str, why: str, now: UtcNs) -> str:
     """Let all consumers pass a hole, and describe it. Raise IngestionError unless the hole is open."""
     with database.write() as connection:
         hole = connection.execute(select(holes).where(holes.c.id == hole_id)).first()
@@ -26,7 +27,7 @@ def accept_hole(database: Database, hole_id: int, who: str, why: str, now: int) 
     return f"hole {hole_id}: {hole.detail}"
 
 
-def discard_amendment(database: Database, entry_id: int, who: str, why: str, now: int) -> str:
+def discard_amendment(database: Database, entry_id: int, who: str, why: str, now: UtcNs) -> str:
     """Discard a bust or correction for good, and describe it. Raise IngestionError unless it waits for its fill."""
     with database.write(exclude="trades") as connection:
         discard = update(fill_journal).filter_by(id=entry_id, status="pending").values(status="discarded")
@@ -39,7 +40,7 @@ def discard_amendment(database: Database, entry_id: int, who: str, why: str, now
     return f"the loss of {subject}"
 
 
-def accept_config_change(database: Database, config: DropCopyConfig, who: str, why: str, now: int) -> str:
+def accept_config_change(database: Database, config: DropCopyConfig, who: str, why: str, now: UtcNs) -> str:
     """Keep the booked fills as they are, book further ones under `config`, and describe the change.
 
     Raises IngestionError unless the config contradicts the books and the log is pruned too far for a rebuild.
@@ -56,7 +57,7 @@ def accept_config_change(database: Database, config: DropCopyConfig, who: str, w
     return subject
 
 
-def accept_order(database: Database, config: DropCopyConfig, order_id: str, who: str, why: str, now: int) -> str:
+def accept_order(database: Database, config: DropCopyConfig, order_id: str, who: str, why: str, now: UtcNs) -> str:
     """Accept the books of an order although its CumQty contradicts them, and describe the contradiction.
 
     The order's later reports are compared again. `all` stands for every such order. Raises IngestionError if there
@@ -78,7 +79,7 @@ def accept_order(database: Database, config: DropCopyConfig, order_id: str, who:
     return accepted[0] if len(accepted) == 1 else f"the books of {len(accepted)} orders"
 
 
-def accept_stop(database: Database, position: int, who: str, why: str, now: int) -> str:
+def accept_stop(database: Database, position: int, who: str, why: str, now: UtcNs) -> str:
     """Let consumers skip the rows that stop them at `position`, and describe the stop.
 
     Every consumer skips a row that is missing or marked unreadable. Only the stopped consumer skips any other row.

@@ -6,10 +6,10 @@ from typing import NamedTuple, Protocol
 from sqlalchemy import Connection, func, insert, or_, select, update
 
 from ordinal.dropcopy.booking.settings import CONFIG_CHANGED
-from ordinal.dropcopy.config import SECOND
 from ordinal.dropcopy.database.log import LogRow, read_log, read_open_holes
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, resolutions, source
 from ordinal.dropcopy.database.store import RoleLock
+from ordinal.times import SECOND_NS, UtcNs
 
 PAGE_ROWS = 2000
 HOLE = "HOLE"
@@ -33,13 +33,13 @@ class Consumer(Protocol):
     def find_conflict(self, connection: Connection) -> str | None:
         """Describe why the consumer's config forbids any further work on this database, if it does."""
 
-    def process(self, connection: Connection, rows: Sequence[LogRow], now: int) -> None:
+    def process(self, connection: Connection, rows: Sequence[LogRow], now: UtcNs) -> None:
         """Process one or more consecutive, readable rows of any MsgType.
 
         After ConsumerStopError, the loop rolls back and calls again with the rows before the stop.
         """
 
-    def sweep(self, connection: Connection, now: int) -> None:
+    def sweep(self, connection: Connection, now: UtcNs) -> None:
         """Do work that depends on time. Called at most once a second, and only at the end of the log."""
 
 
@@ -60,7 +60,7 @@ class _Milestone(NamedTuple):
     """A consumer that has processed `position` is current as of `current_at`, even if the log has grown since."""
 
     position: int
-    current_at: int
+    current_at: UtcNs
 
 
 class ConsumerLoop:
@@ -75,13 +75,13 @@ class ConsumerLoop:
         self._own_row = consumer_watermarks.c.name == lock.role
         self.at_end = False
         """Whether the last step reached the end of the log."""
-        self._swept_at = 0
+        self._swept_at: UtcNs = 0
         self._milestone: _Milestone | None = None
         with lock.write() as connection:
             if connection.scalar(select(consumer_watermarks.c.name).where(self._own_row)) is None:
                 connection.execute(insert(consumer_watermarks).values(name=lock.role, watermark=0, updated_at=0))
 
-    def step(self, now: int) -> int:
+    def step(self, now: UtcNs) -> int:
         """Process at most one page, and return the number of positions by which the watermark advanced."""
         with self._lock.database.read() as connection:
             state = connection.execute(select(consumer_watermarks).where(self._own_row)).one()
@@ -99,7 +99,7 @@ class ConsumerLoop:
         before: int = state.watermark
         stored_stop = _Stop(state.stop_code, state.stop_last_position, state.stop_detail) if state.stop_code else None
         # Commit any change, and at least once a second to show liveness. Only a stop repeats this, with fewer rows.
-        while (page.watermark, page.stop) != (before, stored_stop) or abs(now - state.updated_at) >= SECOND:
+        while (page.watermark, page.stop) != (before, stored_stop) or abs(now - state.updated_at) >= SECOND_NS:
             try:
                 if not self._commit(page, before, conflict, end, now):
                     return 0
@@ -138,7 +138,7 @@ class ConsumerLoop:
                 return _Page(watermark + index, rows[:index])
         return _Page(rows[-1].position, rows)
 
-    def _commit(self, page: _Page, before: int, conflict: str | None, end: int, now: int) -> bool:
+    def _commit(self, page: _Page, before: int, conflict: str | None, end: int, now: UtcNs) -> bool:
         """Return False, without a change, if another process has replaced the work since `step` read its state."""
         code, last_position, detail = page.stop or (None, None, None)
         current_at = None
@@ -153,7 +153,7 @@ class ConsumerLoop:
             if (
                 page.watermark == end
                 and not page.stop
-                and abs(now - self._swept_at) >= SECOND
+                and abs(now - self._swept_at) >= SECOND_NS
                 and not read_open_holes(connection, end, limit=1)
             ):
                 self._consumer.sweep(connection, now)

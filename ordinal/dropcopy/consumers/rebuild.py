@@ -24,7 +24,7 @@ from ordinal.dropcopy.booking.orders import Orders, OrderTotals
 from ordinal.dropcopy.booking.queries import PositionRow, read_positions
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.booking.settings import BookingSettings, is_log_pruned
-from ordinal.dropcopy.config import SECOND, DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.loop import PAGE_ROWS, WATERMARK_AHEAD, ConsumerLoop
 from ordinal.dropcopy.consumers.trades import TradeConsumer
 from ordinal.dropcopy.database.bulk import copy_table, insert_rows, is_among
@@ -42,6 +42,7 @@ from ordinal.dropcopy.database.schema import (
 )
 from ordinal.dropcopy.database.store import Database, RoleLock, ScratchDatabase
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
+from ordinal.times import SECOND_NS, UtcNs
 
 RESTATE = "pass `--clearing CSV` with the reconciled records as the new config would name them"
 
@@ -60,7 +61,7 @@ class ScratchBooks:
         self._consumer = TradeConsumer(config)
         self._loop = ConsumerLoop(lock, self._consumer)
         self._last_record_id = 0
-        self._received_at = 0
+        self._received_at: UtcNs = 0
         self.restated = _match_records(live, config, clearing) if clearing else {}
         """The replacements of reconciled records, by their ID in `clearing_records`."""
         self.first_position: int = live.scalar(select(func.min(dropcopy_log.c.position))) or 1
@@ -73,7 +74,7 @@ class ScratchBooks:
         with self._lock.database.read() as scratch:
             return scratch.execute(select(consumer_watermarks)).one()
 
-    def advance(self, live: Connection, now: int, progress: Callable[[int, int], object]) -> bool:
+    def advance(self, live: Connection, now: UtcNs, progress: Callable[[int, int], object]) -> bool:
         """Book about a page. Return False at the end of the log, at an open hole and at a stop.
 
         Raises IngestionError if a reconciled record cannot be booked.
@@ -106,7 +107,7 @@ class ScratchBooks:
             pass
         return bool(self.read_state().watermark > state.watermark)
 
-    def finish(self, live: Connection, now: int) -> None:
+    def finish(self, live: Connection, now: UtcNs) -> None:
         """Book the rest of the log, and do the work that depends on time."""
         while self.advance(live, now, lambda done, total: None):
             pass
@@ -162,7 +163,7 @@ class ScratchBooks:
         self._last_record_id = rows[-1].id
 
 
-def sweep_all(consumer: TradeConsumer, connection: Connection, now: int) -> None:
+def sweep_all(consumer: TradeConsumer, connection: Connection, now: UtcNs) -> None:
     """Repeat the consumer's sweep, which handles one page, until it books nothing."""
     last_id, before = select(func.max(fill_journal.c.id)), -1
     logging.disable(logging.WARNING)  # a replay would warn again about every placeholder in history
@@ -176,7 +177,7 @@ def sweep_all(consumer: TradeConsumer, connection: Connection, now: int) -> None
 
 def describe_execution(entry: JournalEntry | Row[Any]) -> tuple[object, ...]:
     """Return the values of an entry that no setting can change."""
-    return entry.action, entry.side, entry.quantity, entry.price, entry.transact_time // SECOND
+    return entry.action, entry.side, entry.quantity, entry.price, entry.transact_time // SECOND_NS
 
 
 def _match_records(live: Connection, config: DropCopyConfig, path: Path) -> dict[int, str]:
@@ -239,7 +240,7 @@ def rebuild(
     approve: Callable[[Rebuild], bool],
     clearing: Path | None = None,
     progress: Callable[[int, int], object] = lambda done, total: None,
-    clock: Callable[[], int] = time.time_ns,
+    clock: Callable[[], UtcNs] = time.time_ns,
 ) -> Rebuild:
     """Book the log again, and replace the books in one transaction if `approve` accepts the differences.
 
@@ -292,7 +293,7 @@ def rebuild(
 
 
 def _catch_up(
-    database: Database, replay: ScratchBooks, progress: Callable[[int, int], object], clock: Callable[[], int]
+    database: Database, replay: ScratchBooks, progress: Callable[[int, int], object], clock: Callable[[], UtcNs]
 ) -> None:
     """Approach the end of the log in short transactions. A live feed may never let the replay reach it."""
     remaining = PAGE_ROWS + 1

@@ -23,6 +23,7 @@ from ordinal.dropcopy.database.schema import dropcopy_log
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
 from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.times import UtcNs
 
 FILE_ROWS = 10_000
 REPORTING_WRITE_FAILED = "REPORTING_WRITE_FAILED"
@@ -55,7 +56,7 @@ class ReportingConsumer:
     def find_conflict(self, connection: Connection) -> None:
         """Return None: no setting changes the files."""
 
-    def process(self, connection: Connection, rows: Sequence[LogRow], now: int) -> None:
+    def process(self, connection: Connection, rows: Sequence[LogRow], now: UtcNs) -> None:
         """Sync the rows to their files, before the loop commits the watermark. Raises ConsumerStopError."""
         import pyarrow
 
@@ -71,7 +72,7 @@ class ReportingConsumer:
                 raise ConsumerStopError(first, REPORTING_WRITE_FAILED, str(error)) from error
             self._table, self._next_position = table, added[-1].position + 1
 
-    def sweep(self, connection: Connection, now: int) -> None:
+    def sweep(self, connection: Connection, now: UtcNs) -> None:
         """Do nothing: no work depends on time."""
 
 

@@ -10,6 +10,7 @@ from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.reporting import find_file_start
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, orders, source
 from ordinal.dropcopy.database.store import Database
+from ordinal.times import UtcNs
 
 BATCH_ROWS = 10_000
 _POSITION = dropcopy_log.c.position
@@ -23,8 +24,8 @@ class Pruned(NamedTuple):
     limited_by: str
 
 
-def prune(database: Database, config: DropCopyConfig, before: int, progress: Callable[[int, int], None]) -> Pruned:
-    """Delete a prefix of the log that is below every watermark and was received before `before` (ns since 1970 UTC).
+def prune(database: Database, config: DropCopyConfig, before: UtcNs, progress: Callable[[int, int], None]) -> Pruned:
+    """Delete a prefix of the log that is below every watermark and was received before `before`.
 
     It is safe to interrupt, and to run during ingestion. `progress` receives the positions done and their total.
     """
@@ -51,7 +52,7 @@ def _pause(database: Database) -> None:
         time.sleep(0.02)  # SQLite's writers poll for the lock, so the recorder needs a gap
 
 
-def _find_limit(connection: Connection, config: DropCopyConfig, before: int) -> tuple[int, str]:
+def _find_limit(connection: Connection, config: DropCopyConfig, before: UtcNs) -> tuple[int, str]:
     # A consumer that has never run has no row, and needs the whole log.
     watermarks = dict.fromkeys(config.consumers, 0)
     watermarks |= {row.name: row.watermark for row in connection.execute(select(consumer_watermarks))}

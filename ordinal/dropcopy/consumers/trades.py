@@ -11,11 +11,12 @@ from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.booking.settings import BookingSettings
-from ordinal.dropcopy.config import SECOND, DropCopyConfig
+from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.loop import PAGE_ROWS, ConsumerStopError
 from ordinal.dropcopy.database.log import LogRow
 from ordinal.dropcopy.database.schema import source
 from ordinal.dropcopy.errors import reason_of
+from ordinal.times import SECOND_NS, UtcNs
 
 SWEPT_ORDERS = 100
 _log = logging.getLogger(__name__)
@@ -32,7 +33,7 @@ class TradeConsumer:
         """Describe a setting that contradicts the books, if there is one."""
         return self._settings.find_conflict(connection)
 
-    def process(self, connection: Connection, rows: Sequence[LogRow], now: int) -> None:
+    def process(self, connection: Connection, rows: Sequence[LogRow], now: UtcNs) -> None:
         """Book a page. Raise ConsumerStopError at a row that cannot be booked."""
         self._settings.store(connection)
         row = rows[0]
@@ -62,7 +63,7 @@ class TradeConsumer:
         if duplicates:
             _log.info("%d duplicates in log positions %d to %d", duplicates, rows[0].position, rows[-1].position)
 
-    def sweep(self, connection: Connection, now: int) -> None:
+    def sweep(self, connection: Connection, now: UtcNs) -> None:
         """Do what needs every report that has arrived: explain missing fills, and time out lone halves."""
         journal = Journal(connection, self._rules)
         bookkeeper = Bookkeeper(journal, self._rules)
@@ -72,13 +73,13 @@ class TradeConsumer:
             self._book_placeholders(connection, journal, bookkeeper, now)
         journal.flush()
 
-    def _book_placeholders(self, connection: Connection, journal: Journal, bookkeeper: Bookkeeper, now: int) -> None:
+    def _book_placeholders(self, connection: Connection, journal: Journal, bookkeeper: Bookkeeper, now: UtcNs) -> None:
         """Book placeholders for up to a page of lone halves that have timed out."""
         recovering, in_sync_at = connection.execute(select(source.c.recovering, source.c.in_sync_at)).one()
         if recovering:
             return
         # A counterpart cannot arrive during an outage, so only the session's progress shows that it is overdue.
-        until = min(now, in_sync_at or now) - round(self._rules.profile.lone_half_timeout_s * SECOND)
+        until = min(now, in_sync_at or now) - round(self._rules.profile.lone_half_timeout_s * SECOND_NS)
         self._settings.store(connection)
         for fill in journal.load_lone_halves(until, PAGE_ROWS):
             _log.warning("ExecID %s has no counterpart; booking a placeholder", fill.exec_id)

@@ -8,6 +8,7 @@ from sqlalchemy import Connection, Row, insert, select
 
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, holes, resolutions
 from ordinal.gateway.fix.codec.fields import parse_timestamp
+from ordinal.times import UtcNs
 
 ResolutionKind = Literal["proved_empty", "recovered", "reconciled", "accepted"]
 
@@ -24,7 +25,7 @@ class LogRow(NamedTuple):
     epoch: int
     msg_seq_num: int | None
     msg_type: str | None
-    received_at: int
+    received_at: UtcNs
     raw: bytes
     unreadable: str | None = None
 
@@ -54,12 +55,12 @@ def read_open_holes(
     return connection.execute(query.order_by(holes.c.position, holes.c.id).limit(limit)).all()
 
 
-def resolve_hole(connection: Connection, hole_id: int, kind: ResolutionKind, who: str, why: str, now: int) -> None:
+def resolve_hole(connection: Connection, hole_id: int, kind: ResolutionKind, who: str, why: str, now: UtcNs) -> None:
     """Record that consumers may pass a hole."""
     connection.execute(insert(resolutions).values(hole_id=hole_id, kind=kind, who=who, why=why, resolved_at=now))
 
 
-def record_decision(connection: Connection, kind: str, who: str, why: str, now: int) -> None:
+def record_decision(connection: Connection, kind: str, who: str, why: str, now: UtcNs) -> None:
     """Add a decision about the books to the audit trail. It resolves no hole and skips no message."""
     values = {"consumer": "trades", "first_position": 0, "last_position": 0, "kind": kind, "who": who, "why": why}
     connection.execute(insert(resolutions).values(**values, resolved_at=now))
@@ -68,13 +69,13 @@ def record_decision(connection: Connection, kind: str, who: str, why: str, now: 
 class VenueLoss(NamedTuple):
     """The venue lost the events that positions `first` to `last` of a partition caused.
 
-    They are later than `after`, in nanoseconds UTC.
+    They are later than `after`.
     """
 
     partition: str
     first: int
     last: int
-    after: int
+    after: UtcNs
 
     def includes(self, exec_id: str) -> bool:
         """Return whether the event with this ExecID(17) is lost."""

@@ -5,6 +5,7 @@ from enum import StrEnum, auto
 from typing import NamedTuple
 
 from ordinal.dropcopy.database.log import LogRow, ResolutionKind
+from ordinal.times import UtcNs
 
 
 class HoleKind(StrEnum):
@@ -29,14 +30,14 @@ class SourceState:
     epoch: int = 0
     next_in: int = 1
     next_out: int = 1
-    updated_at: int | None = None
+    updated_at: UtcNs | None = None
     connected: bool = False
     recovering: bool = False
-    in_sync_at: int | None = None
-    current_at: int | None = None
+    in_sync_at: UtcNs | None = None
+    current_at: UtcNs | None = None
     reason: str | None = None
     feed_state: str | None = None
-    logged_out_for: int | None = None
+    logged_out_for: UtcNs | None = None
 
 
 class Epoch(NamedTuple):
@@ -44,7 +45,7 @@ class Epoch(NamedTuple):
 
     epoch: int
     first_position: int
-    started_at: int
+    started_at: UtcNs
     reason: str
 
 
@@ -55,7 +56,7 @@ class Witness(NamedTuple):
     first_seq_num: int
     last_seq_num: int
     kind: str
-    witnessed_at: int
+    witnessed_at: UtcNs
 
 
 class Hole(NamedTuple):
@@ -64,7 +65,7 @@ class Hole(NamedTuple):
     position: int
     kind: HoleKind
     epoch: int
-    detected_at: int
+    detected_at: UtcNs
     detail: str
     first_seq_num: int | None = None
     last_seq_num: int | None = None
@@ -77,7 +78,7 @@ class Resolution(NamedTuple):
     last_position: int
     kind: ResolutionKind
     why: str
-    resolved_at: int
+    resolved_at: UtcNs
 
 
 @dataclass

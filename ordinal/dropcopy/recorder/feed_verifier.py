@@ -14,16 +14,16 @@ from zlib import crc32
 
 import msgspec
 
-from ordinal.dropcopy.config import SECOND
 from ordinal.dropcopy.database.log import DATA_LOST, LogRow, ResolutionKind, parse_losses
 from ordinal.dropcopy.errors import USE_NEW_DATABASE
 from ordinal.dropcopy.recorder.batch import Hole, HoleKind, Resolution, decode_text
 from ordinal.gateway.fix.codec.fields import Fields, parse_seq_num, parse_timestamp, parse_unsigned, timestamp_text
 from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
-_REPLAY_MARGIN = 5 * SECOND
+_REPLAY_MARGIN_NS = 5 * SECOND_NS
 """How far a replay starts before the last verified clock tick, which travels in another stream than the reports."""
-_RETRY_AFTER = 5 * SECOND
+_RETRY_AFTER_NS = 5 * SECOND_NS
 _TIME_LENGTH = len("20260105-12:00:00.123")
 _TOTALS = re.compile(
     r"(\S+) position (\d{1,19}) day (\w+) from (\d{1,19}) reports \d+ fills (\d{1,19}) digest ([0-9a-f]{8})"
@@ -35,14 +35,14 @@ _RETAINED_FROM = re.compile(r"(\S+) is retained from (\d{1,19}) on")
 
 
 class _Totals(NamedTuple):
-    """One stream in a feed heartbeat. `tick_age` is in nanoseconds."""
+    """One stream in a feed heartbeat."""
 
     position: int
     day: str
     day_first_position: int
     fills: int
     digest: int
-    tick_age: int | None
+    tick_age_ns: int | None
 
 
 class _Stream(msgspec.Struct):
@@ -59,7 +59,7 @@ class _Stream(msgspec.Struct):
     heartbeat_day: str = "none"
     events_since_heartbeat: int = 0
     verified_position: int = 0
-    verified_time: int = 0
+    verified_time: UtcNs = 0
     """Every fill up to `verified_position`, and every fill before this TransactTime, is in the log."""
     needs_replay: bool = False
 
@@ -89,8 +89,8 @@ class _Replay:
     """A trade replay in progress. `expected` is -1 until the venue acknowledges the request."""
 
     request_id: bytes
-    since: int
-    progress_at: int = 0
+    since: UtcNs
+    progress_at: UtcNs = 0
     expected: int = -1
     received: int = 0
     removed: str = ""
@@ -112,7 +112,7 @@ class FeedVerifier:
     def on_logon(self) -> None:
         """Wait for a feed heartbeat. A replay does not survive a disconnect or a reset."""
         self._replay: _Replay | None = None
-        self.current_at: int | None = None
+        self.current_at: UtcNs | None = None
         """The time up to which the feed is known to be complete."""
         self.reason: str | None = "waiting for a feed heartbeat; the session needs feed_heartbeat_s at the venue"
 
@@ -134,10 +134,10 @@ class FeedVerifier:
             if hole.kind != HoleKind.TOTALS_MISMATCH:
                 self._replay = None  # it may not cover this hole
 
-    def take_request(self, now: int) -> bytes | None:
+    def take_request(self, now: UtcNs) -> bytes | None:
         """Return the body of a TradeCaptureReportRequest(AD) if a replay is needed and is making no progress."""
         replay = self._replay
-        if replay is None or abs(now - replay.progress_at) < _RETRY_AFTER:
+        if replay is None or abs(now - replay.progress_at) < _RETRY_AFTER_NS:
             return None
         replay.progress_at = now
         dates = b"580=1\x0160=%b\x01" % timestamp_text(replay.since) if replay.since else b""
@@ -207,12 +207,12 @@ class FeedVerifier:
             stream.digest = (stream.digest + crc32(fields.get(Tag.EXEC_ID, b""))) % 2**32
         return None
 
-    def _on_feed_heartbeat(self, text: str, sent_at: int, row: LogRow) -> Hole | Resolution | None:
+    def _on_feed_heartbeat(self, text: str, sent_at: UtcNs, row: LogRow) -> Hole | Resolution | None:
         state = self._state
         self.current_at = None
         reported = {
             self._stream_name(name): _Totals(
-                int(position), day, int(first), int(fills), int(digest, 16), int(age) * 1_000_000 if age else None
+                int(position), day, int(first), int(fills), int(digest, 16), int(age) * MILLISECOND_NS if age else None
             )
             for name, position, day, first, fills, digest, age in _TOTALS.findall(text)
         }
@@ -231,19 +231,19 @@ class FeedVerifier:
             if self._is_fix_4_2:
                 return self._give_up(f"{detail}, and FIX 4.2 has no trade replay", row)
             if self._replay is None:
-                request_id = b"%d-%d" % (row.position, row.received_at // SECOND)
+                request_id = b"%d-%d" % (row.position, row.received_at // SECOND_NS)
                 self._replay = _Replay(request_id, min(stream.verified_time for stream in incomplete))
                 self.reason = "replaying trades that may be missing"
             return None if self.is_recovering else _build_hole(row, HoleKind.TOTALS_MISMATCH, detail)
         state.streams = {name: state.streams[name] for name in reported}
-        ages = [totals.tick_age for totals in reported.values() if totals.tick_age is not None]
+        ages = [totals.tick_age_ns for totals in reported.values() if totals.tick_age_ns is not None]
         if len(ages) == len(reported):
             self.current_at, self.reason = min(sent_at, row.received_at) - max(ages, default=0), None
         else:
             self.reason = "a symbol partition of the venue has sent no clock tick"
         return self._resolve("proved_empty", "the feed heartbeat's totals match", row) if self.is_recovering else None
 
-    def _compare_and_adopt(self, reported: dict[str, _Totals], sent_at: int) -> list[str]:
+    def _compare_and_adopt(self, reported: dict[str, _Totals], sent_at: UtcNs) -> list[str]:
         """Mark and return the streams that a feed heartbeat does not confirm. Continue from the venue's totals."""
         state = self._state
         # FIX 4.2 cannot replay an earlier day, so it relies on Ordinal never gap-filling an available report.
@@ -262,11 +262,11 @@ class FeedVerifier:
                 differing.append(name)
                 if not self._is_fix_4_2 and totals.position > stream.last_number:
                     stream.last_number = totals.position
-                    stream.last_time = timestamp_text(sent_at + _REPLAY_MARGIN)[:_TIME_LENGTH].decode()
+                    stream.last_time = timestamp_text(sent_at + _REPLAY_MARGIN_NS)[:_TIME_LENGTH].decode()
             elif not stream.needs_replay:
                 stream.verified_position = totals.position
-                if totals.tick_age is not None and totals.tick_age < _REPLAY_MARGIN:
-                    stream.verified_time = sent_at - totals.tick_age - _REPLAY_MARGIN
+                if totals.tick_age_ns is not None and totals.tick_age_ns < _REPLAY_MARGIN_NS:
+                    stream.verified_time = sent_at - totals.tick_age_ns - _REPLAY_MARGIN_NS
             stream.day, stream.fills, stream.digest = totals.day, totals.fills, totals.digest
             stream.heartbeat_position, stream.heartbeat_day = totals.position, totals.day
             stream.events_since_heartbeat = 0
@@ -304,7 +304,7 @@ class FeedVerifier:
         is_repeated, state.last_loss = text == state.last_loss, text
         if is_repeated or not (state.streams or state.has_baseline):  # a new database has nothing that was lost
             return None
-        intact_until = max(0, min((loss.after for loss in parse_losses(text)), default=0) - _REPLAY_MARGIN)
+        intact_until = max(0, min((loss.after for loss in parse_losses(text)), default=0) - _REPLAY_MARGIN_NS)
         state.streams = {
             name: _Stream(verified_time=min(stream.verified_time, intact_until))
             for name, stream in state.streams.items()

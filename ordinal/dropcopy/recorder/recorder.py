@@ -10,7 +10,7 @@ from dataclasses import fields
 
 from sqlalchemy import insert, select, update
 
-from ordinal.dropcopy.config import SECOND, DropCopyConfig, encode_values
+from ordinal.dropcopy.config import DropCopyConfig, encode_values
 from ordinal.dropcopy.database.bulk import insert_rows
 from ordinal.dropcopy.database.log import read_open_holes, resolve_hole
 from ordinal.dropcopy.database.schema import confirmations, dropcopy_log, epochs, holes, source, witness_ledger
@@ -25,6 +25,7 @@ from ordinal.gateway.fix.session.events import Event
 from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.initiator import Initiator
+from ordinal.times import SECOND_NS
 
 _log = logging.getLogger(__name__)
 
@@ -106,7 +107,9 @@ class _Recorder:
 
     async def _reconnect(self) -> None:
         delay_s, logged = 0.0, None
-        while not await wait_for_stop(self._stop, max(delay_s, self._recording.time_to_reset(time.time_ns()) / SECOND)):
+        while not await wait_for_stop(
+            self._stop, max(delay_s, self._recording.time_to_reset_ns(time.time_ns()) / SECOND_NS)
+        ):
             began = time.monotonic()
             reason = self._recording.on_disconnected(await self._run_connection())
             await self._commit()

@@ -1,11 +1,11 @@
-"""Turns session events into log rows, epochs, witnesses, holes and liveness. Sans-I/O; times are nanoseconds UTC."""
+"""Turns session events into log rows, epochs, witnesses, holes and liveness. Sans-I/O."""
 
 import re
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import pairwise
 
-from ordinal.dropcopy.config import SECOND, DropCopyConfig, to_nanoseconds
+from ordinal.dropcopy.config import DropCopyConfig, to_nanoseconds
 from ordinal.dropcopy.database.log import DATA_LOST, LogRow
 from ordinal.dropcopy.recorder.batch import Batch, Epoch, Hole, HoleKind, Resolution, SourceState, Witness, decode_text
 from ordinal.dropcopy.recorder.feed_verifier import FeedVerifier
@@ -39,15 +39,16 @@ from ordinal.gateway.fix.session.events import (
     SeqNumTooLow,
 )
 from ordinal.gateway.fix.session.state import SequenceState
+from ordinal.times import SECOND_NS, UtcNs
 
 _HARMLESS_TYPES = ADMIN_MSG_TYPES - {SEQUENCE_RESET}
 """Messages that cannot affect the books. A SequenceReset may stand in for one that does."""
 _LOSS_HEADLINES = (b"HISTORY_REMOVED", b"NOT_DELIVERED", DATA_LOST.encode())
 _MAX_WITNESSED = 100_000
 """The most sequence numbers witnessed ahead of the expected one. A gap fill over further ones is a hole."""
-_RESET_TOLERANCE = 300 * SECOND
+_RESET_TOLERANCE_NS = 300 * SECOND_NS
 """How long after its scheduled time a venue may log the session out for a reset."""
-_EARLY_LOGOUT = 10 * SECOND
+_EARLY_LOGOUT_NS = 10 * SECOND_NS
 """How long before a reset a Logout counts as the scheduled one. It allows only for a difference between the clocks."""
 _MAX_REJECTION_BYTES = 500
 _EXPECTED_SEQ_NUM = re.compile(rb"too low\W+expect\w+\W+(\d{1,18})", re.IGNORECASE)
@@ -66,7 +67,7 @@ class Recording:
         config: DropCopyConfig,
         logon: LogonBuilder,
         state: SourceState,
-        epoch_started_at: int,
+        epoch_started_at: UtcNs,
         witnessed: set[int],
     ) -> None:
         source = config.source
@@ -80,7 +81,7 @@ class Recording:
             self._verifier = FeedVerifier(state.feed_state, is_fix_4_2=source.fix_version == "FIX.4.2")
         self.is_logon_rejected = False
         """Whether the venue's last answer to a Logon was a rejection that needs an operator."""
-        self._last_hole_at = 0
+        self._last_hole_at: UtcNs = 0
         self._refusals: set[int] = set()
         """The MsgSeqNums with which the venue has refused Logons since its scheduled Logout."""
         self._clear_connection()
@@ -104,11 +105,11 @@ class Recording:
         self._skipped_msg_types: dict[int, bytes] = {}
         """The queued messages that the last SequenceReset skipped. They are out of sequence, but not duplicates."""
 
-    def prepare_logon(self, now: int) -> SequenceState:
+    def prepare_logon(self, now: UtcNs) -> SequenceState:
         """Return the sequence numbers for the next connection: 1 and 1 after a reset that the profile lists."""
         state, calendar = self._state, self._profile.reset
         if state.last_position:
-            last_contact = max(self._epoch_started_at, (state.in_sync_at or 0) - _RESET_TOLERANCE)
+            last_contact = max(self._epoch_started_at, (state.in_sync_at or 0) - _RESET_TOLERANCE_NS)
             if any(last_contact < to_nanoseconds(reset) <= now for reset in self._profile.unscheduled_resets):
                 self._is_reset_due, state.logged_out_for = True, None
             elif calendar:
@@ -119,11 +120,11 @@ class Recording:
         self._is_resuming = state.next_in > 1
         return SequenceState() if self._is_reset_due else SequenceState(0, state.next_in, state.next_out)
 
-    def time_to_reset(self, now: int) -> int:
+    def time_to_reset_ns(self, now: UtcNs) -> int:
         """Return how long the next Logon must wait, because the scheduled Logout came just before its time."""
-        return min(max(0, (self._state.logged_out_for or 0) - now), _EARLY_LOGOUT)
+        return min(max(0, (self._state.logged_out_for or 0) - now), _EARLY_LOGOUT_NS)
 
-    def on_events(self, events: Sequence[Event], numbers: SequenceState, now: int) -> None:
+    def on_events(self, events: Sequence[Event], numbers: SequenceState, now: UtcNs) -> None:
         """Process the events of one read."""
         state = self._state
         if self._is_reset_due:
@@ -140,7 +141,7 @@ class Recording:
         if events and state.connected:
             self._update_liveness(now)
 
-    def send_requests(self, send: Send, now: int) -> None:
+    def send_requests(self, send: Send, now: UtcNs) -> None:
         """Send the application messages that are due: a trade replay request, the subscription or a probe."""
         state = self._state
         if not state.connected:
@@ -150,12 +151,12 @@ class Recording:
         if self._highest_queued < state.next_in:  # an answer would wait behind the gap
             self._requests.send_due(send, state.current_at, now)
 
-    def on_confirmation(self, confirmed_at: int, now: int) -> None:
+    def on_confirmation(self, confirmed_at: UtcNs, now: UtcNs) -> None:
         """Adopt an operator's confirmation, unless a hole was detected after it, even one not yet committed."""
         if not confirmed_at <= self._last_hole_at <= now:
             self._add_evidence(confirmed_at, now)
 
-    def _add_evidence(self, current_at: int, now: int) -> None:
+    def _add_evidence(self, current_at: UtcNs, now: UtcNs) -> None:
         """Note that the feed was current at a time, unless later evidence exists. Feed heartbeats admit no other."""
         known = self._state.current_at or 0
         # Evidence lies in the future after the clock steps back.
@@ -184,13 +185,13 @@ class Recording:
         self._clear_connection()
         return state.reason
 
-    def take_batch(self, now: int) -> tuple[SourceState, Batch]:
+    def take_batch(self, now: UtcNs) -> tuple[SourceState, Batch]:
         """Return a copy of the state, and the rows since the last call."""
         batch, self._batch = self._batch, Batch()
         feed_state = self._verifier.encode_state() if self._verifier else None
         return replace(self._state, updated_at=now, feed_state=feed_state), batch
 
-    def _update_liveness(self, now: int) -> None:
+    def _update_liveness(self, now: UtcNs) -> None:
         state, verifier = self._state, self._verifier
         if self._highest_queued >= state.next_in:
             state.recovering, state.reason = True, f"waiting for the venue to resend from MsgSeqNum {state.next_in}"
@@ -207,7 +208,7 @@ class Recording:
 
     # Messages.
 
-    def _on_message(self, message: MessageReceived, problem: str | None, now: int) -> None:
+    def _on_message(self, message: MessageReceived, problem: str | None, now: UtcNs) -> None:
         sequence_index, number, in_sequence, frame, fields = message
         state = self._state
         # Our own reset takes effect only with the venue's Logon.
@@ -262,7 +263,7 @@ class Recording:
         else:
             self._find_evidence(fields, row.received_at)
 
-    def _find_evidence(self, fields: Fields, now: int) -> None:
+    def _find_evidence(self, fields: Fields, now: UtcNs) -> None:
         sent_at = fields.get(Tag.ORIG_SENDING_TIME) or fields.get(Tag.SENDING_TIME, b"")  # a resend proves nothing new
         if fields.get(Tag.MSG_TYPE) == b"n" and self._profile.wrapped_reports:
             fields = dict(reversed(_WRAPPED_FIELD.findall(fields.get(Tag.XML_DATA, b""))))
@@ -278,7 +279,7 @@ class Recording:
     def _describe_rejection(self, msg_type: bytes, text: bytes) -> None:
         self._rejection = f"the venue sent a reject (35={msg_type.decode()}): {self._show(text)}"
 
-    def _append(self, number: int, msg_type: bytes, frame: bytes, problem: str | None, now: int) -> None:
+    def _append(self, number: int, msg_type: bytes, frame: bytes, problem: str | None, now: UtcNs) -> None:
         state = self._state
         state.last_position += 1
         msg_seq_num, type_text = number if number >= 0 else None, decode_text(msg_type) or None
@@ -287,7 +288,7 @@ class Recording:
     def _show(self, text: bytes) -> str:
         return decode_text(self._logon.mask(text)[:_MAX_REJECTION_BYTES]) or "no reason given"
 
-    def _on_session_event(self, event: Event, now: int) -> None:
+    def _on_session_event(self, event: Event, now: UtcNs) -> None:
         state = self._state
         match event:
             case LoggedOn():
@@ -327,7 +328,7 @@ class Recording:
                 # This is the only sign of a reset after which the venue's numbers have overtaken ours.
                 self._on_unannounced_reset("it requested our messages from MsgSeqNum 1", now)
 
-    def _on_logon_refused(self, number: int, text: bytes, now: int) -> None:
+    def _on_logon_refused(self, number: int, text: bytes, now: UtcNs) -> None:
         state, shown = self._state, self._show(text)
         if self._is_trading_paused(now) and len(self._refusals) < _MAX_WITNESSED:
             self._refusals.add(number)
@@ -345,13 +346,13 @@ class Recording:
 
     # Gaps.
 
-    def _witness(self, number: int, now: int) -> None:
+    def _witness(self, number: int, now: UtcNs) -> None:
         """Note an administrative message whose MsgSeqNum is not consumed yet, because the venue will gap-fill it."""
         if number >= self._state.next_in and number not in self._witnessed and len(self._witnessed) < _MAX_WITNESSED:
             self._witnessed.add(number)
             self._batch.witnesses.append(Witness(self._state.epoch, number, number, "administrative", now))
 
-    def _on_skipped(self, skipped: SeqNumsSkipped, now: int) -> None:
+    def _on_skipped(self, skipped: SeqNumsSkipped, now: UtcNs) -> None:
         state, window_s = self._state, self._profile.resend_window_s
         first, last, is_gap_fill, queued = skipped
         state.next_in, self._skipped_msg_types = last + 1, dict(queued)
@@ -360,7 +361,7 @@ class Recording:
         known = witnessed.union(it for it, msg_type in queued.items() if it >= first and msg_type != SEQUENCE_RESET)
         bounds = [first - 1, *sorted(known), last + 1]
         unknown = [(low + 1, high - 1) for low, high in pairwise(bounds) if high - low > 1]
-        has_expired = window_s and state.in_sync_at and now - state.in_sync_at > window_s * SECOND
+        has_expired = window_s and state.in_sync_at and now - state.in_sync_at > window_s * SECOND_NS
         if is_gap_fill and self._profile.gap_fills_only_admin and not has_expired:
             self._batch.witnesses += (Witness(state.epoch, *numbers, "declared", now) for numbers in unknown)
         elif unknown:
@@ -378,7 +379,7 @@ class Recording:
 
     # Resets.
 
-    def _on_reset(self, sequence_index: int, now: int) -> None:
+    def _on_reset(self, sequence_index: int, now: UtcNs) -> None:
         """Handle a reset by either side's Logon with ResetSeqNumFlag(141)=Y."""
         self._sequence_index, state = sequence_index, self._state
         is_ours = self._profile.resets_at_logon and not self._has_logged_on
@@ -392,18 +393,18 @@ class Recording:
         )
         self._on_announced_reset(f"{cause} cannot resend from MsgSeqNum {state.next_in}", now)
 
-    def _on_announced_reset(self, reason: str, now: int) -> None:
+    def _on_announced_reset(self, reason: str, now: UtcNs) -> None:
         if self._is_trading_paused(now) and not self._has_logged_on:
             self._start_epoch("the venue's scheduled reset, during its no-trading period", None, now)
         else:
             self._start_epoch(reason, HoleKind.SESSION_RESET, now)
 
-    def _on_unannounced_reset(self, evidence: str, now: int) -> None:
+    def _on_unannounced_reset(self, evidence: str, now: UtcNs) -> None:
         self._end_reason = f"the venue reset or lost its sequence numbers: {evidence}"
         self._start_epoch(self._end_reason, HoleKind.UNANNOUNCED_RESET, now)
         self._state.connected, self.must_reconnect = False, True
 
-    def _start_epoch(self, reason: str, hole_kind: HoleKind | None, now: int) -> None:
+    def _start_epoch(self, reason: str, hole_kind: HoleKind | None, now: UtcNs) -> None:
         state = self._state
         if hole_kind:
             self._add_hole(Hole(state.last_position + 1, hole_kind, state.epoch, now, reason, state.next_in))
@@ -415,28 +416,28 @@ class Recording:
 
     # The no-trading period.
 
-    def _note_scheduled_logout(self, now: int) -> None:
+    def _note_scheduled_logout(self, now: UtcNs) -> None:
         """Start the no-trading period if an in-sequence Logout is the venue's scheduled one and nothing is missing."""
         state, calendar = self._state, self._profile.reset
         if not calendar or not self._profile.no_trading_until or self._is_logout_requested:
             return
-        reset = calendar.previous_reset(now + _EARLY_LOGOUT)
+        reset = calendar.previous_reset(now + _EARLY_LOGOUT_NS)
         is_complete = self._highest_queued < state.next_in and not self._requests.subscription_problem
-        if is_complete and self._epoch_started_at < reset and now - reset <= _RESET_TOLERANCE:
+        if is_complete and self._epoch_started_at < reset and now - reset <= _RESET_TOLERANCE_NS:
             state.logged_out_for = reset
 
-    def _is_trading_paused(self, now: int) -> bool:
+    def _is_trading_paused(self, now: UtcNs) -> bool:
         reset, until = self._state.logged_out_for, self._profile.no_trading_until
         return reset is not None and until is not None and now < until.next_reset(reset)
 
-    def _end_no_trading_period(self, now: int) -> None:
+    def _end_no_trading_period(self, now: UtcNs) -> None:
         """Handle a Logon. An earlier attempt may have started the epoch without a hole, expecting to be in time."""
         state = self._state
         if self._is_trading_paused(now):
             for number in sorted(self._refusals):
                 if number < self._highest_queued:  # the venue has not reused it
                     self._witness(number, now)
-        elif state.logged_out_for and self._epoch_started_at >= state.logged_out_for - _EARLY_LOGOUT:
+        elif state.logged_out_for and self._epoch_started_at >= state.logged_out_for - _EARLY_LOGOUT_NS:
             detail = "the first Logon after the venue's reset came after no_trading_until"
             self._add_hole(Hole(state.last_position + 1, HoleKind.SESSION_RESET, state.epoch, now, detail))
         state.logged_out_for = None

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from ordinal.dropcopy.config import SECOND, DropCopyConfig, encode_values
+from ordinal.dropcopy.config import DropCopyConfig, encode_values
 from ordinal.gateway.fix.codec.fields import Fields, encode_fields, parse_seq_num
 from ordinal.gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
@@ -17,11 +17,12 @@ from ordinal.gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT_REQUEST_ACK,
     Tag,
 )
+from ordinal.times import MICROSECOND_NS, SECOND_NS, UtcNs
 
 PROBES_PER_LIMIT = 3
 """Probes per staleness limit on a quiet feed, so that one slow answer does not close the order gate."""
 _ID_PREFIX = b"DC-"
-_RESUBSCRIBE_AFTER = 30 * SECOND
+_RESUBSCRIBE_AFTER_NS = 30 * SECOND_NS
 
 Send = Callable[[bytes, bytes], int | None]
 """Queues a MsgType and body, and returns the MsgSeqNum; None if the session is not logged on."""
@@ -32,7 +33,7 @@ class _Request:
     id_tag: bytes
     id: bytes
     msg_seq_num: int | None
-    sent_at: int
+    sent_at: UtcNs
     reports_due: int | None = None
     """How many announced trade reports have yet to arrive; None before the first answer."""
     has_total: bool = False
@@ -47,11 +48,11 @@ def is_rejection(msg_type: bytes, fields: Fields) -> bool:
 
 
 class Requests:
-    """Sends the requests of the profile, and matches their answers. Times are nanoseconds since 1970 UTC."""
+    """Sends the requests of the profile, and matches their answers."""
 
     def __init__(self, config: DropCopyConfig) -> None:
         self._profile = config.profile
-        self._interval = round(config.monitoring.staleness_limit_s * SECOND / PROBES_PER_LIMIT)
+        self._interval_ns = round(config.monitoring.staleness_limit_s * SECOND_NS / PROBES_PER_LIMIT)
         self._subscription: _Request | None = None
         self._probes: deque[_Request] = deque(maxlen=PROBES_PER_LIMIT + 1)  # an answer to an older one is stale
 
@@ -67,16 +68,18 @@ class Requests:
             return "waiting for the venue to acknowledge the subscription"
         return f"waiting for {request.reports_due} trade reports of the subscription" if request.reports_due else None
 
-    def send_due(self, send: Send, current_at: int | None, now: int) -> None:
+    def send_due(self, send: Send, current_at: UtcNs | None, now: UtcNs) -> None:
         """Subscribe and probe after the Logon, and probe again whenever the evidence at `current_at` gets old."""
         fields, probe, last = self._profile.subscription, self._profile.probe, self._subscription
         if fields is not None and (
-            last is None or (last.is_rejected and abs(now - last.sent_at) >= _RESUBSCRIBE_AFTER)
+            last is None or (last.is_rejected and abs(now - last.sent_at) >= _RESUBSCRIBE_AFTER_NS)
         ):
             all_trades = {int(Tag.TRADE_REQUEST_TYPE): "0", int(Tag.SUBSCRIPTION_REQUEST_TYPE): "1"}
             id_tag = int(Tag.TRADE_REQUEST_ID)
             self._subscription = _send(send, TRADE_CAPTURE_REPORT_REQUEST, id_tag, all_trades | fields, b"S", now)
-        if probe and (not self._probes or abs(now - max(self._probes[-1].sent_at, current_at or 0)) >= self._interval):
+        if probe and (
+            not self._probes or abs(now - max(self._probes[-1].sent_at, current_at or 0)) >= self._interval_ns
+        ):
             self._probes.append(_send(send, probe.msg_type.encode(), probe.request_id_tag, probe.fields, b"P", now))
 
     def is_probe_answer(self, fields: Fields) -> bool:
@@ -122,7 +125,10 @@ class Requests:
         return [self._subscription, *self._probes] if self._subscription else list(self._probes)
 
 
-def _send(send: Send, msg_type: bytes, id_tag: int, fields: dict[int, str], kind: bytes, now: int) -> _Request:
-    tag, request_id = b"%d" % id_tag, b"%b%b%d" % (_ID_PREFIX, kind, now // 1000)  # 20 bytes, a common limit for IDs
+def _send(send: Send, msg_type: bytes, id_tag: int, fields: dict[int, str], kind: bytes, now: UtcNs) -> _Request:
+    tag, request_id = (
+        b"%d" % id_tag,
+        b"%b%b%d" % (_ID_PREFIX, kind, now // MICROSECOND_NS),
+    )  # 20 bytes, a common limit for IDs
     body = encode_fields((tag, request_id), *encode_values(fields).items())
     return _Request(tag, request_id, send(msg_type, body), now)

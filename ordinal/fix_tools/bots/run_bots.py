@@ -37,6 +37,7 @@ from ordinal.fix_tools.session import ClientSession, LogonSettings
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.operations import Deposit
+from ordinal.times import MILLISECOND_NS
 
 _FUNDING_FACTOR = 10
 """The funds of an account, as a multiple of what its largest net positions need."""
@@ -85,7 +86,7 @@ class _Bot:
     """Runs a strategy over one FIX session."""
 
     def __init__(self, plan: BotPlan, name: str, strategy: Strategy) -> None:
-        self.trader = Trader(f"{time.time_ns() // 1_000_000:x}")
+        self.trader = Trader(f"{time.time_ns() // MILLISECOND_NS:x}")
         self._name = name
         self._logons = [LogonSettings(host, port, name, plan.target, plan.password) for host, port in plan.addresses]
         self._strategy = strategy

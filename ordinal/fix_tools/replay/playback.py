@@ -11,6 +11,7 @@ from ordinal.fix_tools.replay.player import SESSION_REJECT, Player
 from ordinal.fix_tools.replay.recording import RecordedFlow
 from ordinal.fix_tools.session import ClientSession, LogonSettings
 from ordinal.gateway.fix.codec.fields import Fields
+from ordinal.times import MICROSECOND_NS
 
 RESPONSE_TIMEOUT_S = 30
 _ROWS_PER_YIELD = 200
@@ -20,7 +21,7 @@ class Playback:
     """One replay. `speed` is recorded seconds per second, and may be infinite."""
 
     def __init__(self, recording: RecordedFlow, logon: LogonSettings, speed: float) -> None:
-        self.player = Player(f"{logon.session}-{time.time_ns() // 1000:x}")
+        self.player = Player(f"{logon.session}-{time.time_ns() // MICROSECOND_NS:x}")
         self._recording = recording
         self._speed = speed
         self._session = ClientSession(logon, self._on_message)

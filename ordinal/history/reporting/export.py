@@ -28,6 +28,7 @@ from ordinal.history.reporting.rows import (
     build_order_rows,
     build_trade_row,
 )
+from ordinal.times import MICROSECOND_NS, UtcNs
 
 BATCH_ROWS = 32_768
 """The rows of one file that are held in memory, and the size of a Parquet row group."""
@@ -149,8 +150,8 @@ class _CsvWriter:
 
 
 @lru_cache(64)
-def _format_time(nanoseconds: int) -> str:
-    return f"{time_text(nanoseconds)[:-1]}{nanoseconds % 1000:03d}Z"
+def _format_time(nanoseconds: UtcNs) -> str:
+    return f"{time_text(nanoseconds)[:-1]}{nanoseconds % MICROSECOND_NS:03d}Z"
 
 
 @lru_cache(4_096)

@@ -17,7 +17,7 @@ from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.records.positions import End, Nanoseconds, Position, Record, StreamPosition
+from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.records.trading import clock, trade_tape
 from ordinal.exchange.records.trading.trade_tape import TapePayload, decode_tape, find_request
 from ordinal.exchange.reference.published_calendar import read_calendar
@@ -26,6 +26,7 @@ from ordinal.exchange.streams.merge import Merge
 from ordinal.exchange.streams.search import find_first
 from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
+from ordinal.times import LogTimeNs, UtcNs
 
 _CUT_ENTRY = re.compile(r"([^=]+)=([0-9]{1,19})")
 _PROGRESS_POSITIONS = 10_000
@@ -34,7 +35,7 @@ _PROGRESS_POSITIONS = 10_000
 class TapeEvent(NamedTuple):
     """A decoded tape record and its place in the merge. `sequencing_time` is corrected as by Timeline."""
 
-    sequencing_time: Nanoseconds
+    sequencing_time: LogTimeNs
     partition: str
     position: int
     record: TapePayload
@@ -138,7 +139,7 @@ class MergedTape:
         cuts = format_cut(self._start), format_cut(self._merge.cut)
         return Coverage(self.day, *cuts, not unfinished, self._held_back, notes)
 
-    def _limit_to_day(self, day_start: int, day_end: int) -> None:
+    def _limit_to_day(self, day_start: UtcNs, day_end: UtcNs) -> None:
         for name, end in self._ends.items():
             start = find_boundary(self._history, name, day_start, end)
             stop = find_boundary(self._history, name, day_end, end)
@@ -177,10 +178,10 @@ class MergedTape:
         else:
             self._merge.advance(partition, stop.position, self._read_time_before(partition, stop.position))
 
-    def _read_time_before(self, partition: str, end: End) -> Nanoseconds:
+    def _read_time_before(self, partition: str, end: End) -> LogTimeNs:
         """Return the corrected time of the last record below `end`, or 0 if there is none."""
         if not end:
-            return Nanoseconds(0)
+            return LogTimeNs(0)
         record = next(self._history.records(partition, Position(end - 1)))
         return self._timelines[partition].correct(record.position, record.sequencing_time)
 
@@ -192,7 +193,7 @@ class DayBoundary(NamedTuple):
     is_final: bool
 
 
-def find_boundary(history: History, partition: str, time: int, end: End) -> DayBoundary:
+def find_boundary(history: History, partition: str, time: UtcNs, end: End) -> DayBoundary:
     """Find where the day that ends at `time` ends on a partition's tape, using the records below `end`.
 
     Raises HistoryRemovedError if retention has removed the boundary, and LogError if it is damaged.

@@ -34,8 +34,9 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, Liquidity
 from ordinal.history.reporting.merged_tape import TapeEvent
+from ordinal.times import UtcNs
 
-Time = Annotated[int, "time"]
+Time = Annotated[UtcNs, "time"]
 DecimalText = Annotated[str | None, "decimal"]
 MemberText = Annotated[str | None, "member"]
 

@@ -1,7 +1,8 @@
 """The cut schedule."""
 
 from ordinal.exchange.decoding.runner import CutSchedule
-from ordinal.exchange.records.positions import Nanoseconds, Position
+from ordinal.exchange.records.positions import Position
+from ordinal.times import LogTimeNs
 
 SECOND = 1_000_000_000
 
@@ -9,7 +10,7 @@ SECOND = 1_000_000_000
 def cuts(runs: list[tuple[int, int]], records: int, seconds: int) -> list[int]:
     """Return the cut positions for runs given as (position, second)."""
     schedule = CutSchedule(records, seconds)
-    return [position for position, at in runs if schedule.due(Position(position), Nanoseconds(at * SECOND))]
+    return [position for position, at in runs if schedule.due(Position(position), LogTimeNs(at * SECOND))]
 
 
 def test_cut_is_due_when_the_position_crosses_an_interval() -> None:

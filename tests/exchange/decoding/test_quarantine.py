@@ -7,14 +7,15 @@ import pytest
 from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions, VersionRange, decisions_about
 from ordinal.exchange.decoding.runner import under_quarantine
 from ordinal.exchange.records.platform.decoder_commands import DecoderActivated, DecoderSuspended, PositionQuarantined
-from ordinal.exchange.records.positions import End, Nanoseconds, Position, Record, StreamPosition
+from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
+from ordinal.times import LogTimeNs
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import echo_replica, echo_venue
 from tests.kit.decoders import rederive
 from tests.kit.waiting import until
 
 RECORDS = [
-    Record(Position(index), "in", StreamPosition(index), Nanoseconds(1), Nanoseconds(2), payload)
+    Record(Position(index), "in", StreamPosition(index), LogTimeNs(1), LogTimeNs(2), payload)
     for index, payload in enumerate((b"a", b"b", b"crash", b"d", b"crash", b"f", b"g"))
 ]
 DERIVED = [b"1 a", b"2 b", b"unread 2", b"3 d", b"unread 4", b"4 f", b"5 g"]

@@ -3,14 +3,15 @@
 import pytest
 
 from ordinal.exchange.decoding.runner import DecoderCrashedError, Output, Runner
-from ordinal.exchange.records.positions import End, Nanoseconds, Position, Record, StreamPosition
+from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import ReadRun
+from ordinal.times import LogTimeNs
 from tests.exchange.decoding.echo import Echo
 from tests.kit.decoders import Derived, rederive
 
 
 def run(position: int, first: int, *payloads: bytes) -> ReadRun:
-    return ReadRun("in", Position(position), StreamPosition(first), Nanoseconds(1), Nanoseconds(2), list(payloads))
+    return ReadRun("in", Position(position), StreamPosition(first), LogTimeNs(1), LogTimeNs(2), list(payloads))
 
 
 def test_output_position_counts_the_records_emitted_to_the_stream() -> None:
@@ -77,7 +78,7 @@ def test_crash_identifies_its_record_and_keeps_earlier_output() -> None:
 
 def test_rederivation_skips_other_streams_and_reports_the_cause() -> None:
     def record(position: int, stream: str, payload: bytes) -> Record:
-        return Record(Position(position), stream, StreamPosition(0), Nanoseconds(1), Nanoseconds(2), payload)
+        return Record(Position(position), stream, StreamPosition(0), LogTimeNs(1), LogTimeNs(2), payload)
 
     records = [record(0, "in", b"a"), record(1, "out", b"x"), record(2, "in", b"c"), record(3, "in", b"d")]
     assert list(rederive(Echo, records)) == [

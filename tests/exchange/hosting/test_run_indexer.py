@@ -14,7 +14,7 @@ import pytest
 from ordinal.exchange.hosting.process import Stop
 from ordinal.exchange.hosting.process_config import LimitTable, PartitionHome, ProcessConfig
 from ordinal.exchange.hosting.run_indexer import run_indexer
-from ordinal.exchange.records.positions import Nanoseconds, StreamPosition
+from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.log_admin import build_log_config, call_api, prepare_logs
@@ -22,6 +22,7 @@ from ordinal.exchange.streams.jetstream.messages import Append, Difference
 from ordinal.exchange.telemetry.status import IndexerStatus, LinkStatus, ReplicaDifference
 from ordinal.exchange.telemetry.status_socket import fetch_status
 from ordinal.supervisor.node import write_process_config
+from ordinal.times import LogTimeNs
 from tests.exchange.streams.jetstream.logs import LogWriter
 from tests.kit.nats_cluster import ADMIN, NatsCluster
 
@@ -91,7 +92,7 @@ async def run_to_failure(config: ProcessConfig) -> None:
 
 
 def append(first: int, count: int, tag: str, token: int = 0, stream: str = "tape") -> Append:
-    return Append("sym-1", stream, StreamPosition(first), token, tag, [(Nanoseconds(1), [b"x"] * count)])
+    return Append("sym-1", stream, StreamPosition(first), token, tag, [(LogTimeNs(1), [b"x"] * count)])
 
 
 async def test_three_indexers_create_the_logs_together_and_add_partitions(

@@ -23,7 +23,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, InstrumentOptions, ParticipantAdded
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.reference.trading_calendar import DAY
+from ordinal.times import DAY_NS
 from tests.kit.records import UNITS, day_end_at
 from tests.kit.symbol_partition import (
     BUY,
@@ -98,7 +98,7 @@ def test_immediate_orders_spend_only_their_fills(time_in_force: int, min_qty: in
 
 def end_day(market: CreditPartition) -> None:
     market.put("refdata", day_end_at(0))
-    market.time_offset += DAY
+    market.time_offset += DAY_NS
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderCanceled, OrderTriggered, Trade
-from ordinal.exchange.reference import trading_calendar
+from ordinal.times import DAY_NS
 from tests.kit.records import UNITS, day_end_at
 from tests.kit.symbol_partition import (
     BUY,
@@ -241,7 +241,7 @@ def test_gtd_orders_expire_by_their_latest_expiry() -> None:
     send(market, "C", BUY, 1, None, STOP, GTD, stop_price=200, expire_date=TODAY + 1)
     amend(market, "B1", BUY, None, expire_date=TODAY)
     reports = []
-    for offset in (0, 10**9, trading_calendar.DAY // 2, trading_calendar.DAY * 3 // 2):
+    for offset in (0, 10**9, DAY_NS // 2, DAY_NS * 3 // 2):
         market.time_offset = offset
         reports.append([(type(record).__name__, record.cl_ord_id) for record in market.tick()])
         market.restart()
@@ -257,7 +257,7 @@ def test_canceled_gtd_orders_do_not_accumulate() -> None:
         send(market, f"A{number}", BUY, 1, 90, LIMIT, GTD, expire_date=TODAY)
         market.cancel("ACME-1", f"X{number}", f"A{number}", BUY)
     assert len(market.matcher._market.expire_dates) == 78
-    market.time_offset = trading_calendar.DAY
+    market.time_offset = DAY_NS
     assert [record.cl_ord_id for record in market.tick()] == ["B"]
 
 

@@ -9,11 +9,12 @@ from ordinal.exchange.partitioners.projection import Projection
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.projection import Projected, ProjectionEntry
-from ordinal.exchange.records.positions import Nanoseconds, Position, Record, StreamPosition
+from ordinal.exchange.records.positions import Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.order_entry import CancelOrder, PossDupRequest
 from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
 from ordinal.exchange.records.trading.user_feed import Fill
+from ordinal.times import LogTimeNs
 from tests.kit.records import TRADE, half, new_order
 from tests.laws.programs import apply_all, program
 
@@ -61,7 +62,7 @@ def test_filter_selects_matching_records(key: str, value: str, expected: list[st
     found = []
     for index, (name, record) in enumerate(RECORDS.items()):
         payload = encode(record)
-        given = Record(Position(40 + index), "tape", StreamPosition(index), Nanoseconds(6), Nanoseconds(7), payload)
+        given = Record(Position(40 + index), "tape", StreamPosition(index), LogTimeNs(6), LogTimeNs(7), payload)
         for destination, output in projection.apply(*given):
             assert destination == ("user-1", "projection/sym-1/mine")
             assert decode_record(output) == Projected("sym-1", "tape", index, 7, payload)

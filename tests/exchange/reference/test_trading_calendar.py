@@ -13,9 +13,10 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.phases import ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet, decode_reference_data
-from ordinal.exchange.reference.trading_calendar import DAY, TradingCalendar, to_date_number
+from ordinal.exchange.reference.trading_calendar import TradingCalendar, to_date_number
+from ordinal.times import DAY_NS
 
-HOUR = DAY // 24
+HOUR = DAY_NS // 24
 EPOCH = date(1970, 1, 1)
 
 
@@ -116,11 +117,11 @@ def test_change_in_a_false_future_applies_from_the_time_that_was_set_back() -> N
     calendar, day = TradingCalendar(), TradingDay()
     for record, now in (
         (CalendarSet(22 * 3600, ZoneOffsets("UTC", 0), True), 0),
-        (CalendarSet(17 * 3600, ZoneOffsets("UTC", 0), False), 5 * DAY),
+        (CalendarSet(17 * 3600, ZoneOffsets("UTC", 0), False), 5 * DAY_NS),
     ):
         calendar.apply(record, now)
         day.set(record, now)
-    calendar.set_back(DAY + HOUR)
-    day.set_back(DAY + HOUR)
-    assert (day.find_date(DAY + HOUR), day.next_end) == (19700102, DAY + 17 * HOUR)
-    assert calendar.find_span(1) == (22 * HOUR, DAY + 17 * HOUR)
+    calendar.set_back(DAY_NS + HOUR)
+    day.set_back(DAY_NS + HOUR)
+    assert (day.find_date(DAY_NS + HOUR), day.next_end) == (19700102, DAY_NS + 17 * HOUR)
+    assert calendar.find_span(1) == (22 * HOUR, DAY_NS + 17 * HOUR)

@@ -8,8 +8,8 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading import operator_commands, reference_data
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
 from ordinal.exchange.records.trading.reference_data import InstrumentAdded, SessionAdded
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.run_gateway import Gateway
+from ordinal.times import Instant
 from tests.gateway.market_data.books import BID, RebuiltBook, parse_refresh
 from tests.kit.fix_client import FixClient, numbers
 from tests.kit.in_process_venue import NEVER_STALE_MS, PASSWORD_HASH, Venue, venue

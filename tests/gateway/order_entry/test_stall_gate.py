@@ -20,8 +20,8 @@ def test_gate_stays_closed_for_input_that_waited_during_the_stall() -> None:
     assert headlines(gate, False, 4_500) == []
     assert gate.closed_partitions(4_500 * MS) == ["sym-1"]
     assert headlines(gate, False, 4_750) == [b"GATE_OPEN"]
-    assert gate.closed_partitions(4_750 * MS, age=500 * MS) == []
-    assert gate.closed_partitions(4_750 * MS, age=501 * MS) == ["sym-1"]
+    assert gate.closed_partitions(4_750 * MS, age_ns=500 * MS) == []
+    assert gate.closed_partitions(4_750 * MS, age_ns=501 * MS) == ["sym-1"]
 
 
 def test_blocked_connection_times_out_without_progress_and_sooner_during_a_stall() -> None:

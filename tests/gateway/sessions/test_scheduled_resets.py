@@ -7,7 +7,7 @@ import pytest
 from ordinal.exchange.records.trading.reference_data import SessionOptions
 from ordinal.gateway import run_gateway
 from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.instant import Instant
+from ordinal.times import Instant
 from tests.gateway.sessions.conftest import Days
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import Venue, session_with, set_schedule, tick, venue

@@ -6,11 +6,11 @@ from typing import NamedTuple
 import pytest
 
 from ordinal.dropcopy.booking.reconcile import reconcile
-from ordinal.dropcopy.config import SECOND
 from ordinal.dropcopy.consumers.accept_loss import accept_hole
 from ordinal.dropcopy.health import assess_health, read_facts
 from ordinal.dropcopy.recorder.batch import Batch
 from ordinal.dropcopy.recorder.recorder import commit_batch
+from ordinal.times import SECOND_NS
 from tests.ordinal.dropcopy.booking.books import Books
 from tests.ordinal.dropcopy.recorder.harness import Harness
 from tests.ordinal.dropcopy.rig import NOW
@@ -130,6 +130,6 @@ def test_books_are_true_or_the_gate_is_closed(database, seed, leaves_gaps, tmp_p
         records = [event.clearing_record for event in events if event.exec_type in "FGH"]
         (tmp_path / "clearing.csv").write_text("\n".join([header, *records]))
         reconcile(database, member.books.config, tmp_path / "clearing.csv", (), "ann", NOW)
-        member.books.consume(now=NOW + SECOND)  # the consumer matches the records to orders once a second
+        member.books.consume(now=NOW + SECOND_NS)  # the consumer matches the records to orders once a second
     assert member.read_health().problems == []
     assert set(member.books.fills()) == list_live_fills(events)

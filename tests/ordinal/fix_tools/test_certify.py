@@ -12,7 +12,7 @@ import pytest
 from ordinal.errors import UnreachableError, UsageError
 from ordinal.fix_tools.certify import Certification, play_all, render_record
 from ordinal.fix_tools.transcript import Placeholders, TranscriptError, compare_messages, frame_to_send, read_transcript
-from ordinal.gateway.fix.instant import NANOSECONDS_PER_SECOND
+from ordinal.times import SECOND_NS
 from tests.kit.fix_client import framed
 from tests.kit.ports import free_port
 from tests.kit.program import ordinal
@@ -20,7 +20,7 @@ from tests.kit.waiting import until
 
 NAMES = {"SENDER": "US", "TARGET": "THEM", "PASSWORD": "secret", "VERSION": "FIX.4.4", "EMPTY": ""}
 PLACEHOLDERS = Placeholders(NAMES, 7, 4, 50)
-NOW = 1_767_603_600 * NANOSECONDS_PER_SECOND
+NOW = 1_767_603_600 * SECOND_NS
 
 INITIATOR = """# connects first
 iCONNECT
@@ -113,7 +113,7 @@ async def test_an_initiator_and_an_acceptor_can_be_played_against_each_other(tmp
     outcomes = [outcome async for outcome in play_all(initiator, tmp_path / "initiator.fix")]
     assert [outcome.failure for outcome in (*outcomes, await acceptor_result)] == ["", ""]
     await listening.aclose()
-    assert json.loads(render_record(acceptor, outcomes, NOW, NOW + NANOSECONDS_PER_SECOND)) == {
+    assert json.loads(render_record(acceptor, outcomes, NOW, NOW + SECOND_NS)) == {
         "started": "20260105-09:00:00.000000",
         "ended": "20260105-09:00:01.000000",
         "program": f"ordinal {version('ordinal-exchange')}",

@@ -13,8 +13,9 @@ from collections.abc import Callable, Container, Iterator, Sequence
 import msgspec
 
 from ordinal.exchange.records.platform.bindings import StreamBound, decode_binding
-from ordinal.exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+from ordinal.exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import ReadGapError, ReadRun
+from ordinal.times import LogTimeNs
 
 assert sys.byteorder == "little", "length tables are read in place"
 
@@ -49,7 +50,7 @@ class BlockHeader(msgspec.Struct, frozen=True, gc=False):
     partition: int
     epoch: Epoch
     first: Position
-    sequencing_time: Nanoseconds
+    sequencing_time: LogTimeNs
     record_count: Count
     body_size: int
     synced: int
@@ -74,7 +75,7 @@ class Run(msgspec.Struct, frozen=True, gc=False):
     stream: int
     offset: int
     first: StreamPosition
-    event_time: Nanoseconds
+    event_time: LogTimeNs
     record_count: Count
     data: bytes
     end: StreamEnd
@@ -109,7 +110,7 @@ class MalformedRunError(ValueError):
     """Published bytes cannot be parsed as runs."""
 
 
-def make_run(stream: int, first: StreamPosition, event_time: Nanoseconds, payloads: Sequence[bytes]) -> Run:
+def make_run(stream: int, first: StreamPosition, event_time: LogTimeNs, payloads: Sequence[bytes]) -> Run:
     """Build a run from `payloads`. Its offset within a block is assigned later."""
     count = len(payloads)
     if count == 1:
@@ -177,7 +178,7 @@ def seal_block(
     partition: int,
     epoch: Epoch,
     first: Position,
-    sequencing_time: Nanoseconds,
+    sequencing_time: LogTimeNs,
     count: Count,
     synced: int,
     body: bytes,

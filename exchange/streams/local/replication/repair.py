@@ -13,7 +13,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from ordinal.exchange.records.positions import Nanoseconds
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.protocol.block import split_blocks
@@ -32,6 +31,7 @@ from ordinal.exchange.streams.local.storage.log_table import (
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.times import MICROSECOND_NS, SECOND_NS, LogTimeNs, UtcNs
 
 _HAS_RUN = "has-run"
 """A marker file beside the log of a venue that has started successfully."""
@@ -198,25 +198,27 @@ def _mark_complete(restored: Log, disk: Disk) -> None:
 class AcceptedLoss:
     """The time, operator and reason of a decision to accept a loss."""
 
-    at: Nanoseconds
+    at: LogTimeNs
     who: str
     why: str
 
     @property
     def min_epoch(self) -> int:
         """An epoch number above all lost ones: Unix time, since the sequencer restarts less than once a second."""
-        return self.at // 1_000_000_000
+        return self.at // SECOND_NS
 
 
-def first_unused_id(now: int, survivors: Iterable[LoggedPartition] = ()) -> int:
-    """Return a position or transaction id above all that a lost log has used by `now` (nanoseconds UTC).
+def first_unused_id(now: UtcNs, survivors: Iterable[LoggedPartition] = ()) -> int:
+    """Return a position or transaction id above all that a lost log has used by `now`.
 
     It is the time in microseconds, since no partition sustains a million records a second. JavaScript represents it
     exactly until the year 2255 (decision 85). A surviving partition is ahead of that time if an earlier loss was
     accepted with a wrong clock. The microseconds are then counted from its end.
     """
-    ahead = [table for table in survivors if table.end * 1000 > now + TOLERANCE_NS]
-    return max([now // 1000, *(table.end + (now - table.sequencing_time) // 1000 for table in ahead)])
+    ahead = [table for table in survivors if table.end * MICROSECOND_NS > now + TOLERANCE_NS]
+    return max(
+        [now // MICROSECOND_NS, *(table.end + (now - table.sequencing_time) // MICROSECOND_NS for table in ahead)]
+    )
 
 
 def save_accepted_loss(data_dir: Path, loss: AcceptedLoss, disk: Disk = DISK) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 import msgpack
 
 from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.records.positions import Count, End, Epoch, Nanoseconds, Position
+from ordinal.exchange.records.positions import Count, End, Epoch, Position
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, Run, parse_header, seal_block
@@ -24,6 +24,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     segment_path,
 )
 from ordinal.exchange.telemetry.log import logger
+from ordinal.times import LogTimeNs
 
 RESTORING_MARKER = "filling"
 """A marker file that exists while a log is being restored from another disk."""
@@ -97,7 +98,7 @@ class Log:
     def begin_epochs(
         self,
         partitions: Sequence[str],
-        now: Nanoseconds,
+        now: LogTimeNs,
         settle_level: int = 1,
         min_epoch: int = 1,
         min_position: int = 0,

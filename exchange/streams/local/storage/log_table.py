@@ -17,8 +17,9 @@ from typing import Any, NamedTuple
 import msgpack
 
 from ordinal.exchange.records.platform.bindings import StreamOwned, decode_binding
-from ordinal.exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, skip_lost
+from ordinal.exchange.records.positions import End, Epoch, Position, StreamEnd, skip_lost
 from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, BlockHeader, Run
+from ordinal.times import LogTimeNs
 
 INDEX_GRAIN = 64 * 1024
 """An index has at most one entry per partition or stream in this many bytes of log."""
@@ -32,7 +33,7 @@ class SequencerStart(NamedTuple):
 
     epoch: Epoch
     offset: int
-    time: Nanoseconds
+    time: LogTimeNs
     settle_level: int
 
 
@@ -92,7 +93,7 @@ class LoggedPartition:
     end: End = End(0)
     epochs: list[tuple[Epoch, Position]] = field(default_factory=list)
     streams: dict[int, LoggedStream] = field(default_factory=dict)
-    sequencing_time: Nanoseconds = Nanoseconds(0)
+    sequencing_time: LogTimeNs = LogTimeNs(0)
     lost_ranges: list[tuple[End, Position]] = field(default_factory=list)
     """The half-open ranges of positions that accepted losses have skipped. No two are adjacent."""
 
@@ -217,7 +218,7 @@ class LogTable:
                 End(end),
                 [(Epoch(epoch), Position(start)) for epoch, start in epochs],
                 {key: LoggedStream(stream, key, StreamEnd(last), token) for stream, key, last, token in streams},
-                Nanoseconds(time),
+                LogTimeNs(time),
                 [(End(first), Position(following)) for first, following in lost_ranges],
             )
         return table

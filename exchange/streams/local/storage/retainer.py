@@ -37,9 +37,9 @@ from ordinal.exchange.streams.retention import (
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import RetentionStatus
+from ordinal.times import SECOND_NS, UtcNs
 
 POLL_S = 10.0
-_SECOND_NS = 1_000_000_000
 log = logger()
 
 
@@ -67,7 +67,7 @@ def _pinned_offsets(reader: LogReader, name: str) -> Iterator[int]:
     yield reader.stream_offset(state.number, stream.number, pin.snapshot)
 
 
-def last_time(disk: Disk, segment: Segment) -> int | None:
+def last_time(disk: Disk, segment: Segment) -> UtcNs | None:
     """Return the sequencing time of a sealed segment's newest record, or None if its index is missing."""
     loaded = load_index(disk, segment)
     return None if loaded is None else max(table.sequencing_time for table in loaded[1].partitions.values())
@@ -128,7 +128,7 @@ class Retainer:
         source: Log,
         retention: Retention,
         committed: Callable[[], int],
-        now: Callable[[], int],
+        now: Callable[[], UtcNs],
         poll_s: float = POLL_S,
     ) -> None:
         self._poll_s = poll_s
@@ -179,7 +179,7 @@ class Retainer:
             newest = last_time(reader.disk, reader.segments[index])
             # A segment that ends in the future was written before venue time was set back. It expires with the next.
             if newest is None or newest <= now:
-                return newest is not None and newest <= now - self.retention.age_s * _SECOND_NS
+                return newest is not None and newest <= now - self.retention.age_s * SECOND_NS
         return False
 
     def _retain(self, segment: Segment, journals: Mapping[int, int], done: asyncio.Future[bool]) -> None:

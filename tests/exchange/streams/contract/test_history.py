@@ -2,15 +2,16 @@
 
 import pytest
 
-from ordinal.exchange.records.positions import End, Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.positions import End, Position, StreamPosition
 from ordinal.exchange.streams.api import SETTLED, StreamClient
+from ordinal.times import LogTimeNs
 from tests.exchange.streams.contract.engines import Engine
 from tests.kit.local_streams import Recorder
 
 
 async def publish(writer: StreamClient, stream: str, *payloads: bytes) -> None:
     publication = writer.publication("sym-1", stream, None)
-    publication.stage(payloads, Nanoseconds(7))
+    publication.stage(payloads, LogTimeNs(7))
     await publication.wait_settled()
 
 

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
 
-from ordinal.exchange.records.positions import Nanoseconds, Record, StreamPosition
+from ordinal.exchange.records.positions import Record, StreamPosition
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import retry_until_connected
 from ordinal.exchange.streams.jetstream.client import JetStreamClient
@@ -15,6 +15,7 @@ from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold, e
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, encode_attempt
 from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.times import LogTimeNs
 from tests.kit.nats_cluster import ADMIN
 
 
@@ -47,7 +48,7 @@ class LogWriter:
         """Append records to a stream in one message."""
         token = self.fold.streams.get(stream, StreamFold()).fencing_token
         first = StreamPosition(self.fold.end_of(stream))
-        await self.send(Append(self.fold.partition, stream, first, token, None, [(Nanoseconds(7), list(payloads))]))
+        await self.send(Append(self.fold.partition, stream, first, token, None, [(LogTimeNs(7), list(payloads))]))
 
     async def index(self, entry: bytes | None = None) -> None:
         """Append an index entry, by default for the current state."""
@@ -63,7 +64,7 @@ class LogWriter:
                 state = self.fold.streams.get(stream, StreamFold())
                 first = StreamPosition(max(0, state.end + choose.choice((0, 0, 0, -1, 1))))
                 runs = [
-                    (Nanoseconds(time), [choose.randbytes(6) for _ in range(choose.randint(1, 3))]) for time in (1, 2)
+                    (LogTimeNs(time), [choose.randbytes(6) for _ in range(choose.randint(1, 3))]) for time in (1, 2)
                 ]
                 attempts.append(Append(partition, stream, first, state.fencing_token, None, runs))
                 if choose.random() < 0.1:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import SETTLED, LogError, retry_until_connected
 from ordinal.exchange.streams.jetstream.history import JetStreamHistory
 from ordinal.exchange.streams.jetstream.indexer import Indexer
@@ -17,6 +17,7 @@ from ordinal.exchange.streams.jetstream.log_admin import call_api
 from ordinal.exchange.streams.jetstream.messages import Append, Claim
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.retention import Retention
+from ordinal.times import LogTimeNs
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
 from tests.kit.local_streams import Recorder
 from tests.kit.nats_cluster import ADMIN, NatsCluster, flip_bit
@@ -29,7 +30,7 @@ async def write_three_blocks(writer: LogWriter) -> None:
     """Fill two of the server's block files of 8 MiB and begin a third. Each starts with a marker."""
     await writer.append("claimed", [b"only a claim follows this record"])
     await writer.append("fenced", [b"old owner"])
-    late = [Append("sym-1", "fenced", StreamPosition(1 + n), 0, None, [(Nanoseconds(7), [b"late"])]) for n in range(40)]
+    late = [Append("sym-1", "fenced", StreamPosition(1 + n), 0, None, [(LogTimeNs(7), [b"late"])]) for n in range(40)]
     await writer.send(Claim("sym-1", "fenced", 1, "claimant", "1"), *late)
     await writer.append("fenced", [b"new owner"])
     for marker in (b"first block", b"second block", b"third block"):

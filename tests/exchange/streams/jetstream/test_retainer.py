@@ -8,7 +8,7 @@ import pytest
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.checkpoints import Checkpoint
-from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import SETTLED, HistoryRemovedError, LogError
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.history import JetStreamHistory
@@ -19,6 +19,7 @@ from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.streams.retention import REMOVE, Retention
 from ordinal.exchange.telemetry.status import LogDamage
+from ordinal.times import LogTimeNs
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
 from tests.kit.local_streams import Recorder
 from tests.kit.nats_cluster import ADMIN
@@ -163,7 +164,7 @@ async def test_fenced_record_is_not_read_in_place_of_a_removed_one(venue: Venue)
         await venue.write_blocks("sym-1", "tape", 1)
         await venue.write_blocks("sym-1", "other", 1)
         await venue.retain()
-        await writer.send(Append("sym-1", "tape", StreamPosition(1), 0, None, [(Nanoseconds(1), [b"fenced"])]))
+        await writer.send(Append("sym-1", "tape", StreamPosition(1), 0, None, [(LogTimeNs(1), [b"fenced"])]))
         with pytest.raises(HistoryRemovedError):
             await client.read_stream("sym-1", "tape", StreamPosition(1))
 

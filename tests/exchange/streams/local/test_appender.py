@@ -2,10 +2,11 @@
 
 import pytest
 
-from ordinal.exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamEnd, StreamPosition
+from ordinal.exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition
 from ordinal.exchange.streams.local.appender import Appender, RejectedRun
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, make_run, parse_runs
 from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
+from ordinal.times import LogTimeNs
 
 
 def appender_at(end: int = 0, recent_bytes: int = 1_000_000) -> Appender:
@@ -15,17 +16,17 @@ def appender_at(end: int = 0, recent_bytes: int = 1_000_000) -> Appender:
 
 
 def run(first: int, *payloads: bytes) -> object:
-    return make_run(0, StreamPosition(first), Nanoseconds(5), payloads)
+    return make_run(0, StreamPosition(first), LogTimeNs(5), payloads)
 
 
 def test_first_replica_appends_and_second_is_absorbed() -> None:
     appender = appender_at()
-    tape = appender.bind("tape", Nanoseconds(1))
+    tape = appender.bind("tape", LogTimeNs(1))
     assert tape is not None
     assert appender.publish(tape, "a", run(0, b"x", b"y")) is None
     assert appender.publish(tape, "b", run(0, b"x", b"y", b"z")) is None
     assert appender.publish(tape, "a", run(2, b"z")) is None
-    sealed = appender.seal(Nanoseconds(77), 0)
+    sealed = appender.seal(LogTimeNs(77), 0)
     assert sealed is not None
     runs = list(parse_runs(sealed.block, HEADER_SIZE))
     assert [(r.stream, r.offset, r.first, r.payloads()) for r in runs] == [
@@ -41,22 +42,22 @@ def test_first_replica_appends_and_second_is_absorbed() -> None:
 
 def test_a_gap_writes_nothing() -> None:
     appender = appender_at()
-    tape = appender.bind("tape", Nanoseconds(1))
+    tape = appender.bind("tape", LogTimeNs(1))
     assert tape is not None
-    appender.seal(Nanoseconds(1), 0)
+    appender.seal(LogTimeNs(1), 0)
     assert appender.publish(tape, None, run(1, b"x")) == RejectedRun(tape, StreamPosition(1))
-    assert appender.seal(Nanoseconds(2), 0) is None
+    assert appender.seal(LogTimeNs(2), 0) is None
     assert (appender.end, tape.end) == (1, 0)
 
 
 def test_a_stream_is_settled_when_its_block_is() -> None:
     appender = appender_at()
-    tape = appender.bind("tape", Nanoseconds(1))
+    tape = appender.bind("tape", LogTimeNs(1))
     assert tape is not None
     appender.publish(tape, None, run(0, b"x", b"y"))
-    first = appender.seal(Nanoseconds(1), 0)
+    first = appender.seal(LogTimeNs(1), 0)
     appender.publish(tape, None, run(2, b"z"))
-    second = appender.seal(Nanoseconds(2), 0)
+    second = appender.seal(LogTimeNs(2), 0)
     assert first is not None
     assert second is not None
     assert (appender.settled, tape.settled) == (0, 0)
@@ -68,18 +69,18 @@ def test_a_stream_is_settled_when_its_block_is() -> None:
 
 def test_stream_limit_is_enforced() -> None:
     appender = appender_at()
-    names = [appender.bind(name, Nanoseconds(1)) for name in ("a", "b", "c", "d", "a")]
+    names = [appender.bind(name, LogTimeNs(1)) for name in ("a", "b", "c", "d", "a")]
     assert [stream and stream.number for stream in names] == [1, 2, 3, None, 1]
 
 
 def test_recent_blocks_are_evicted_only_when_settled() -> None:
     appender = appender_at(recent_bytes=1)
-    tape = appender.bind("tape", Nanoseconds(1))
+    tape = appender.bind("tape", LogTimeNs(1))
     assert tape is not None
     sealed = []
     for index in range(4):
         appender.publish(tape, None, run(index, b"x"))
-        sealed.append(appender.seal(Nanoseconds(index), 0))
+        sealed.append(appender.seal(LogTimeNs(index), 0))
         appender.report_progress()
     assert appender.recent.first == 0
     assert sealed[1] is not None
@@ -117,7 +118,7 @@ def test_appender_resumes_at_the_log_end() -> None:
 )
 def test_replicas_are_compared_however_they_group_records(standby_runs: list[tuple], differing_at: int | None) -> None:
     appender = appender_at()
-    tape = appender.bind("tape", Nanoseconds(1))
+    tape = appender.bind("tape", LogTimeNs(1))
     assert tape is not None
     for lead_run in (run(0, b"u", b"v"), run(2, b"w"), run(3, b"x", b"y")):
         appender.publish(tape, "a", lead_run)

@@ -4,12 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.positions import End, Epoch, Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.positions import End, Epoch, Position, StreamPosition
 from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, Publication, ReadGapError, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.appender import Appender
 from ordinal.exchange.streams.local.protocol.block import BlockReader, filter_block, make_run
 from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
+from ordinal.times import LogTimeNs
 from tests.kit.disks import HeldDisk
 from tests.kit.local_streams import Recorder, client, sequencer
 from tests.kit.waiting import until
@@ -109,10 +110,10 @@ def blocks_of(*streams: str) -> list[bytes]:
     appender = Appender(table, 1_000_000, 10)
     blocks = []
     for name in streams:
-        stream = appender.bind(name, Nanoseconds(0))
+        stream = appender.bind(name, LogTimeNs(0))
         assert stream is not None
-        appender.publish(stream, None, make_run(stream.number, StreamPosition(stream.end), Nanoseconds(0), [b"x"]))
-        sealed = appender.seal(Nanoseconds(0), 0)
+        appender.publish(stream, None, make_run(stream.number, StreamPosition(stream.end), LogTimeNs(0), [b"x"]))
+        sealed = appender.seal(LogTimeNs(0), 0)
         assert sealed is not None
         blocks.append(sealed.block)
     return blocks

@@ -6,11 +6,12 @@ from pathlib import Path
 import pytest
 
 from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.positions import End, Nanoseconds, Position
+from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.api import SETTLED
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.replication.repair import AcceptedLoss
+from ordinal.times import LogTimeNs
 from tests.kit.local_streams import ACCESS, Recorder, client, publish, sequencer
 
 NEXT = 1_700_000_000_000_000
@@ -18,7 +19,7 @@ TAPE = [(1, b"A"), (2, b"B"), (NEXT, b"C"), (NEXT + 1, b"D")]
 
 
 async def start_after_loss(data: Path, microseconds: int, limits: StreamLimits, *payloads: bytes) -> None:
-    loss = AcceptedLoss(Nanoseconds(microseconds * 1000), "ada", "it burnt")
+    loss = AcceptedLoss(LogTimeNs(microseconds * 1000), "ada", "it burnt")
     async with sequencer(data, limits, loss=loss, wall_clock=lambda: loss.at), client(data, "writer") as writer:
         await publish(writer, *payloads)
 

@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
-from ordinal.exchange.records.positions import Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, ForeignRecordsError, StreamClientError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.client import LocalClient
@@ -23,6 +23,7 @@ from ordinal.exchange.streams.local.protocol.wire import (
     publish_frame,
 )
 from ordinal.exchange.streams.local.sequencer_peer import Peer
+from ordinal.times import LogTimeNs
 from tests.kit.disks import HeldDisk
 from tests.kit.local_streams import Recorder, address, client, sequencer
 from tests.kit.waiting import until
@@ -284,7 +285,7 @@ async def test_process_fails_on_foreign_records_in_its_stream(tmp_path: Path) ->
         appender = running.appenders["sym-1"]
         stream = appender.stream("orders/A/1")
         assert stream is not None
-        foreign = make_run(stream.number, StreamPosition(0), Nanoseconds(1), [b"foreign"])
+        foreign = make_run(stream.number, StreamPosition(0), LogTimeNs(1), [b"foreign"])
         assert appender.publish(stream, None, foreign) is None
         assert writer._transport is not None
         writer._transport.abort()

@@ -4,13 +4,14 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.positions import Nanoseconds, StreamEnd, StreamPosition
+from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import ForeignRecordsError
 from ordinal.exchange.streams.local.protocol.block import Run
 from ordinal.exchange.streams.local.stream_writer import LostRecordsError, StreamWriter
+from ordinal.times import LogTimeNs
 from tests.kit.local_streams import IdleConnection, client, sequencer
 
-NOW = Nanoseconds(1)
+NOW = LogTimeNs(1)
 
 
 def opened_writer(end: int = 0, settled: int = 0) -> StreamWriter:
@@ -134,7 +135,7 @@ def test_empty_batch_sends_nothing() -> None:
 def test_sole_writer_rejects_foreign_records() -> None:
     writer = StreamWriter(IdleConnection(), "sym-1", "orders/A/1", None, from_end=True)
     writer.opened(4, StreamEnd(7), StreamEnd(7))
-    writer.stage([b"7"], Nanoseconds(1))
+    writer.stage([b"7"], LogTimeNs(1))
     writer.closed()
     writer.opened(4, StreamEnd(8), StreamEnd(7))
     writer.closed()

@@ -5,7 +5,6 @@ import quickfix
 
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from ordinal.gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES, Version
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import (
     ExpectedSeqNumAdvanced,
@@ -21,6 +20,7 @@ from ordinal.gateway.fix.session.settings import Limits
 from ordinal.gateway.fix.session.state import IllegalTriggerError
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.venue_session import create_session
+from ordinal.times import Instant
 from tests.kit.dictionaries import validate_frame
 from tests.kit.wire import ORDER, ORDER_ENTRY, Venue, at, framed, frames, from_client, from_venue, soh, text, with_text
 

@@ -4,8 +4,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.session.events import Event, LoggedOn, ResendRequested
+from ordinal.times import Instant
 from tests.kit.wire import ORDER, Venue, at, framed, from_client, soh
 
 _TAGS = st.sampled_from(

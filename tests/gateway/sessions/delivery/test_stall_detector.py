@@ -8,9 +8,9 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import StreamEnd
 from ordinal.exchange.records.trading.user_feed import FeedHeartbeat
 from ordinal.exchange.streams.api import StreamBatch
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
+from ordinal.times import Instant
 from tests.gateway.sessions.delivery.detector import MS, make_detector
 
 

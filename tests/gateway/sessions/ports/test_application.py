@@ -4,13 +4,13 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.instant import Instant
 from ordinal.gateway.fix.session.events import LoggedOn, LogonReceived
 from ordinal.gateway.messages.news import news
 from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
+from ordinal.times import Instant
 from tests.kit.fix_client import values
 from tests.kit.in_process_venue import Venue
 

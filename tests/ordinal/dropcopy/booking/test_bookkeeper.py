@@ -3,15 +3,15 @@
 import pytest
 from sqlalchemy import update
 
-from ordinal.dropcopy.config import SECOND
 from ordinal.dropcopy.consumers.loop import ConsumerLoop
 from ordinal.dropcopy.consumers.trades import TradeConsumer
 from ordinal.dropcopy.database.schema import source
+from ordinal.times import SECOND_NS
 from tests.ordinal.dropcopy.booking.books import NEXT_WEEK, NOON, Books, bust, correct, fill, frame
 from tests.ordinal.dropcopy.rig import NOW, append
 
 SHARED = "shared-exec-ids"
-TIMEOUT = NOW + 60 * SECOND
+TIMEOUT = NOW + 60 * SECOND_NS
 
 
 def test_average_cost_when_adding_reducing_closing_and_flipping(database):
@@ -233,7 +233,7 @@ def test_lone_half_does_not_time_out_during_an_outage_or_resend(database):
     for step, (in_sync_at, recovering, rows) in enumerate([(NOW, False, 1), (TIMEOUT, True, 1), (TIMEOUT, False, 2)]):
         with database.write() as connection:
             connection.execute(update(source).values(in_sync_at=in_sync_at, recovering=recovering))
-        books.book(now=TIMEOUT + step * SECOND)
+        books.book(now=TIMEOUT + step * SECOND_NS)
         assert len(books.fills()) == rows
 
 

@@ -4,13 +4,13 @@ import pytest
 from sqlalchemy import func, insert, select
 
 from ordinal.dropcopy.booking.reconcile import reconcile
-from ordinal.dropcopy.config import DAY
 from ordinal.dropcopy.consumers.accept_loss import accept_order
 from ordinal.dropcopy.consumers.rebuild import rebuild
 from ordinal.dropcopy.consumers.retention import prune
 from ordinal.dropcopy.database.schema import epochs, orders, resolutions
 from ordinal.dropcopy.errors import IngestionError
 from ordinal.dropcopy.health import assess_health, read_facts
+from ordinal.times import DAY_NS
 from tests.ordinal.dropcopy.booking.books import NOON, Books, bust, correct, fill, frame
 from tests.ordinal.dropcopy.rig import NOW
 
@@ -133,7 +133,7 @@ COMPLETE = {
 @on_sqlite
 @pytest.mark.parametrize("history", COMPLETE)
 def test_complete_history_keeps_the_gate_open(database, history):
-    start_log(database, NOW - 2 * DAY)
+    start_log(database, NOW - 2 * DAY_NS)
     books = Books(database)
     for report in COMPLETE[history] * 2:
         books.book(report)
@@ -181,7 +181,7 @@ def test_later_evidence_of_a_loss_is_a_mismatch(database, problem, is_one_page):
 
 
 @on_sqlite
-@pytest.mark.parametrize(("log_age", "mismatches"), [(DAY - 1, 0), (DAY, 1)])
+@pytest.mark.parametrize(("log_age", "mismatches"), [(DAY_NS - 1, 0), (DAY_NS, 1)])
 def test_day_order_can_predate_only_a_young_log(database, log_age, mismatches):
     start_log(database, NOW - log_age)
     books = Books(database)
@@ -221,7 +221,7 @@ def test_accepted_order_is_compared_again_from_then_on(database):
 
 
 def test_rebuild_keeps_an_accepted_order_and_the_age_of_the_log(database):
-    start_log(database, NOW - 2 * DAY)
+    start_log(database, NOW - 2 * DAY_NS)
     books = Books(database)
     books.book(trade("A", 3, 3, 1), trade("C", 3, 10, 3), trade("Z", 1, 2, 3, "37=O2"))
     accept_order(database, books.config, "O1", "ann", "ticket 7", NOW)

@@ -6,9 +6,10 @@ from decimal import Decimal
 
 import pytest
 
-from ordinal.dropcopy.config import SECOND, ResetCalendar, load_config
+from ordinal.dropcopy.config import ResetCalendar, load_config
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import InvalidInputError
+from ordinal.times import SECOND_NS
 from tests.ordinal.dropcopy.rig import CONFIG, NOW, make_config
 
 
@@ -106,7 +107,7 @@ def test_a_mistake_is_reported_in_one_line(overrides, line):
 )
 def test_resets_follow_daylight_saving_time(day, time, now, previous, following):
     def at(text):
-        return int(datetime.fromisoformat(f"2026-{text}Z").timestamp()) * SECOND
+        return int(datetime.fromisoformat(f"2026-{text}Z").timestamp()) * SECOND_NS
 
     calendar = ResetCalendar(days=[day], time=time, time_zone="America/Chicago")
     assert (calendar.previous_reset(at(now)), calendar.next_reset(at(now))) == (at(previous), at(following))

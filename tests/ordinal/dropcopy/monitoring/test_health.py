@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from ordinal.dropcopy.config import SECOND
 from ordinal.dropcopy.endpoints import render_metrics
 from ordinal.dropcopy.health import ConsumerFacts, Facts, OpenHole, SourceFacts, assess_health
+from ordinal.times import SECOND_NS
 from tests.ordinal.dropcopy.rig import NOW, make_config
 
-OLD = NOW - 11 * SECOND
-HOUR = 3600 * SECOND
+OLD = NOW - 11 * SECOND_NS
+HOUR = 3600 * SECOND_NS
 SOURCE = SourceFacts(9, NOW, True, False, NOW, NOW, None)
 TRADES = ConsumerFacts("trades", 9, NOW, NOW)
 

@@ -2,22 +2,22 @@
 
 import pytest
 
-from ordinal.dropcopy.config import SECOND
+from ordinal.times import SECOND_NS
 from tests.kit.fix_client import framed
 from tests.ordinal.dropcopy.recorder.harness import LOGON, POSS_DUP, Harness
 from tests.ordinal.dropcopy.rig import NOW
 
 PROBE = {"msg_type": "H", "fields": {"55": "GOLD", "54": 1}}
-HOUR = 3600 * SECOND
+HOUR = 3600 * SECOND_NS
 
 
 def test_evidence_keeps_its_age_over_a_restart_and_a_resend_until_a_hole() -> None:
     venue = Harness().log_on()
-    venue.now += SECOND
+    venue.now += SECOND_NS
     venue.send("8")
-    venue.now += 5 * SECOND
+    venue.now += 5 * SECOND_NS
     venue.log_on(4).send("8", POSS_DUP)
-    assert (venue.state.current_at, venue.state.recovering) == (NOW + SECOND, False)
+    assert (venue.state.current_at, venue.state.recovering) == (NOW + SECOND_NS, False)
     venue.log_on(6).gap_fill(7)
     assert venue.state.current_at is None
 
@@ -25,7 +25,7 @@ def test_evidence_keeps_its_age_over_a_restart_and_a_resend_until_a_hole() -> No
 def test_probe_follows_the_logon_and_old_evidence() -> None:
     venue = Harness(probe=PROBE).log_on()
     for seconds, msg_type in (3, "8"), (3, "0"), (1, "0"), (1, "0"):
-        venue.now += seconds * SECOND
+        venue.now += seconds * SECOND_NS
         venue.send(msg_type)
     assert venue.requests == ["790=DC-P1767614400000000|55=GOLD|54=1|", "790=DC-P1767614407000000|55=GOLD|54=1|"]
 
@@ -45,7 +45,7 @@ def test_probe_follows_the_logon_and_old_evidence() -> None:
 )
 def test_late_answer_counts_from_its_request(probe: str, answers: list, current_at: int | None) -> None:
     venue = Harness(probe={"msg_type": probe}).log_on()
-    venue.now += 60 * SECOND
+    venue.now += 60 * SECOND_NS
     for msg_type, body in answers:
         venue.answer(msg_type, body, request=0)
     assert venue.state.current_at == current_at
@@ -53,7 +53,7 @@ def test_late_answer_counts_from_its_request(probe: str, answers: list, current_
 
 def test_answer_behind_a_gap_or_from_an_earlier_connection_proves_nothing() -> None:
     venue = Harness(probe=PROBE).log_on()
-    venue.now += SECOND
+    venue.now += SECOND_NS
     venue.log_on().answer("8", "150=I|", request=0)
     venue.send("8", venue.requests[1], number=9)
     assert venue.state.current_at is None
@@ -88,7 +88,7 @@ def test_rejected_subscription_is_repeated(msg_type: str, body: str) -> None:
     venue.send(msg_type, body + "58=not entitled|")
     venue.send("AE")
     assert (venue.state.recovering, venue.state.reason[-12:]) == (True, "not entitled")
-    venue.now += 30 * SECOND
+    venue.now += 30 * SECOND_NS
     venue.send("0")
     venue.answer("AQ", "750=0|")
     assert (len(venue.requests), venue.state.recovering, venue.state.reason) == (2, False, None)
@@ -112,7 +112,7 @@ def reach_reset(seconds: int, **profile: object) -> Harness:
     """Return a session at some seconds after its reset at 13:00, with no trading until 14:00."""
     times = {"reset": "13:00", "no_trading_until": "14:00"}
     venue = Harness(**{key: {"time": time, "time_zone": "UTC"} for key, time in times.items()}, **profile).log_on()
-    venue.now += HOUR + seconds * SECOND
+    venue.now += HOUR + seconds * SECOND_NS
     return venue
 
 
@@ -126,7 +126,7 @@ def test_no_trading_period_needs_a_timely_logout_and_logon(
 ) -> None:
     venue = reach_reset(logout_s, **profile)
     venue.send("5")
-    venue.now = NOW + HOUR + logon_s * SECOND
+    venue.now = NOW + HOUR + logon_s * SECOND_NS
     venue.log_on(1, flag)
     assert (len(venue.holes), venue.state.epoch, venue.state.connected) == (holes, 2, True)
 
@@ -144,7 +144,7 @@ def test_no_trading_period_needs_a_timely_logout_and_logon(
 def test_no_trading_period_needs_the_venues_orderly_logout(end) -> None:
     venue = reach_reset(0)
     end(venue)
-    venue.now += 60 * SECOND
+    venue.now += 60 * SECOND_NS
     assert [hole[1] for hole in venue.log_on(1).holes] == ["session_reset"]
 
 
@@ -154,7 +154,7 @@ def test_refused_attempt_is_no_logon(minutes: int, holes: list) -> None:
     venue.send("5")
     venue.connect()
     venue.send("5", "58=maintenance|", 1)
-    venue.now += minutes * 60 * SECOND
+    venue.now += minutes * 60 * SECOND_NS
     assert [hole[1] for hole in venue.log_on(1).holes] == holes
 
 

@@ -4,7 +4,7 @@ from zlib import crc32
 
 import pytest
 
-from ordinal.dropcopy.config import SECOND
+from ordinal.times import SECOND_NS
 from tests.ordinal.dropcopy.recorder.harness import Harness
 from tests.ordinal.dropcopy.rig import NOW
 
@@ -59,7 +59,7 @@ def test_fix_4_2_bust_is_not_counted_as_a_fill() -> None:
 
 def test_silently_omitted_fill_is_replayed_from_the_last_match() -> None:
     venue = Ordinal()
-    venue.now += 60 * SECOND
+    venue.now += 60 * SECOND_NS
     venue.fill(3)
     venue.beacon(3)
     venue.answer("AQ", "748=2|750=0|")
@@ -78,12 +78,12 @@ def test_interrupted_replay_is_requested_again(interrupt) -> None:
     venue.beacon(2)
     venue.answer("AQ", "748=1|750=0|")
     interrupt(venue)
-    venue.now += 60 * SECOND
+    venue.now += 60 * SECOND_NS
     venue.beacon(2)
     venue.answer("AE", request=0)
     assert venue.stored.resolutions == []
     venue.answer("AQ", "750=2|58=REPLAY_UNDER_WAY|")
-    venue.now += 5 * SECOND
+    venue.now += 5 * SECOND_NS
     venue.beacon(2)
     venue.answer("AQ", "748=1|750=0|")
     venue.answer("AE")
@@ -165,7 +165,7 @@ def test_new_database_has_lost_nothing() -> None:
     assert venue.stored.holes == []
 
 
-@pytest.mark.parametrize(("age", "current_at"), [(40_000, NOW - 40 * SECOND), ("none", None), ("?", None)])
+@pytest.mark.parametrize(("age", "current_at"), [(40_000, NOW - 40 * SECOND_NS), ("none", None), ("?", None)])
 def test_feed_is_only_as_current_as_its_last_clock_tick(age: object, current_at: int | None) -> None:
     venue = Ordinal()
     venue.beacon(1, age=age)

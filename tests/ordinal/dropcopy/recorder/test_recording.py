@@ -2,12 +2,12 @@
 
 import pytest
 
-from ordinal.dropcopy.config import SECOND
+from ordinal.times import SECOND_NS
 from tests.kit.fix_client import framed
 from tests.ordinal.dropcopy.recorder.harness import LOGON, POSS_DUP, Harness
 from tests.ordinal.dropcopy.rig import NOW
 
-DAY = 86_400 * SECOND
+DAY = 86_400 * SECOND_NS
 
 
 def test_gap_fill_over_unknown_numbers_is_a_hole() -> None:
@@ -40,7 +40,7 @@ def test_gap_filled_report_is_recorded_from_the_queue_or_is_a_hole(is_killed: bo
 @pytest.mark.parametrize(("outage_s", "holes"), [(60, []), (61, [(2, "gap_fill", 2, 3)])])
 def test_declared_gap_fills_are_trusted_within_the_resend_window(outage_s: int, holes: list) -> None:
     venue = Harness(gap_fills_only_admin=True, resend_window_s=60).log_on()
-    venue.now += outage_s * SECOND
+    venue.now += outage_s * SECOND_NS
     venue.log_on(4).gap_fill(5)
     assert venue.holes == holes
 
@@ -126,10 +126,10 @@ def test_message_that_stays_garbled_is_recorded_and_marked() -> None:
 def test_only_reports_make_the_source_current() -> None:
     venue = Harness().log_on()
     venue.send("8")
-    venue.now += SECOND
+    venue.now += SECOND_NS
     venue.send("0")
     venue.send("B", "148=hello|")
-    assert (venue.state.current_at, venue.state.in_sync_at) == (NOW, NOW + SECOND)
+    assert (venue.state.current_at, venue.state.in_sync_at) == (NOW, NOW + SECOND_NS)
 
 
 def test_loss_announcement_is_a_hole_without_feed_heartbeats() -> None:
@@ -141,7 +141,7 @@ def test_loss_announcement_is_a_hole_without_feed_heartbeats() -> None:
 def test_delayed_report_is_only_as_current_as_its_sending_time() -> None:
     venue = Harness().log_on()
     report = venue.frame("8")
-    venue.now += 100 * SECOND
+    venue.now += 100 * SECOND_NS
     venue.receive(report)
     assert venue.state.current_at == NOW
 

@@ -5,7 +5,7 @@ import zlib
 
 import pytest
 
-from ordinal.exchange.records.positions import Count, Epoch, Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.positions import Count, Epoch, Position, StreamPosition
 from ordinal.exchange.streams.local.protocol.block import (
     HEADER_SIZE,
     DamagedBlockError,
@@ -19,12 +19,13 @@ from ordinal.exchange.streams.local.protocol.block import (
     select_runs,
     tail_of_run,
 )
+from ordinal.times import LogTimeNs
 
-RUN_OF_THREE = make_run(7, StreamPosition(5), Nanoseconds(11), [b"one", b"", b"three"])
+RUN_OF_THREE = make_run(7, StreamPosition(5), LogTimeNs(11), [b"one", b"", b"three"])
 
 
 def block_of(*runs: bytes, count: int = 3) -> bytes:
-    return seal_block(2, Epoch(4), Position(100), Nanoseconds(99), Count(count), 64, b"".join(runs))
+    return seal_block(2, Epoch(4), Position(100), LogTimeNs(99), Count(count), 64, b"".join(runs))
 
 
 def test_run_layout() -> None:
@@ -97,8 +98,8 @@ def test_only_selected_runs_are_split_into_payloads() -> None:
 
 
 def test_filtered_block_keeps_positions_and_drops_other_streams() -> None:
-    first = place_run(make_run(0, StreamPosition(0), Nanoseconds(1), [b"a"]), 1, 0)
-    second = place_run(make_run(0, StreamPosition(9), Nanoseconds(1), [b"b", b"c"]), 2, 1)
+    first = place_run(make_run(0, StreamPosition(0), LogTimeNs(1), [b"a"]), 1, 0)
+    second = place_run(make_run(0, StreamPosition(9), LogTimeNs(1), [b"b", b"c"]), 2, 1)
     block = block_of(first.data, second.data)
     filtered = filter_block(block, frozenset((2,)))
     assert filtered is not None

@@ -9,11 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.positions import Nanoseconds, Position
+from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.api import COMMITTED_1, SETTLED, LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, LogLostError
 from ordinal.exchange.streams.local.storage.disk import Disk
+from ordinal.times import LogTimeNs
 from tests.kit.disks import DeferredDisk, FullDisk, HeldDisk
 from tests.kit.local_streams import Recorder, client, committer, publish, sequencer, tape_of, written_size
 from tests.kit.waiting import until
@@ -127,7 +128,7 @@ async def test_a_lost_disk_at_level_1_is_rejected_until_the_loss_is_accepted(tmp
         with pytest.raises(LogLostError, match="the log is missing, and no other committer is guaranteed to have"):
             async with sequencer(data, committers=("two",)):
                 pass
-        loss = AcceptedLoss(Nanoseconds(1_700_000_000_500_000_000), "ada", "the disk burnt")
+        loss = AcceptedLoss(LogTimeNs(1_700_000_000_500_000_000), "ada", "the disk burnt")
         async with sequencer(data, committers=("two",), loss=loss, wall_clock=lambda: loss.at) as running:
             assert running.appenders["sym-1"].epoch == 1_700_000_000
             assert running.log.reader.partitions["sym-1"].lost_ranges == [(3, 1_700_000_000_500_000)]
@@ -141,7 +142,7 @@ async def test_missing_log_is_not_mistaken_for_a_new_venue(tmp_path: Path) -> No
     with pytest.raises(LogLostError, match="the log is missing"):
         async with sequencer(tmp_path):
             pass
-    loss = AcceptedLoss(Nanoseconds(1_700_000_000_500_000_000), "ada", "the disk burnt")
+    loss = AcceptedLoss(LogTimeNs(1_700_000_000_500_000_000), "ada", "the disk burnt")
     async with sequencer(tmp_path, loss=loss, wall_clock=lambda: loss.at) as running:
         assert running.appenders["sym-1"].epoch == 1_700_000_000
         assert running.log.reader.partitions["sym-1"].lost_ranges == [(0, 1_700_000_000_500_000)]

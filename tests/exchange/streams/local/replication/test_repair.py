@@ -2,16 +2,17 @@
 
 import pytest
 
-from ordinal.exchange.records.positions import Epoch, Nanoseconds
+from ordinal.exchange.records.positions import Epoch
 from ordinal.exchange.streams.local.replication.repair import LogLostError, choose_source
 from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart, latest, shared_end
+from ordinal.times import LogTimeNs
 
-FIRST, SECOND, THIRD = (SequencerStart(Epoch(epoch), 100 * (epoch - 1), Nanoseconds(epoch), 3) for epoch in (1, 2, 3))
+FIRST, SECOND, THIRD = (SequencerStart(Epoch(epoch), 100 * (epoch - 1), LogTimeNs(epoch), 3) for epoch in (1, 2, 3))
 OLD = LogState((FIRST, SECOND), 250)
 LONG = LogState((FIRST, SECOND), 280)
 NEW = LogState((FIRST, SECOND, THIRD), 260)
 EMPTY = LogState()
-FOREIGN = LogState((SequencerStart(Epoch(1), 0, Nanoseconds(9), 3), THIRD), 900)
+FOREIGN = LogState((SequencerStart(Epoch(1), 0, LogTimeNs(9), 3), THIRD), 900)
 LEVEL_1 = LogState((FIRST, SECOND._replace(settle_level=1)), 250)
 """A replica whose last epoch had settle level 1."""
 PARTIAL = LogState((FIRST, SECOND, THIRD), 230, complete=False)
@@ -23,8 +24,8 @@ PARTIAL = LogState((FIRST, SECOND, THIRD), 230, complete=False)
         (OLD, LONG, 250),
         (LONG, NEW, 200),
         (NEW, LogState((FIRST,), 90), 90),
-        (NEW, LogState((FIRST, SequencerStart(Epoch(2), 100, Nanoseconds(9), 3)), 150), 100),
-        (NEW, LogState((SequencerStart(Epoch(1), 0, Nanoseconds(9), 3),), 50), 0),
+        (NEW, LogState((FIRST, SequencerStart(Epoch(2), 100, LogTimeNs(9), 3)), 150), 100),
+        (NEW, LogState((SequencerStart(Epoch(1), 0, LogTimeNs(9), 3),), 50), 0),
         (NEW, EMPTY, 0),
     ],
 )

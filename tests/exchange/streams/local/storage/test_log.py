@@ -10,7 +10,7 @@ import pytest
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.bindings import StreamBound
-from ordinal.exchange.records.positions import Count, End, Epoch, Nanoseconds, Position, StreamPosition
+from ordinal.exchange.records.positions import Count, End, Epoch, Position, StreamPosition
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.protocol.block import checked_header, make_run, parse_runs, place_run, seal_block
@@ -24,6 +24,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     segment_header,
     segment_path,
 )
+from ordinal.times import LogTimeNs
 from tests.kit.disks import DeferredDisk, FullDisk
 from tests.kit.local_streams import open_log
 from tests.simulation.machines import Machine
@@ -36,15 +37,15 @@ class LogWriter:
     def __init__(self, data_dir: Path, limits: StreamLimits | None = None, disk: Disk = DISK) -> None:
         self.outcomes: list[Committed | OSError] = []
         self.log = Log(data_dir, limits or StreamLimits(), lambda call, *args: call(*args), self.outcomes.append, disk)
-        self.log.begin_epochs(["sym-1"], Nanoseconds(1))
+        self.log.begin_epochs(["sym-1"], LogTimeNs(1))
         self.table = self.log.reader.partitions["sym-1"]
 
     def write(self, stream: int, *payloads: bytes) -> None:
         end = self.table.streams[stream].end
-        run = place_run(make_run(0, StreamPosition(end), Nanoseconds(5), payloads), stream, 0)
+        run = place_run(make_run(0, StreamPosition(end), LogTimeNs(5), payloads), stream, 0)
         first, epoch = Position(self.table.end), self.table.epochs[-1][0]
         block = seal_block(
-            self.table.number, epoch, first, Nanoseconds(9), Count(len(payloads)), self.log.synced, run.data
+            self.table.number, epoch, first, LogTimeNs(9), Count(len(payloads)), self.log.synced, run.data
         )
         self.log.append(block, checked_header(block), [run])
 
