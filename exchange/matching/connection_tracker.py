@@ -30,7 +30,7 @@ SessionKey = tuple[str, str]
 """Participant and session."""
 
 
-class Disconnect(NamedTuple):
+class DueCancel(NamedTuple):
     """A cancel on disconnect that is due. It covers the session's orders below position `before` (None for all)."""
 
     participant: str
@@ -170,16 +170,16 @@ class ConnectionTracker(msgspec.Struct, forbid_unknown_fields=True):
 
     def complete(
         self, participant: str, session: str, completed: DisconnectCompleted, requested_at: UtcNs
-    ) -> Disconnect | None:
+    ) -> DueCancel | None:
         """Apply a cancel on disconnect that is due, as of `requested_at`. Return None if it already ran here."""
         connection = self.state_of(participant, session)
         if completed.fencing_token <= connection.canceled_for:
             return None
         before = connection.mark_canceled(completed.fencing_token, completed.good_till_cancel)
         connection.canceled_at = requested_at
-        return Disconnect(participant, session, before, completed.good_till_cancel)
+        return DueCancel(participant, session, before, completed.good_till_cancel)
 
-    def tick(self, now: UtcNs) -> Sequence[Disconnect]:
+    def tick(self, now: UtcNs) -> Sequence[DueCancel]:
         """Advance by one clock tick, sequenced at `now`.
 
         Returns the disconnects whose grace period has expired, in the order in which the sessions were first seen.
@@ -201,7 +201,7 @@ class ConnectionTracker(msgspec.Struct, forbid_unknown_fields=True):
             ):
                 before = connection.mark_canceled(connection.fencing_token, connection.good_till_cancel)
                 connection.canceled_at = now
-                due.append(Disconnect(participant, session, before, connection.good_till_cancel))
+                due.append(DueCancel(participant, session, before, connection.good_till_cancel))
         return due
 
     def _timed_out_at(self, gateway: GatewayState) -> int | None:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.ledger.service import view
-from ordinal.exchange.ledger.service.pipeline import Pipeline, WaitLevel
+from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
 from ordinal.exchange.ledger.transactor import transactor
 from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
 from ordinal.exchange.matching.handlers.credit import CreditHandler
@@ -21,8 +21,12 @@ from tests.simulation.world import World
 
 def answer_before_commit(_: World) -> Iterator[Replacement]:
     """Give a computed outcome to a submitter that waits for the commit."""
-    original = Pipeline.publish
-    yield Pipeline, "publish", lambda self, payloads, _, *rest: original(self, payloads, WaitLevel.COMPUTED, *rest)
+    original = SubmissionPipeline.publish
+    yield (
+        SubmissionPipeline,
+        "publish",
+        lambda self, payloads, _, *rest: original(self, payloads, WaitLevel.COMPUTED, *rest),
+    )
 
 
 def references_not_restored(_: World) -> Iterator[Replacement]:

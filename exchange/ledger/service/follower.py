@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Callable, Sequence
 
-from ordinal.exchange.ledger.service.pipeline import Pipeline
+from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline
 from ordinal.exchange.ledger.service.view import LedgerView
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import Alert, AlertReason, Status, Transaction
@@ -51,7 +51,7 @@ class TransactionActivity:
 class ComputeFollower:
     """Handles the subscription to sequenced transactions. `index` counts them."""
 
-    def __init__(self, pipeline: Pipeline) -> None:
+    def __init__(self, pipeline: SubmissionPipeline) -> None:
         self._pipeline = pipeline
         self.index = 0
 
@@ -75,7 +75,7 @@ class ComputeFollower:
 class CommitFollower:
     """Handles the subscription to settled transactions. Calls `on_progress` after each delivery."""
 
-    def __init__(self, view: LedgerView, pipeline: Pipeline, on_progress: Callable[[], None]) -> None:
+    def __init__(self, view: LedgerView, pipeline: SubmissionPipeline, on_progress: Callable[[], None]) -> None:
         self._view = view
         self._pipeline = pipeline
         self._on_progress = on_progress

@@ -43,7 +43,7 @@ class _Batch:
     computed: list[Transaction] = field(default_factory=list)
 
 
-class Pipeline:
+class SubmissionPipeline:
     """Tracks batches from publication to commit.
 
     A batch is in flight until then even if its caller has a provisional answer or has gone. Otherwise such callers

@@ -17,7 +17,7 @@ from ordinal.exchange.ledger.service.errors import (
 )
 from ordinal.exchange.ledger.service.follower import CommitFollower, ComputeFollower
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.ledger.service.pipeline import Pipeline, WaitLevel
+from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
 from ordinal.exchange.ledger.service.queries import BackwardCursor, LedgerQueries, PacedReader
 from ordinal.exchange.ledger.service.view import LedgerView, restore_view
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
@@ -59,7 +59,7 @@ class LedgerService:
         self._limits = limits
         self._clock = clock or asyncio.get_running_loop().time
         self._publication = self._client.publication(CLEARING, operations_stream(process), None, from_end=True)
-        self._pipeline = Pipeline(self._publication, limits)
+        self._pipeline = SubmissionPipeline(self._publication, limits)
         self._reader = PacedReader(self._client, limits, self._clock)
         self._view = LedgerView()
         self._progress = asyncio.Event()

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from ordinal.exchange.matching.connection_tracker import Disconnect
+from ordinal.exchange.matching.connection_tracker import DueCancel
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.order_types import OVERNIGHT
@@ -46,9 +46,9 @@ class ConnectionStateHandler:
             for disconnect in disconnects:
                 self._report(disconnect.participant, disconnect.session)
 
-    def _cancel_orders(self, disconnects: Sequence[Disconnect]) -> None:
+    def _cancel_orders(self, disconnects: Sequence[DueCancel]) -> None:
         # Scan each participant's orders once, however many of its sessions a failed gateway disconnected.
-        by_participant: dict[str, dict[str, Disconnect]] = {}
+        by_participant: dict[str, dict[str, DueCancel]] = {}
         for disconnect in disconnects:
             by_participant.setdefault(disconnect.participant, {})[disconnect.session] = disconnect
         orders = self._market.sort_for_reporting(
