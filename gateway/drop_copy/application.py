@@ -161,6 +161,7 @@ class DropCopyHandler(SessionHandler):
         self._feed_state.scopes = scopes
 
     def on_logon(self, event: LoggedOn, now: Instant) -> None:
+        self._renderer.on_logon()
         self._session.check_in_flight()
         self._schedule_feed_heartbeat(now)
 

@@ -134,6 +134,14 @@ class DropCopyRenderer:
             self._replay = response
             self._owned.catch_up()
 
+    def on_logon(self) -> None:
+        """End a replay by ApplSeqNum that a reset has interrupted: what it has sent so far is not redelivered.
+
+        A trade replay goes on, because its unacknowledged messages are requeued.
+        """
+        if isinstance(self._replay, ApplicationReplay):
+            self._replay = None
+
     def _create_replay(self, delivery: ReportDelivery, message: ApplicationMessage) -> AnyReplay | Message:
         state, in_progress, feeds = self._feed_state, self._replay is not None, delivery.feeds()
         ends = {feed.name: StreamEnd(delivery.delivered_end(feed.name)) for feed in feeds}
@@ -144,6 +152,8 @@ class DropCopyRenderer:
         return create_trade_replay(message.fields, state.scopes, ends, in_progress, state.dialect, state.dates)
 
     def _continue_replay(self, delivery: ReportDelivery, replay: AnyReplay, payloads: list[bytes] | None) -> None:
+        if replay is not self._replay:  # a reset ended it during the read
+            return
         self._send_replayed(delivery, replay.on_records(payloads), instant())
         if replay.next_read is None:
             self._replay = None

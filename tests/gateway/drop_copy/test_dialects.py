@@ -160,6 +160,24 @@ async def test_reset_redelivers_drop_copies_but_not_replays(running: Venue) -> N
     assert len(await drop_copy.heartbeat("END")) == 1
 
 
+async def test_reset_in_mid_session_ends_a_replay(running: Venue) -> None:
+    await running.set_scopes()
+    drop_copy = await restart(running, EXTENDED)
+    acme = await running.logged_on()
+    orders = 1_000
+    await acme.send(b"".join(acme.order_frame(f"A{number}", "buy 1 ALFA 9.90") for number in range(orders)))
+    await drop_copy.until(f"|11=A{orders - 1}|")
+    await drop_copy.send(drop_copy.frame("BW", "1346=R1|1347=0|"))
+    await drop_copy.until("|1352=Y|")
+    drop_copy.number = 1
+    await drop_copy.log_on("98=0|108=30|141=Y|554=demo|")
+    assert "3" not in values(await drop_copy.until("35=A|"), 1426), "the reset must arrive during the replay"
+    await drop_copy.send(drop_copy.frame("BW", "1346=R2|1347=0|"))
+    after = await drop_copy.until("|1426=3|")
+    assert values(after, 1346) == ["R2", "R2"]
+    assert len(values(after, 1352)) == orders
+
+
 async def test_resend_gap_fills_feed_heartbeats_but_not_drop_copies(running: Venue) -> None:
     await running.set_scopes()
     drop_copy = await restart(running, SessionOptions(dialect="extended", feed_heartbeat_s=1))
