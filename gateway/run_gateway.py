@@ -18,6 +18,7 @@ from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.records.trading.reference_data import SessionAdded, SessionConfigured
 from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
+from ordinal.exchange.streams.api import retry_until_connected
 from ordinal.exchange.streams.tls import server_context
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import GatewayCounters, GatewayStatus, SessionStatus
@@ -300,6 +301,8 @@ class Gateway:
         for dispatcher in self._dispatchers.values():
             await dispatcher.ready.wait()
         await self._wait_for_sessions()
+        # JetStream opens a partition at its first use, which would otherwise delay the first Logon and degrade health.
+        await retry_until_connected(lambda: self._clients[SESSION].state(SESSION, ()))
         for dispatcher in list(self._dispatchers.values()):
             await dispatcher.read_stored_heartbeats(list(self._references))
         # A gateway that starts during a stall must not accept orders.

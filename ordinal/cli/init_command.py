@@ -1,6 +1,7 @@
 """`ordinal init` and `ordinal demo`, which write the files of a new venue."""
 
 import os
+import re
 import secrets
 import shlex
 import tomllib
@@ -14,6 +15,7 @@ from ordinal.cli.parameters import Data, Host, PlainTcp, PortBase
 from ordinal.cli.venue_command import run
 from ordinal.config.loader import default_credentials_file, load_venue
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
+from ordinal.config.tables import DEFAULT_PORT_BASE
 from ordinal.errors import UsageError
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.gateway.http.tokens import generate_token, hash_token
@@ -98,6 +100,8 @@ Trade from another terminal:
 _INSTALLED = Path(__file__).parents[1] / "demo"
 """The demo's files, which are installed with the package."""
 _PATTERNS = ("*.toml", "functions/*")
+_INGESTION_CONFIG = Path("dropcopy.toml")
+_LOOPBACK_PORT = re.compile(r"(?<=127\.0\.0\.1:)[0-9]+")
 _VENUE_NAME = "demo"
 
 
@@ -161,7 +165,7 @@ def demo(
     Example: ordinal demo --port-base 9100
     """
     if not DEFAULT_CONFIG.exists():
-        _write_files()
+        _write_files(0 if port_base is None else port_base - DEFAULT_PORT_BASE)
     elif (name := load_venue(DEFAULT_CONFIG).name) != _VENUE_NAME:
         remedy = "run ordinal demo in an empty directory"
         raise UsageError(f'{DEFAULT_CONFIG}: is the venue "{name}", not the demo; {remedy}')
@@ -170,9 +174,14 @@ def demo(
     run(DEFAULT_CONFIG, data, port_base, host, plain_tcp, bots=not no_bots)
 
 
-def _write_files() -> None:
-    """Copy the demo's files to the working directory. Raise UsageError if one exists or cannot be written."""
+def _write_files(port_shift: int) -> None:
+    """Copy the demo's files to the working directory. Raise UsageError if one exists or cannot be written.
+
+    `port_shift` is added to the ports of drop-copy ingestion, which would otherwise connect to another venue.
+    """
     sources = sorted(path for pattern in _PATTERNS for path in _INSTALLED.glob(pattern))
     files = {source.relative_to(_INSTALLED): (source.read_text(), 0o600) for source in sources}
+    text, mode = files[_INGESTION_CONFIG]
+    files[_INGESTION_CONFIG] = _LOOPBACK_PORT.sub(lambda port: str(int(port[0]) + port_shift), text), mode
     create_files(Path(), files)
     print(f"wrote {', '.join(map(str, files))}")

@@ -28,7 +28,7 @@ Display = Callable[[RenderableType], None]
 NextLine = Callable[[], Coroutine[Any, Any, str | None]]
 
 _WATCH_HELP = "watch needs a market data session; in the demo: ordinal client 127.0.0.1:9003 --session ACME-MD"
-_BOOK_HELP = "book needs a market data session, or the venue's HTTP port; in the demo, add --http-port 9080"
+_BOOK_HELP = "book needs a market data session, or --http-port with the port of the venue's console, such as 9080"
 _RECONNECT_HELP = "to log on again, rerun this command; if it cannot connect, start the venue: ordinal run CONFIG"
 
 

@@ -172,7 +172,7 @@ class JetStreamClient:
 
     async def _open(self, partition: _Partition, publication: JetStreamPublication) -> None:
         if publication.tag is None:
-            state = await self._claim_when_free(partition, publication.name)
+            state = await self._claim_when_free(partition, publication.name, publication.starts_at_end)
             lost = StreamClientError(f"{partition.name} {publication.name} has been taken over by another writer")
             publication.on_lost = partial(self.fail, lost)
         else:
@@ -180,8 +180,9 @@ class JetStreamClient:
         publication.open(state)
         partition.tailer.wake_waiters()
 
-    async def _claim_when_free(self, partition: _Partition, stream: str) -> StreamFold:
-        logged = ""
+    async def _claim_when_free(self, partition: _Partition, stream: str, takes_turns: bool) -> StreamFold:
+        """Claim a stream. Waiting is routine for a writer that `takes_turns`, such as each node at its start."""
+        report, logged = log.info if takes_turns else log.warning, ""
         while True:
             try:
                 return await self._ownership.claim(partition.tailer, partition.outbox, stream, NEXT_TOKEN, True)
@@ -189,9 +190,7 @@ class JetStreamClient:
                 if error.reject_reason == ClaimRejectReason.TAGGED:
                     raise StreamClientError(reason_of(error)) from error
                 if reason_of(error) != logged:
-                    log.warning(
-                        "stream not opened yet", partition=partition.name, stream=stream, reason=reason_of(error)
-                    )
+                    report("stream not opened yet", partition=partition.name, stream=stream, reason=reason_of(error))
                     logged = reason_of(error)
             await asyncio.sleep(RETRY_S)
 

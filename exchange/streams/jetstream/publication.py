@@ -77,7 +77,7 @@ class JetStreamPublication(Publication):
         self.on_resumed: Callable[[ExclusivePublication], None] | None = None
         """Never called, because no reconnect loses a record or a claim."""
         self._sender = sender
-        self._from_end = from_end
+        self.starts_at_end = from_end
         self._identical_records = False
         self._retained: deque[_Run] = deque()
         self._unsent: deque[_Run] = deque()
@@ -89,7 +89,7 @@ class JetStreamPublication(Publication):
 
     def stage(self, payloads: Sequence[bytes], event_time: LogTimeNs | None = None) -> None:
         """Stage the next records, unless the stream is lost. Those that the stream already has are not sent."""
-        assert not self._from_end, "staged before the end was known"
+        assert not self.starts_at_end, "staged before the end was known"
         if self.lost or not payloads:
             return
         first, self.next = self.next, StreamPosition(self.next + len(payloads))
@@ -139,8 +139,8 @@ class JetStreamPublication(Publication):
     def open(self, state: StreamFold) -> None:
         """Start to write to a stream that this process has claimed or shared."""
         self.is_open, self.fencing_token = True, state.fencing_token
-        if self._from_end:
-            self._from_end, self.next = False, StreamPosition(state.end)
+        if self.starts_at_end:
+            self.starts_at_end, self.next = False, StreamPosition(state.end)
         self.advance(state, ())
         self._sender.schedule(self)
 

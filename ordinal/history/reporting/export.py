@@ -53,9 +53,7 @@ class ExportedFile(msgspec.Struct, frozen=True):
 def check_format(file_format: FileFormat) -> None:
     """Raise UsageError if the format needs a library that is not installed."""
     if file_format is FileFormat.PARQUET and find_spec("pyarrow") is None:
-        raise UsageError(
-            "--format: parquet needs pyarrow; in the source directory, run: .venv/bin/pip install -e '.[parquet]'"
-        )
+        raise UsageError("--format: parquet needs pyarrow; run: pip install pyarrow")
 
 
 def export_events(

@@ -65,7 +65,7 @@ def test_http_port_comes_from_a_config_with_the_same_address(
 ) -> None:
     monkeypatch.setenv("ORDINAL_CONFIG", str(venue.config))  # the venue runs with other ports than these
     assert type_lines(venue, 1, "ACME-1", "book NONE\n") == [
-        "book needs a market data session, or the venue's HTTP port; in the demo, add --http-port 9080"
+        "book needs a market data session, or --http-port with the port of the venue's console, such as 9080"
     ]
     # The second gateway of this cluster has the venue's FIX port, and the monitor of its node has the HTTP port.
     text = (CONFIGS / "cluster.toml").read_text()

@@ -1,5 +1,6 @@
 """`ordinal demo` leaves other files alone. tests/processes/test_wheel.py runs it."""
 
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -25,3 +26,10 @@ def test_demo_overwrites_no_file(
     assert run_command(["demo"]) == 2
     assert capsys.readouterr().err == "dropcopy.toml: file exists; nothing was written, choose another directory\n"
     assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {"dropcopy.toml": "mine"}
+
+
+def test_ingestion_config_follows_the_port_base(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert run_command(["demo", "--port-base", "26100", "--host", "0.0.0.0"]) == 2  # refused after writing the files
+    config = tomllib.loads(Path("dropcopy.toml").read_text())
+    assert (config["source"]["connect"], config["monitoring"]["http"]) == ("127.0.0.1:26102", "127.0.0.1:26280")

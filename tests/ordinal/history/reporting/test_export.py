@@ -126,7 +126,7 @@ async def test_parquet_is_exact_typed_and_reproducible(market: Market, monkeypat
 
 async def test_parquet_without_pyarrow_names_the_extra(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(export, "find_spec", lambda name: None)
-    error = "--format: parquet needs pyarrow; in the source directory, run: .venv/bin/pip install -e '.[parquet]'\n"
+    error = "--format: parquet needs pyarrow; run: pip install pyarrow\n"
     assert await market.run("export", "--format", "parquet") == (2, "", error)
 
 
