@@ -10,6 +10,8 @@ import time
 from functools import cache
 from pathlib import Path
 
+import argon2
+
 from ordinal.config.loader import load_venue
 from ordinal.config.venue import Venue
 
@@ -19,6 +21,7 @@ CLEARING_DEMO = CONFIGS / "demo.toml"
 """The demo as shipped."""
 LEDGER = CONFIGS / "ledger.toml"
 CLUSTER = CONFIGS / "cluster.toml"
+PASSWORD_HASH = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash("demo")
 NO_FEED_HEARTBEATS = ("feed_heartbeat_s = 1", "feed_heartbeat_s = 0")
 """A replacement for tests that assert every message that ACME-DC receives."""
 DISTANT_DAY_END = ('day_end = "00:00"', f'day_end = "{(time.gmtime().tm_hour + 12) % 24:02}:00"')

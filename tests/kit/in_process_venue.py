@@ -18,7 +18,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import argon2
 import trustme
 
 from ordinal.config.limits import DEFAULTS
@@ -60,6 +59,7 @@ from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.credentials import CREDENTIAL_CHECKS
 from ordinal.gateway.sessions.ports.port import FixPort
 from ordinal.gateway.transport.fix_connection import FixConnection
+from tests.kit.configs import PASSWORD_HASH
 from tests.kit.disks import HeldDisk
 from tests.kit.fix_client import LOGON, FixClient
 from tests.kit.local_streams import append
@@ -73,7 +73,6 @@ SYMBOLS = {"sym-1": "ALFA", "sym-2": "GAMA"}
 USER_PARTITIONS = {"ACME": "user-1", "BOLT": "user-2", "CRUX": "user-1"}
 COPIES = {"ACME-DC": ("ACME",), "ALL-DC": ("ACME", "BOLT")}
 """The drop copy sessions, all owned by ACME, and the participants in their scopes."""
-PASSWORD_HASH = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash("demo")
 NEVER_STALE_MS = 2**52
 """This venue has no clock ticks, so its market data would always be stale."""
 

@@ -16,9 +16,8 @@ from typing import BinaryIO
 import pytest
 
 from ordinal.exchange.telemetry.status_socket import fetch_status
-from tests.kit.configs import DEMO
+from tests.kit.configs import DEMO, PASSWORD_HASH
 from tests.kit.fix_client import FixClient, values
-from tests.kit.in_process_venue import PASSWORD_HASH
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.program import ORDINAL
 from tests.kit.running_venue import running_venue
