@@ -127,7 +127,7 @@ async def test_lost_fill_is_told_apart_from_events_outside_the_scope(scratch: Pa
 @pytest.mark.soak
 async def test_wiped_venue_needs_an_operator(scratch: Path, database: Database) -> None:
     for is_wiped in (False, True):
-        with running_venue(scratch / "data", write_demo(scratch)) as venue:
+        with running_venue(scratch / ("wiped" if is_wiped else "data"), write_demo(scratch)) as venue:
             await trade(venue)
             now = time.time_ns()
             async with recording(database, f"127.0.0.1:{venue.drop_copy_port}", "ordinal"):
