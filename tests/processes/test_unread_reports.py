@@ -75,9 +75,9 @@ async def test_unread_reports_are_redelivered_after_store_loss(gateways_die: boo
 
 @pytest.mark.long
 async def test_stalled_reader_is_disconnected_without_affecting_others(scratch: Path) -> None:
-    async with buyer_that_does_not_read(scratch) as (_, buyer, seller):
+    async with buyer_that_does_not_read(scratch) as (venue, buyer, seller):
         cut_off = f'"disconnected", "session": "{buyer.comp_id}", "reason": "PEER_SILENT'
-        await until(lambda: cut_off in (scratch / "log").read_text())
+        await until(lambda: cut_off in venue.log.read_text())
         await hit(seller, "B")
         assert seller.logons == 1
         buyer.die()
