@@ -171,7 +171,7 @@ def test_prometheus_scrapes_the_venue_and_answers_every_query(tmp_path: Path) ->
         for expression in ("count(ordinal_orders_total) == 4", "ordinal_order_latency_seconds_count"):
             wait_for(lambda expression=expression: has_data(port, expression), True)
         asyncio.run(trade(venue, "A"))
-        administer(venue, "instrument halt BETA")
+        administer(venue, "instrument", "halt", "BETA")
         check_trading_metrics(port)
         check_dashboard(port)
         check_alerts(port)
