@@ -18,6 +18,7 @@ from ordinal.gateway.http.errors import REJECTED, ApiError
 from ordinal.gateway.http.openapi import Json, build_openapi, describe_codes
 from ordinal.gateway.http.routes import CsvFile, Route
 from ordinal.gateway.http.schemas import Request
+from ordinal.gateway.http.search import SearchText
 from ordinal.gateway.http.tokens import check_account
 from ordinal.gateway.ledger_api import responses
 from ordinal.gateway.ledger_api.calls import LedgerCall
@@ -76,6 +77,10 @@ class _Paging(Request, frozen=True, kw_only=True):
 
 class _History(_Paging, frozen=True):
     account: Name
+
+
+class _Accounts(_Paging, frozen=True, kw_only=True):
+    search: SearchText = ""
 
 
 class _Holds(_Paging, frozen=True):
@@ -169,9 +174,9 @@ async def list_assets(context: Context, parameters: Request) -> list[responses.A
     return [responses.Asset(*asset) for asset in sorted(context.queries.scales.items())]
 
 
-async def list_accounts(context: Context, parameters: _Paging) -> Page[str]:
+async def list_accounts(context: Context, parameters: _Accounts) -> Page[str]:
     """List the account names."""
-    page = context.queries.accounts(parameters.decode_cursor(str) or "", parameters.limit)
+    page = context.queries.accounts(parameters.decode_cursor(str) or "", parameters.limit, parameters.search)
     return Page(page.items, _encode_cursor(page.next))
 
 

@@ -89,9 +89,10 @@ class Instrument(Response, frozen=True):
 
 
 class Instruments(Response, frozen=True):
-    """Every instrument that has market data."""
+    """The instruments that have market data. `total` counts the matches on all pages."""
 
     instruments: list[Instrument]
+    total: int
 
 
 class Book(Response, frozen=True):

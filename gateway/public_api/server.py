@@ -6,7 +6,7 @@ The handlers of routes do not await, and their docstrings appear in the OpenAPI 
 import asyncio
 import time
 from collections.abc import Mapping
-from typing import Annotated
+from typing import Annotated, Literal
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -22,6 +22,7 @@ from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request, decode_parameters
+from ordinal.gateway.http.search import Search
 from ordinal.gateway.public_api import messages
 from ordinal.gateway.public_api.connection import WebSocketConnection
 from ordinal.gateway.public_api.messages import Depth, Interval, Symbol, is_full_depth
@@ -35,6 +36,12 @@ STREAM_PATH = "/api/v1/stream"
 OPENAPI_PATH = "/api/v1/openapi.json"
 HTTP_RESPONSE_BYTES = 32 * 1024 * 1024
 """Size of the unsent market data responses at which further REST requests are rejected."""
+_SMALL_PAGE = 100
+"""A longer list of instruments is paced like a whole book."""
+
+
+class _InstrumentsQuery(Search, frozen=True, kw_only=True):
+    sort: Annotated[Literal["listing", "trades"], Meta(description="`trades` puts today's busiest first.")] = "listing"
 
 
 class _BookQuery(Request, frozen=True):
@@ -53,9 +60,13 @@ class _CandlesQuery(Request, frozen=True):
     limit: Annotated[int, Meta(ge=1, le=max(CANDLES_KEPT.values()), description="The largest number of candles.")] = 100
 
 
-def list_instruments(market: MarketPresenter, parameters: Request) -> messages.Instruments:
-    """List the instruments, with their status, best prices and statistics."""
-    return messages.Instruments([market.get_presenter(symbol).present_instrument() for symbol in market.instruments])
+def list_instruments(market: MarketPresenter, parameters: _InstrumentsQuery) -> messages.Instruments:
+    """List the instruments, with their status, best prices and statistics. `search` matches a symbol or a name."""
+    states = list(market.instruments.values())
+    if parameters.sort == "trades":
+        states.sort(key=lambda state: -state.summary.statistics.trades if state.summary.statistics else 0)
+    page, total = parameters.select((state.definition for state in states), lambda it: (it.symbol, it.name or ""))
+    return messages.Instruments([market.get_presenter(it.symbol).present_instrument() for it in page], total)
 
 
 def get_book(market: MarketPresenter, parameters: _BookQuery) -> messages.Book:
@@ -115,7 +126,7 @@ class PublicApi:
             query = decode_parameters(list_parameters(request), route.parameters, route.remedies)
         except ApiError as error:
             raise ApiError(error.code, f"{error.message}; {OPENAPI_PATH} lists the allowed values") from error
-        is_large = is_full_depth(query) or route.handler is list_instruments
+        is_large = is_full_depth(query) or (isinstance(query, Search) and query.limit > _SMALL_PAGE)
         own_turn = self._address_turns.setdefault((site_of(request.remote or ""), is_large), asyncio.Lock())
         async with own_turn, self._pacer.take_turn(is_large):
             if request.transport is None:  # the client has left, and no longer counts as a connection

@@ -40,6 +40,7 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import History, HistoryRemovedError
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
+from ordinal.gateway.http.search import Search
 from ordinal.gateway.sessions.journal_reader import read_numbers
 from ordinal.history.venue_log import read_log
 
@@ -70,18 +71,19 @@ async def dump_config(context: Context, parameters: Request) -> VenueEntities:
     return VenueEntities(held.instruments, held.participants, held.accounts, held.sessions, held.assets, calendar)
 
 
-async def list_instrument_settings(context: Context, parameters: Request) -> InstrumentList:
-    """List the instruments."""
+async def list_instrument_settings(context: Context, parameters: Search) -> InstrumentList:
+    """List the instruments. `search` matches a symbol or a name."""
     state = await _read_state(context)
-    return InstrumentList(
-        [InstrumentEntry(**asdict(it.instrument)) for it in state.instruments.values()], [*state.delisted]
-    )
+    instruments = (record.instrument for record in state.instruments.values())
+    page, total = parameters.select(instruments, lambda it: (it.symbol, it.name or ""))
+    return InstrumentList([InstrumentEntry(**asdict(it)) for it in page], [*state.delisted], total)
 
 
-async def list_participants(context: Context, parameters: Request) -> Participants:
+async def list_participants(context: Context, parameters: Search) -> Participants:
     """List the participants."""
     state = await _read_state(context)
-    return Participants([ParticipantEntry(**asdict(it.participant)) for it in state.participants.values()])
+    page, total = parameters.select(state.participants.values(), lambda it: (it.participant.name,))
+    return Participants([ParticipantEntry(**asdict(it.participant)) for it in page], total)
 
 
 async def list_tokens(context: Context, parameters: Request) -> Tokens:
@@ -89,18 +91,19 @@ async def list_tokens(context: Context, parameters: Request) -> Tokens:
     return Tokens([record.token for record in (await _read_state(context)).tokens.values()])
 
 
-async def list_stored_sessions(context: Context, parameters: Request) -> Sessions:
+async def list_stored_sessions(context: Context, parameters: Search) -> Sessions:
     """List the FIX sessions with their stored sequence numbers. Those of a busy session can be slightly behind."""
     entries = []
     async with context.connect() as peer:
         state, client = await context.writer.log.update(peer), peer.client(SESSION)
         ends = await peer.stream_ends(SESSION)
-        for name, record in list(state.sessions.items()):
+        page, total = parameters.select(state.sessions.items(), lambda it: (it[0], it[1].session.participant))
+        for name, record in page:
             async with asyncio.timeout(TIMEOUT_S):
                 next_in, next_out = await read_numbers(client, record.session, ends.get(name, 0))
             values = asdict(record.session)
             entries.append(SessionEntry(**values, disabled=name in state.disabled, next_in=next_in, next_out=next_out))
-    return Sessions(entries)
+    return Sessions(entries, total)
 
 
 async def list_open_orders(context: Context, parameters: _OrdersQuery) -> OpenOrders:

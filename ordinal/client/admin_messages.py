@@ -162,22 +162,25 @@ class PastCommand(Struct, frozen=True):
 
 
 class InstrumentList(Struct, frozen=True):
-    """The listed instruments, and the symbols that were delisted."""
+    """The listed instruments, and the symbols that were delisted. `total` counts the matches on all pages."""
 
     instruments: list[InstrumentEntry]
     delisted: list[str]
+    total: int
 
 
 class Participants(Struct, frozen=True):
-    """All participants."""
+    """The participants. `total` counts the matches on all pages."""
 
     participants: list[ParticipantEntry]
+    total: int
 
 
 class Sessions(Struct, frozen=True):
-    """All FIX sessions."""
+    """The FIX sessions. `total` counts the matches on all pages."""
 
     sessions: list[SessionEntry]
+    total: int
 
 
 class Tokens(Struct, frozen=True):

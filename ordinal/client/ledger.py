@@ -98,9 +98,9 @@ class LedgerClient:
         """Return a page of the transactions that have alerts, newest first."""
         return await self._get(Page[Transaction], "/v1/alerts", cursor=cursor, limit=limit)
 
-    async def list_accounts(self, cursor: str = "", limit: int = 100) -> Page[str]:
-        """Return a page of account names."""
-        return await self._get(Page[str], "/v1/accounts", cursor=cursor, limit=limit)
+    async def list_accounts(self, cursor: str = "", limit: int = 100, search: str = "") -> Page[str]:
+        """Return a page of the account names that contain `search`."""
+        return await self._get(Page[str], "/v1/accounts", cursor=cursor, limit=limit, search=search)
 
     async def list_holds(self, account: str = "", cursor: str = "", limit: int = 100) -> Page[Hold]:
         """Return a page of the open holds of one account or of all."""

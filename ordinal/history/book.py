@@ -15,6 +15,7 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.book_socket import BookView, PresentBook, PriceLevel, build_view
@@ -50,7 +51,7 @@ def view_book(
     """
     listed = find_partitions(venue, log)
     if symbol not in listed:
-        raise UsageError(f"{venue.file}: no instrument {symbol}; allowed: {', '.join(listed) or 'none yet'}")
+        raise UsageError(f"{venue.file}: no instrument {symbol}; allowed: {list_names(listed)}")
     if partition is None:
         partition = listed[symbol]
     else:

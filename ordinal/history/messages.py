@@ -114,16 +114,20 @@ def search_messages(entries: Iterable[MessageLogEntry], text: str) -> Iterator[M
 
 def format_entry(entry: MessageLogEntry, is_raw: bool) -> str:
     """Return an entry as one line of ASCII: with names, or if `is_raw` as it was sent, with `|` for SOH."""
-    prefix = f"{time_text(entry.time)} {entry.gateway}"
+    direction = "--" if entry.kind is ChunkKind.EVENT else entry.kind.name.lower()
+    return f"{time_text(entry.time)} {entry.gateway} {direction:3} {describe_entry(entry, is_raw)}"
+
+
+def describe_entry(entry: MessageLogEntry, is_raw: bool) -> str:
+    """Return the part of `format_entry` that follows the time, the gateway and the direction."""
     if entry.kind is ChunkKind.EVENT:
-        return f"{prefix} --  {_escape(entry.data)}"
-    prefix = f"{prefix} {entry.kind.name.lower():3}"
+        return _escape(entry.data)
     if entry.is_garbled or is_raw:
-        return f"{prefix} {'garbled ' * entry.is_garbled}{_format_raw(entry.data)}"
+        return f"{'garbled ' * entry.is_garbled}{_format_raw(entry.data)}"
     msg_type = _find_value(entry, Tag.MSG_TYPE)
     omitted = _OMITTED_TAGS if msg_type == LOGON else _OMITTED_TAGS + _LOGON_ONLY_TAGS
     fields = (_format_field(tag, value) for tag, value in split_message(entry.data) if tag not in omitted)
-    return f"{prefix} {_name_message(msg_type)}({_escape(msg_type)}) {' '.join(fields)}"
+    return f"{_name_message(msg_type)}({_escape(msg_type)}) {' '.join(fields)}"
 
 
 def entry_to_json(entry: MessageLogEntry) -> dict[str, object]:

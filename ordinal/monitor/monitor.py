@@ -72,6 +72,7 @@ class Monitor:
         self._connect = connect
         self.tokens: Tokens | None = None
         """None until the plan log has been read. They stay valid while it is unreachable."""
+        self.entities = VenueState()
         self.plan_committed = asyncio.Event()
         """Set when the plan log has been read, and after each new plan."""
         self._plan_log: PlanLogReader | None = None
@@ -115,6 +116,7 @@ class Monitor:
             await asyncio.sleep(_RETRY_S)
 
     def _on_entities(self, state: VenueState) -> None:
+        self.entities = state
         self.tokens = state.index_tokens()
         served = {record.participant.user_partition for record in state.participants.values()}
         self._without_participants = set(self._user_partitions) - served

@@ -170,9 +170,10 @@ class LedgerQueries:
         self._require_account(account)
         return dict(sorted(self._state.credit.get(account, {}).items()))
 
-    def accounts(self, after: str = "", limit: int = 100) -> QueryPage[str, str]:
-        """Return account names in ascending order."""
-        return self._select(self._state.accounts, after, limit)
+    def accounts(self, after: str = "", limit: int = 100, search: str = "") -> QueryPage[str, str]:
+        """Return the account names that contain `search` in upper or lower case, in ascending order."""
+        wanted = search.casefold()
+        return self._select((name for name in self._state.accounts if wanted in name.casefold()), after, limit)
 
     def holds(self, account: str | None = None, after: str = "", limit: int = 100) -> QueryPage[Hold, str]:
         """Return open holds by name: all of them, or those with `account` as source or target."""

@@ -1,11 +1,13 @@
 """The console's queries of the log, and the child processes that run them (decision 60)."""
 
+from datetime import datetime
 from typing import Annotated, TypeVar
 
 import msgspec
 from msgspec import Meta
 
 from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.records.tables import matching
 from ordinal.gateway.http.child_query import run_child_query
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
@@ -16,24 +18,43 @@ _Result = TypeVar("_Result")
 
 
 class TraceQuery(Request, frozen=True, tag="trace"):
-    """Asks for the records that one order caused."""
+    """Asks for the records that one order caused. `search` is an OrderID, an ExecID or a ClOrdID."""
 
-    order_id: str
+    order_id: str = ""
+    search: Annotated[str, Meta(max_length=256)] = ""
+
+    def __post_init__(self) -> None:
+        if bool(self.order_id) == bool(self.search):
+            raise ValueError("give either order_id or search")
 
 
 class BookQuery(Request, frozen=True, tag="book"):
-    """Asks for the best `depth` levels as of a log position, by default the settled end."""
+    """Asks for the best `depth` levels as of a time or a log position, by default the settled end."""
 
     symbol: str
     position: Annotated[int, Meta(ge=0, le=2**53)] | None = None
+    time: Annotated[datetime, Meta(tz=True)] | None = None
     depth: Annotated[int, Meta(ge=1, le=1_000)] = 20
+
+    def __post_init__(self) -> None:
+        if self.position is not None and self.time is not None:
+            raise ValueError("give position or time, not both")
+
+
+class MessagesQuery(Request, frozen=True, tag="messages"):
+    """Asks for a session's FIX messages, newest first. `search` is as `ordinal messages --grep`."""
+
+    session: Annotated[str, matching("[A-Za-z0-9_][A-Za-z0-9_.-]{0,31}")]  # it becomes part of a path
+    search: Annotated[str, Meta(max_length=256)] = ""
+    offset: Annotated[int, Meta(ge=0, le=100_000)] = 0
+    limit: Annotated[int, Meta(ge=1, le=1_000)] = 100
 
 
 class OrdersQuery(Request, frozen=True, tag="orders"):
     """Asks for the latest accepted orders."""
 
 
-LogQuery = TraceQuery | BookQuery | OrdersQuery
+LogQuery = TraceQuery | BookQuery | OrdersQuery | MessagesQuery
 
 
 class LogQueryRunner:

@@ -5,6 +5,8 @@ Text from members has its non-printable characters escaped. Docstrings appear in
 
 from msgspec import Struct
 
+from ordinal.exchange.telemetry.status import KillSwitchStatus
+from ordinal.gateway.ledger_api.responses import Balance
 from ordinal.gateway.public_api.messages import Level, Status
 
 
@@ -31,10 +33,61 @@ class RejectedLogonRow(Struct, frozen=True):
 
 
 class SessionList(Struct, frozen=True):
-    """The sessions of the gateways that respond, and their rejected Logons, newest first."""
+    """The sessions of the gateways that respond, and their rejected Logons, newest first.
+
+    `total` counts the matching sessions on all pages, and `connected` the connected sessions of the whole venue.
+    """
 
     sessions: list[SessionRow]
     rejected_logons: list[RejectedLogonRow]
+    total: int
+    connected: int
+
+
+class InstrumentRow(Struct, frozen=True):
+    """A listed instrument. `status` is its trading phase, or `unknown` while no matcher reports one."""
+
+    symbol: str
+    name: str | None
+    partition: str
+    status: str
+
+
+class InstrumentRows(Struct, frozen=True):
+    """A page of instruments. `total` counts the matches on all pages."""
+
+    instruments: list[InstrumentRow]
+    total: int
+
+
+class KillSwitches(Struct, frozen=True):
+    """The active kill switches, each once."""
+
+    kill_switches: list[KillSwitchStatus]
+
+
+class AccountRow(Struct, frozen=True):
+    """A page of an account's balances, by asset. `total` counts the matching assets on all pages."""
+
+    account: str
+    balances: dict[str, Balance]
+    total: int
+
+
+class MessageRow(Struct, frozen=True):
+    """An entry of the FIX message log. `kind` is in, out or event. `text` is as in `ordinal messages`."""
+
+    time: str
+    gateway: str
+    kind: str
+    text: str
+
+
+class MessageList(Struct, frozen=True):
+    """A page of FIX messages, newest first. `total` counts the matches on all pages."""
+
+    messages: list[MessageRow]
+    total: int
 
 
 class OrderRow(Struct, frozen=True):
@@ -71,18 +124,31 @@ class TraceRow(Struct, frozen=True):
     details: dict[str, str]
 
 
+class MatchRow(Struct, frozen=True):
+    """An order that has the identifier searched for."""
+
+    order_id: str
+    session: str
+    time: str
+
+
 class Trace(Struct, frozen=True):
-    """The settled records about an order, in sequencing order. `omitted` counts those after the first 1,000."""
+    """The settled records about an order, in sequencing order. `omitted` counts those after the first 1,000.
+
+    If a search finds several orders, this is the latest, and `matches` has the latest 100, newest first.
+    """
 
     order_id: str
     records: list[TraceRow]
     omitted: int
+    matches: list[MatchRow]
 
 
 class PastBook(Struct, frozen=True):
     """The book after the records below `position`, the last of which was sequenced at `time`. Best prices first.
 
-    `end` is the settled end of the partition, which is the largest position allowed.
+    `end` is the settled end of the partition, which is the largest position allowed. `first_time` and `end_time`
+    are those of its first retained record and its last settled one.
     """
 
     symbol: str
@@ -90,6 +156,8 @@ class PastBook(Struct, frozen=True):
     position: int
     end: int
     time: str | None
+    first_time: str | None
+    end_time: str | None
     status: Status
     bids: list[Level]
     asks: list[Level]

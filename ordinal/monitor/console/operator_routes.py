@@ -3,20 +3,29 @@
 Docstrings appear in the OpenAPI document.
 """
 
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
 from aiohttp import web
 
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import call_ledger
 from ordinal.exchange.record_text import printable, time_text
-from ordinal.exchange.telemetry.status import GatewayStatus, SessionStatus, select_latest_sessions
+from ordinal.exchange.telemetry.status import DecoderHostStatus, GatewayStatus, SessionStatus, select_latest_sessions
 from ordinal.gateway.http.application import add_routes, list_parameters, send_result
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
-from ordinal.gateway.ledger_api.responses import Balances, Page
-from ordinal.monitor.console.log_queries import BookQuery, LogQueryRunner, OrdersQuery, TraceQuery
+from ordinal.gateway.http.search import Search, SearchText
+from ordinal.gateway.ledger_api.responses import Page
+from ordinal.monitor.console.log_queries import BookQuery, LogQueryRunner, MessagesQuery, OrdersQuery, TraceQuery
 from ordinal.monitor.console.operator_responses import (
+    AccountRow,
+    InstrumentRow,
+    InstrumentRows,
+    KillSwitches,
+    MessageList,
     OrderList,
     PastBook,
     RejectedLogonRow,
@@ -29,11 +38,19 @@ from ordinal.monitor.pipeline import Pipeline
 from ordinal.polling import group_rejected_logons, select_statuses
 
 _ACCOUNTS_PER_PAGE = 25
+_ASSETS_PER_ACCOUNT = 12
 _LEDGER_TIMEOUT_S = 2
+_Result = TypeVar("_Result")
 
 
-class _PageQuery(Request, frozen=True):
+class _BalancesQuery(Request, frozen=True):
     cursor: str = ""
+    search: SearchText = ""
+    asset: SearchText = ""
+
+
+class _AccountQuery(Search, frozen=True, kw_only=True):
+    account: str
 
 
 class _Context:
@@ -47,19 +64,22 @@ async def get_pipeline(context: _Context, parameters: Request) -> Pipeline:
     return context.monitor.pipeline
 
 
-async def list_sessions(context: _Context, parameters: Request) -> SessionList:
-    """List the FIX sessions and the recently rejected Logons."""
+async def list_sessions(context: _Context, parameters: Search) -> SessionList:
+    """List the FIX sessions and the recently rejected Logons. `search` matches a CompID or a participant."""
     gateways = select_statuses(context.monitor.polled, GatewayStatus).values()
     best = select_latest_sessions(row for gateway in gateways for row in gateway.sessions)
     rejected = group_rejected_logons(logon for gateway in gateways for logon in gateway.rejected_logons)
+    page, total = parameters.select((best[name] for name in sorted(best)), lambda it: (it.name, it.participant))
     return SessionList(
-        [_present_session(row) for _, row in sorted(best.items())],
+        [_present_session(row) for row in page],
         [
             RejectedLogonRow(
                 time_text(logon.time), count, logon.session and printable(logon.session), printable(logon.reason)
             )
             for logon, count in reversed(rejected)
         ],
+        total,
+        sum(row.connected for row in best.values()),
     )
 
 
@@ -81,27 +101,70 @@ async def trace_order(context: _Context, parameters: TraceQuery) -> Trace:
 
 
 async def replay_book(context: _Context, parameters: BookQuery) -> PastBook:
-    """Return an order book as of a log position."""
+    """Return an order book as of a time or a log position."""
     return await context.queries.run(context.monitor.config, parameters, PastBook)
 
 
-async def list_balances(context: _Context, parameters: _PageQuery) -> Page[Balances]:
-    """List the balances of the ledger's accounts. Each account is read separately, so a page is not a snapshot."""
+async def list_messages(context: _Context, parameters: MessagesQuery) -> MessageList:
+    """List a session's FIX messages, from the logs of the gateways on this node."""
+    return await context.queries.run(context.monitor.config, parameters, MessageList)
+
+
+async def list_phases(context: _Context, parameters: Search) -> InstrumentRows:
+    """List the instruments with their trading phases, as the matchers last reported them."""
+    hosts = select_statuses(context.monitor.polled, DecoderHostStatus).values()
+    markets = [(it.partition, it.trading) for host in hosts for it in host.decoders if it.trading is not None]
+    phases = {partition: market.phases for partition, market in sorted(markets, key=lambda it: it[1].tape_end)}
+    instruments = (record.instrument for record in context.monitor.entities.instruments.values())
+    page, total = parameters.select(instruments, lambda it: (it.symbol, it.name or ""))
+    rows = [
+        InstrumentRow(it.symbol, it.name, it.partition, phases.get(it.partition, {}).get(it.symbol, "unknown").lower())
+        for it in page
+    ]
+    return InstrumentRows(rows, total)
+
+
+async def list_kill_switches(context: _Context, parameters: Request) -> KillSwitches:
+    """List the kill switches that are active in any partition."""
+    hosts = select_statuses(context.monitor.polled, DecoderHostStatus).values()
+    switches = {(switch.scope, switch.name): switch for host in hosts for switch in host.kill_switches}
+    return KillSwitches([switch for _, switch in sorted(switches.items())])
+
+
+async def list_balances(context: _Context, parameters: _BalancesQuery) -> Page[AccountRow]:
+    """List the ledger's accounts with their first 12 assets. Each is read separately, so a page is not a snapshot."""
+    assets = Search(search=parameters.asset, limit=_ASSETS_PER_ACCOUNT)
+
+    async def read_page(ledger: LedgerClient) -> Page[AccountRow]:
+        page = await ledger.list_accounts(parameters.cursor, _ACCOUNTS_PER_PAGE, parameters.search)
+        return Page([await _read_account(ledger, account, assets) for account in page.items], page.next)
+
+    return await _ask_ledger(context, read_page)
+
+
+async def list_account_balances(context: _Context, parameters: _AccountQuery) -> AccountRow:
+    """List the balances of one account. `search` matches an asset."""
+    return await _ask_ledger(context, lambda ledger: _read_account(ledger, parameters.account, parameters))
+
+
+async def _read_account(ledger: LedgerClient, account: str, assets: Search) -> AccountRow:
+    page, total = assets.select((await ledger.get_balances(account)).balances.items(), lambda it: (it[0],))
+    return AccountRow(account, dict(page), total)
+
+
+async def _ask_ledger(context: _Context, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
     config = context.monitor.config
     assert config.monitor is not None
     if not config.monitor.list_running("ledger"):
         raise ApiError("not_found", "the config has no ledger service; without process tables, an [[asset]] adds it")
-
-    async def read_page(ledger: LedgerClient) -> Page[Balances]:
-        page = await ledger.list_accounts(parameters.cursor, _ACCOUNTS_PER_PAGE)
-        return Page([await ledger.get_balances(account) for account in page.items], page.next)
-
     try:
-        return await call_ledger(config, config.monitor.list_running("ledger"), read_page, _LEDGER_TIMEOUT_S)
+        return await call_ledger(config, config.monitor.list_running("ledger"), request, _LEDGER_TIMEOUT_S)
     except ApiError as error:
-        if error.code != "unreachable":
-            raise
-        raise ApiError("not_ready", "no ledger service responds; see /health/ready") from error
+        if error.code == "unknown_account":
+            raise ApiError("not_found", error.message) from error
+        if error.code == "unreachable":
+            raise ApiError("not_ready", "no ledger service responds; see /health/ready") from error
+        raise
 
 
 CONSOLE_ROUTES = (
@@ -111,6 +174,10 @@ CONSOLE_ROUTES = (
     Route("GET", "/api/v1/operator/trace", trace_order),
     Route("GET", "/api/v1/operator/book", replay_book),
     Route("GET", "/api/v1/operator/balances", list_balances),
+    Route("GET", "/api/v1/operator/account", list_account_balances),
+    Route("GET", "/api/v1/operator/messages", list_messages),
+    Route("GET", "/api/v1/operator/instruments", list_phases),
+    Route("GET", "/api/v1/operator/kill-switches", list_kill_switches),
 )
 
 

@@ -2,8 +2,12 @@
 
 import asyncio
 import sys
+from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from itertools import islice
+from pathlib import Path
 from typing import cast
 
 import msgspec
@@ -21,18 +25,34 @@ from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.ids import format_order_id
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, TimeInForce
 from ordinal.exchange.streams.api import History, LogError
+from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.child_query import answer_query
 from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.message_log.files import logs_directory, read_session
 from ordinal.gateway.public_api.messages import Level, Status
 from ordinal.history.book import view_book
+from ordinal.history.messages import describe_entry, search_messages
+from ordinal.history.order_search import find_orders
 from ordinal.history.trace import trace_order
 from ordinal.history.venue_log import find_partitions, read_log_with_ends
-from ordinal.monitor.console.log_queries import BookQuery, LogQuery, TraceQuery
-from ordinal.monitor.console.operator_responses import OrderList, OrderRow, PastBook, Trace, TraceRow
+from ordinal.monitor.console.log_queries import BookQuery, LogQuery, MessagesQuery, TraceQuery
+from ordinal.monitor.console.operator_responses import (
+    MatchRow,
+    MessageList,
+    MessageRow,
+    OrderList,
+    OrderRow,
+    PastBook,
+    Trace,
+    TraceRow,
+)
 from ordinal.polling import PartitionPoller
+from ordinal.times import MICROSECOND_NS, UtcNs
 
 _TRACED_RECORDS = 1_000
+_LISTED_MATCHES = 100
+_EPOCH = datetime.fromtimestamp(0, UTC)
 _LATEST_ORDERS = 25
 _SEARCHED_TAPE_RECORDS = 1_000
 
@@ -47,7 +67,10 @@ class _SettledLog:
     ends: dict[str, End]
 
     def trace(self, query: TraceQuery) -> Trace:
-        entries, units = trace_order(self, self.log, self.ends, query.order_id, _ignore_progress)
+        found = find_orders(self, self.log, self.ends, query.search, _ignore_progress) if query.search else []
+        matches = [MatchRow(it.order_id, it.session, time_text(it.time)) for it in found[::-1][:_LISTED_MATCHES]]
+        order_id = query.order_id or matches[0].order_id
+        entries, units = trace_order(self, self.log, self.ends, order_id, _ignore_progress)
         rows = [
             TraceRow(
                 partition=entry.partition,
@@ -62,16 +85,22 @@ class _SettledLog:
             )
             for entry in entries[:_TRACED_RECORDS]
         ]
-        return Trace(query.order_id, rows, len(entries) - len(rows))
+        return Trace(order_id, rows, len(entries) - len(rows), matches)
 
     def replay_book(self, query: BookQuery) -> PastBook:
         partition = find_partitions(self, self.log).get(query.symbol)
         if partition and query.position is not None and query.position > (end := self.ends[partition]):
             allowed = f"allowed: 0 to {end}"
             raise UsageError(f"position: {query.position} is beyond the end of {partition}; {allowed}")
-        view = view_book(self, self.log, self.ends, query.symbol, query.position, _ignore_progress)
+        position = query.position
+        if partition and query.time is not None:
+            # Times are shown in microseconds, so the whole of that microsecond is included.
+            after = UtcNs(((query.time - _EPOCH) // timedelta(microseconds=1) + 1) * MICROSECOND_NS)
+            position = find_by_time(self.log, partition, after, self.ends[partition])
+        view = view_book(self, self.log, self.ends, query.symbol, position, _ignore_progress)
         assert partition is not None  # view_book rejects an unknown symbol
-        last = next(self.log.records(partition, Position(max(view.position - 1, 0)), view.position), None)
+        end = self.ends[partition]
+        first = find_by_time(self.log, partition, UtcNs(0), end)
         bids, asks = (
             [Level(level.price, level.quantity, level.orders) for level in side[: query.depth]]
             for side in (view.bids, view.asks)
@@ -80,12 +109,18 @@ class _SettledLog:
             symbol=view.symbol,
             partition=partition,
             position=view.position,
-            end=self.ends[partition],
-            time=None if last is None else time_text(last.sequencing_time),
+            end=end,
+            time=self._read_time_before(partition, view.position),
+            first_time=self._read_time_before(partition, End(min(first + 1, end))),
+            end_time=self._read_time_before(partition, end),
             status=cast(Status, view.status),
             bids=bids,
             asks=asks,
         )
+
+    def _read_time_before(self, partition: str, end: End) -> str | None:
+        last = next(self.log.records(partition, Position(max(end - 1, 0)), end), None)
+        return None if last is None else time_text(last.sequencing_time)
 
     def list_orders(self) -> OrderList:
         orders = [order for partition in self.symbol_partitions for order in self._read_orders(partition)]
@@ -125,6 +160,17 @@ def _describe_terms(attributes: OrderAttributes, units: Units) -> str:
     return ", ".join(term.lower().replace("_", " ") for term in terms if isinstance(term, str))
 
 
+def _list_messages(config: ProcessConfig, query: MessagesQuery) -> MessageList:
+    entries = read_session(sorted(logs_directory(Path(config.data_dir)).glob("*")), query.session)
+    matches = search_messages(entries, query.search) if query.search else entries
+    latest = deque(enumerate(matches, 1), query.offset + query.limit)
+    rows = [
+        MessageRow(time_text(entry.time), entry.gateway, entry.kind.name.lower(), describe_entry(entry, is_raw=False))
+        for _, entry in islice(reversed(latest), query.offset, None)
+    ]
+    return MessageList(rows, latest[-1][0] if latest else 0)
+
+
 def _ignore_progress(_partition: str, _done: int, _total: int) -> None:
     pass
 
@@ -146,8 +192,10 @@ def _open_log(config: ProcessConfig) -> _SettledLog:
     return _SettledLog(config.venue, PartitionKind.SYMBOL.select(ends), log, ends)
 
 
-def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | OrderList:
+def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | OrderList | MessageList:
     """Run a query in this process. Raises ApiError."""
+    if isinstance(query, MessagesQuery):
+        return _list_messages(config, query)
     try:
         log = _open_log(config)
         if isinstance(query, TraceQuery):
@@ -159,7 +207,7 @@ def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | Orde
         raise ApiError("not_ready", str(error)) from error
     except (CheckFailedError, LogError) as error:  # no such order, or removed or damaged history
         is_temporary = isinstance(error, LogError) and error.retryable
-        raise ApiError("not_ready" if is_temporary else "not_found", reason_of(error)) from error
+        raise ApiError("not_ready" if is_temporary else "not_found", printable(reason_of(error))) from error
 
 
 def _print_result(config: ProcessConfig, query: LogQuery) -> None:

@@ -92,6 +92,50 @@ def test_balances(traded: TradedVenue) -> None:
 
 
 @pytest.mark.parametrize(
+    ("path", "key", "expected", "total"),
+    [
+        ("instruments?search=ta", "symbol", ["BETA", "DLTA"], 2),
+        ("instruments?sort=trades&limit=2", "symbol", ["BETA", "ALFA"], 4),
+        ("operator/instruments?offset=3", "status", ["continuous"], 4),
+        ("operator/sessions?search=crux&offset=1&limit=2", "name", ["CRUX-2", "CRUX-DC"], 4),
+        ("admin/instruments?search=a&offset=1&limit=1", "symbol", ["BETA"], 4),
+        ("admin/participants?search=OL", "name", ["BOLT"], 1),
+        ("admin/sessions?search=acme&limit=1", "comp_id", ["ACME-1"], 4),
+        ("admin/sessions?search=none", "comp_id", [], 0),
+    ],
+)
+async def test_lists_are_searched_and_paged(
+    traded: TradedVenue, path: str, key: str, expected: list[str], total: int
+) -> None:
+    async with aiohttp.request("GET", f"{traded.url}/api/v1/{path}", headers={"Authorization": "Bearer demo"}) as reply:
+        body = await reply.json()
+    assert ([row[key] for row in next(iter(body.values()))], body["total"]) == (expected, total)
+
+
+def test_balances_are_searched_by_account_and_asset(traded: TradedVenue) -> None:
+    (item,) = get(traded, "balances?search=ol&asset=bet", lambda page: page["items"][0]["balances"])["items"]
+    assert (item["account"], list(item["balances"]), item["total"]) == ("BOLT", ["BETA"], 1)
+    assert list(get(traded, "account?account=BOLT&search=us")["balances"]) == ["USD"]
+
+
+def test_trace_finds_an_order_by_cl_ord_id(traded: TradedVenue) -> None:
+    trace = get(traded, "trace?search=s2")
+    assert (trace["order_id"], [match["session"] for match in trace["matches"]]) == (traded.sell_id, ["BOLT-1"])
+
+
+def test_book_at_a_past_time(traded: TradedVenue) -> None:
+    time = get(traded, f"trace?order_id={traded.order_id}")["records"][0]["time"]
+    assert get(traded, f"book?symbol=BETA&time={time}")["bids"] == [{"price": "9.90", "quantity": "100", "orders": 1}]
+    assert get(traded, "book?symbol=BETA&time=2001-01-01T00:00:00Z")["position"] == 0
+
+
+def test_messages_are_newest_first_and_hide_the_password(traded: TradedVenue) -> None:
+    page = get(traded, "messages?session=BOLT-1&search=NewOrderSingle&offset=1", lambda page: page["total"] == 2)
+    assert [(row["kind"], "ClOrdID(11)=s1 " in row["text"]) for row in page["messages"]] == [("in", True)]
+    assert "Password(554)=***" in get(traded, "messages?session=BOLT-1&search=Logon")["messages"][-1]["text"]
+
+
+@pytest.mark.parametrize(
     ("path", "status", "message"),
     [
         ("trace?order_id=--help", 400, "--help is not an OrderID; expected PARTITION-POSITION with one of sym-1"),
@@ -99,6 +143,11 @@ def test_balances(traded: TradedVenue) -> None:
         ("book?symbol=%00%E2%80%AE", 400, "demo: no instrument \\x00\\u202e; allowed: ALFA, BETA, GAMA, DLTA"),
         ("book?symbol=BETA&position=999999999", 400, "position: 999999999 is beyond the end of sym-1; allowed: 0 to"),
         ("book?symbol=BETA&position=-1", 400, "parameters: "),
+        ("book?symbol=BETA&time=2001-01-01T00:00:00", 400, "parameters: Expected `datetime` with a timezone"),
+        ("trace?search=none", 404, "none: no order has this OrderID, ExecID or ClOrdID"),
+        ("trace", 400, "parameters: give either order_id or search"),
+        ("messages?session=../ACME-1", 400, "parameters: "),
+        ("account?account=NONE", 404, ""),
         ("sessions?page=2", 400, "parameters: "),
     ],
 )
@@ -150,7 +199,12 @@ def test_queries_work_without_a_supervisor(tmp_path: Path) -> None:
         start("monitor")
         start("sequencer")
         start("operator")  # which publishes the tokens
-        assert get_when(port_base + 80, "sessions", bool) == {"sessions": [], "rejected_logons": []}
+        assert get_when(port_base + 80, "sessions", bool) == {
+            "sessions": [],
+            "rejected_logons": [],
+            "total": 0,
+            "connected": 0,
+        }
         assert http(port_base + 80, "/api/v1/operator/balances")[0] == 404
         assert get_when(port_base + 80, "orders", bool) == {"orders": []}
 

@@ -1,0 +1,28 @@
+"""The search and paging parameters of the routes that list instruments, members and sessions."""
+
+from collections.abc import Callable, Iterable
+from typing import Annotated, TypeVar
+
+from msgspec import Meta
+
+from ordinal.gateway.http.schemas import Request
+
+SearchText = Annotated[str, Meta(max_length=128, description="Part of a name, in upper or lower case.")]
+_Item = TypeVar("_Item")
+
+
+class Search(Request, frozen=True, kw_only=True):
+    """Selects a page of a list. By default it selects the whole list."""
+
+    search: SearchText = ""
+    offset: Annotated[int, Meta(ge=0, le=10**9, description="The number of matches to skip.")] = 0
+    limit: Annotated[int, Meta(ge=1, le=10**9, description="The largest number of items.")] = 10**9
+
+    def select(self, items: Iterable[_Item], names: Callable[[_Item], tuple[str, ...]]) -> tuple[list[_Item], int]:
+        """Return the page, and the number of all matches. An item whose first name equals `search` comes first."""
+        if wanted := self.search.casefold():
+            matches = [item for item in items if wanted in "\n".join(names(item)).casefold()]
+            matches.sort(key=lambda item: names(item)[0] != self.search)
+        else:
+            matches = list(items)
+        return matches[self.offset : self.offset + self.limit], len(matches)
