@@ -7,7 +7,8 @@ from collections.abc import Sequence
 
 from msgspec import structs
 
-from ordinal.exchange.matching.instrument import TradedInstrument, find_price_bound
+from ordinal.exchange.matching.fee_rates import NO_FEES
+from ordinal.exchange.matching.instrument import NO_RATES, TradedInstrument, find_price_bound
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import BookSide, MakerFill, Order, OrderQueue
 from ordinal.exchange.matching.order_types import (
@@ -185,7 +186,8 @@ class Executor:
         fill = buy.level.side.fill(buy, price, lots)
         sell.level.side.fill(sell, price, lots)
         buy.peak, sell.peak = buy.max_floor, sell.max_floor
-        trade = self._tape.write_trade(fill, sell, instrument.units, is_auction=True)
+        fees = market.fees.charge(instrument, buy.participant, sell.participant, price, lots, is_auction=True)
+        trade = self._tape.write_trade(fill, sell, instrument.units, fees, is_auction=True)
         for order in (buy, sell):
             if market.budgets:
                 market.reserve(order, order.leaves + lots, order.leaves)
@@ -197,7 +199,9 @@ class Executor:
         """Trade a live order with `other`, which a sandbox has filled already. No price moves and no stop triggers."""
         market, price, lots = self._market, other.price, other.attributes.quantity
         fill = order.level.side.fill(order, price, lots)
-        trade = self._tape.write_trade(fill, other, market.instruments[order.attributes.symbol].units)
+        instrument = market.instruments[order.attributes.symbol]
+        fees = market.fees.charge(instrument, order.participant, other.participant, price, lots)
+        trade = self._tape.write_trade(fill, other, instrument.units, fees)
         market.reserve(order, order.leaves + lots, order.leaves)
         market.spend(order, price, lots)
         if not order.leaves:
@@ -443,12 +447,14 @@ class Executor:
     def _apply_fills(self, instrument: TradedInstrument, taker: Order, fills: Sequence[MakerFill]) -> None:
         """Write a Trade for each of one or more fills, and move the completely filled orders to the history."""
         market = self._market
-        price = 0
+        price, fees = 0, NO_FEES
         for fill in fills:
             maker, price, lots, maker_leaves, _ = fill
             taker.leaves -= lots
             taker.notional += price * lots
-            trade = self._tape.write_trade(fill, taker, instrument.units)
+            if market.fees.overrides or instrument.fee_rates != NO_RATES:
+                fees = market.fees.charge(instrument, maker.participant, taker.participant, price, lots)
+            trade = self._tape.write_trade(fill, taker, instrument.units, fees)
             if market.budgets:
                 market.reserve(maker, maker_leaves + lots, maker_leaves)
                 market.spend(maker, price, lots)

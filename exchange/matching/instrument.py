@@ -9,7 +9,7 @@ import msgspec
 from ordinal.exchange.matching.order_book import Book, Order, WaitingOrders
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, STOP
 from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, Instrument, Units
+from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE, Instrument, Units
 from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.times import UtcNs
@@ -19,6 +19,8 @@ _SELL = int(Side.SELL)
 
 BASIS_POINTS = 10_000
 """100%, in basis points."""
+
+NO_RATES = 0, 0
 
 
 class AuctionPrice(NamedTuple):
@@ -58,6 +60,7 @@ class TradedInstrument:
         "barred",
         "base_asset",
         "book",
+        "fee_rates",
         "has_auction_orders",
         "has_stops",
         "highest_price",
@@ -70,6 +73,7 @@ class TradedInstrument:
         "prices_start",
         "protection",
         "quote_asset",
+        "quote_scale",
         "reference_price",
         "sides",
         "symbol",
@@ -81,6 +85,9 @@ class TradedInstrument:
     def __init__(self, symbol: str, units: Units, max_order_qty: int, price_band: int | None) -> None:
         self.symbol = symbol
         self.base_asset, self.quote_asset = symbol, DEFAULT_QUOTE_ASSET
+        self.quote_scale = DEFAULT_QUOTE_SCALE
+        self.fee_rates = NO_RATES
+        """The maker's and the taker's rate, unless a participant has its own."""
         self.units = units
         self.max_order_qty = max_order_qty
         """In lots."""
@@ -128,7 +135,7 @@ class TradedInstrument:
         """Take the settings of the listing at a position. Before a change of units, empty the book and clear prices."""
         self.units, self.max_order_qty = listing.units, listing.max_order_qty
         self.base_asset, self.quote_asset = listing.base_asset, listing.quote_asset
-        self.min_notional = listing.min_value
+        self.min_notional, self.fee_rates = listing.min_value, listing.fee_rates
         self.protection, self.reference_price = listing.protection_ticks, listing.reference_ticks
         self.book.bids.is_changed = True  # the reference price affects the indicative price
         self.price_band, self.volatility_auction_s = listing.price_band_bps, listing.volatility_auction_s

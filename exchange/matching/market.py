@@ -11,6 +11,7 @@ import msgspec
 from ordinal.exchange.matching.budgets import Budgets
 from ordinal.exchange.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
 from ordinal.exchange.matching.connection_tracker import ConnectionTracker
+from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.order_book import BookLevel, Order, OrderQueue
 from ordinal.exchange.matching.order_validation import ParticipantLimits
@@ -130,6 +131,7 @@ class Market:
         """Each participant's orders, in creation order of the participants."""
         self.budgets: dict[str, Budgets] = {}
         """By participant, for those with credit checks."""
+        self.fees = FeeRates()
         self.kill_switches: dict[str, KillSwitchSet] = {}
         """The commands that activated them, by target, in order of activation."""
         self.limits: dict[str, ParticipantLimits] = {}
@@ -184,6 +186,7 @@ class Market:
             self.participants[name] = ClOrdIds()
             if participant.credit_check:
                 self.budgets[name] = Budgets()
+        self.fees.set_participant(participant)
         if participant.max_notional is None and participant.max_open_orders is None:
             self.limits.pop(name, None)
         else:

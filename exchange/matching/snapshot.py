@@ -9,6 +9,7 @@ from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.matching.budgets import Budget, Budgets
 from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
 from ordinal.exchange.matching.connection_tracker import ConnectionTracker
+from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.instrument import Auction, AuctionPrice, Starter, TradedInstrument
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
@@ -56,6 +57,8 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     max_order_qty: int
     base_asset: str
     quote_asset: str
+    quote_scale: int
+    fee_rates: tuple[int, int]
     min_notional: tuple[int, int] | None
     price_band: int | None
     protection: int | None
@@ -99,6 +102,7 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     """The asset, scale, amount and prepayments of each budget, by participant. Reservations follow from the orders."""
     adopted_ids: dict[str, int]
     """The number of adopted ClOrdIDs in the younger generation, for each participant that has any."""
+    fees: FeeRates
     kill_switches: list[KillSwitchSet]
     limits: dict[str, ParticipantLimits]
     amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]]
@@ -131,7 +135,7 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     market.max_open_orders, market.quotas = state.max_open_orders, state.quotas
     market.kill_switches = {switch.target: switch for switch in state.kill_switches}
     market.schedule = state.schedule
-    market.limits = state.limits
+    market.limits, market.fees = state.limits, state.fees
     for account, participant in state.account_owners.items():
         market.accounts.add(account, participant)
     for participant, (older, younger) in state.participants.items():
@@ -166,6 +170,7 @@ def _encode_state(market: Market) -> bytes:
         kill_switches=list(market.kill_switches.values()),
         schedule=market.schedule,
         limits=market.limits,
+        fees=market.fees,
         trades=market.trades.state(),
         amended_orders={
             name: (ids.older.amended, ids.younger.amended)
@@ -209,6 +214,8 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
         max_order_qty=instrument.max_order_qty,
         base_asset=instrument.base_asset,
         quote_asset=instrument.quote_asset,
+        quote_scale=instrument.quote_scale,
+        fee_rates=instrument.fee_rates,
         min_notional=instrument.min_notional,
         price_band=instrument.price_band,
         protection=instrument.protection,
@@ -240,6 +247,7 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
     instrument.barred = state.barred
     instrument.has_auction_orders = state.phase is not TradingPhase.CONTINUOUS
     instrument.base_asset, instrument.quote_asset = state.base_asset, state.quote_asset
+    instrument.quote_scale, instrument.fee_rates = state.quote_scale, state.fee_rates
     if state.band_center is not None:
         instrument.move_band(state.band_center)
     instrument.last_trade_price = state.last_trade_price

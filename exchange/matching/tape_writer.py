@@ -10,6 +10,7 @@ from msgspec import structs
 from ordinal.exchange.decoding.trade_window import TradeWindow
 from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder
 from ordinal.exchange.matching.connection_tracker import ConnectionState
+from ordinal.exchange.matching.fee_rates import Fees
 from ordinal.exchange.matching.instrument import AuctionPrice, TradedInstrument
 from ordinal.exchange.matching.market import OrderSource
 from ordinal.exchange.matching.order_book import MakerFill, Order, OrderQueue
@@ -137,7 +138,7 @@ class TapeWriter:
         self._ordinal += 1
         self.activity.orders[order.attributes.symbol] += 1
 
-    def write_trade(self, fill: MakerFill, taker: Order, units: Units, is_auction: bool = False) -> bytes:
+    def write_trade(self, fill: MakerFill, taker: Order, units: Units, fees: Fees, is_auction: bool = False) -> bytes:
         """Write a Trade, which takes one ordinal for each side. Both orders must already include the fill."""
         maker, price, lots, leaves, notional = fill
         self._trades += 1
@@ -146,11 +147,11 @@ class TapeWriter:
         activity.lots[symbol, units] += lots
         maker_half = TradeHalf(
             maker.participant, maker.session, maker.route, maker.position, maker.cl_ord_id, maker.attributes,
-            maker.attributes.quantity - leaves, leaves, pack_notional(notional),
+            maker.attributes.quantity - leaves, leaves, pack_notional(notional), fees[0],
         )  # fmt: skip
         taker_half = TradeHalf(
             taker.participant, taker.session, taker.route, taker.position, taker.cl_ord_id, taker.attributes,
-            taker.attributes.quantity - taker.leaves, taker.leaves, pack_notional(taker.notional),
+            taker.attributes.quantity - taker.leaves, taker.leaves, pack_notional(taker.notional), fees[1],
         )  # fmt: skip
         record = Trade(
             self.cause, self._ordinal, self.now, self._trades, units, price, lots, maker_half, taker_half, is_auction,

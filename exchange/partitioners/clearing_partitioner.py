@@ -125,6 +125,7 @@ class ClearingPartitioner:
         tick, price_decimals, lot, quantity_decimals = trade.units
         buyer_is_maker = trade.maker.attributes.side is _BUY
         buyer, seller = (trade.maker, trade.taker) if buyer_is_maker else (trade.taker, trade.maker)
+        any_fee = buyer.fee or seller.fee
         return schema(
             cause=cause,
             number=number,
@@ -140,6 +141,9 @@ class ClearingPartitioner:
             seller=seller.participant,
             buyer_is_maker=buyer_is_maker,
             is_auction=trade.is_auction,
+            buyer_fee=0 if buyer.fee is None else buyer.fee.amount,
+            seller_fee=0 if seller.fee is None else seller.fee.amount,
+            fee_decimals=0 if any_fee is None else any_fee.decimals,
         )
 
     def _on_reference_data(self, payload: bytes) -> MarketRecord | None:

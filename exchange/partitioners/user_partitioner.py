@@ -178,6 +178,7 @@ def split_amendment(amended: TradeAmended) -> tuple[FillAmended, FillAmended]:
             quantity=amended.quantity,
             liquidity=_AUCTION if amended.is_auction else liquidity,
             ord_status=ord_status,
+            fee=half.fee,
         )
 
     return (
@@ -199,5 +200,5 @@ def _build_fill(trade: Trade, half: TradeHalf, ordinal: int, liquidity: Liquidit
     return Fill(
         trade.cause, ordinal, trade.transact_time, half.participant, half.session, half.route, half.order_position,
         half.cl_ord_id, half.attributes, trade.units, half.cum_qty, half.leaves_qty, half.notional, trade.price,
-        trade.quantity, liquidity, trade.number,
+        trade.quantity, liquidity, trade.number, half.fee,
     )  # fmt: skip

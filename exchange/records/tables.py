@@ -65,6 +65,7 @@ class Key(NamedTuple):
     allowed: str
     accepts_integer: bool
     is_list: bool
+    is_map: bool
     nested: type[Table] | None
 
 
@@ -83,7 +84,9 @@ def list_keys(model: type[Table]) -> Mapping[str, Key]:
         allowed = next(filter(None, map(_describe, parts)))
         accepts_integer = any(part is ACCEPTS_INTEGER for part in parts)
         is_list = any(get_origin(part) is tuple for part in parts)
-        keys[field.name] = Key(field.type, field.default, allowed, accepts_integer, is_list, nested)
+        is_map = any(get_origin(part) is dict for part in parts)
+        default = {} if is_map else field.default
+        keys[field.name] = Key(field.type, default, allowed, accepts_integer, is_list, is_map, nested)
     return keys
 
 
@@ -139,8 +142,8 @@ def read_table(model: type[_Table], values: Mapping[str, object]) -> _Table:
 def read_row(model: type[_Table], cells: Mapping[str, str]) -> _Table:
     """Build a table from the cells of a CSV row, by column name. Raises InvalidKeysError as `read_table` does.
 
-    An empty cell is an absent key, the items of a list are separated by spaces, and a key of a nested table has a
-    column such as `identifiers.isin`.
+    An empty cell is an absent key, the items of a list are separated by spaces, and a key of a nested table or of a
+    map has a column such as `identifiers.isin` or `credit_lines.USD`.
     """
     keys = list_keys(model)
     values: dict[str, object] = {}
@@ -149,7 +152,7 @@ def read_row(model: type[_Table], cells: Mapping[str, str]) -> _Table:
         name, _, inner = column.partition(".")
         if not (text := text.strip()):
             continue
-        if inner and name in keys and keys[name].nested is not None:
+        if inner and name in keys and (keys[name].nested is not None or keys[name].is_map):
             nested.setdefault(name, {})[inner] = text
         else:
             values[column] = _parse_cell(keys[column], text) if column in keys else text
@@ -167,6 +170,8 @@ def _parse_cell(key: Key, text: str) -> object:
 def _read_value(key: Key, value: object) -> object:
     if key.nested is not None and isinstance(value, dict):
         return read_table(key.nested, value)
+    if key.accepts_integer and isinstance(value, dict):
+        value = {name: str(each) if type(each) is int else each for name, each in value.items()}
     converted = msgspec.convert(str(value) if key.accepts_integer and type(value) is int else value, key.annotation)
     if isinstance(converted, str):
         converted.encode()  # a command line can have surrogates, which no record can hold
@@ -174,14 +179,20 @@ def _read_value(key: Key, value: object) -> object:
 
 
 def _find_culprit(key: Key, value: object) -> object:
-    """Return the first invalid item of an invalid list, or else the whole value."""
+    """Return the first invalid item of an invalid list or map, or else the whole value."""
     if isinstance(value, list) and key.is_list:
-        for item in value:
-            try:
-                msgspec.convert([item], key.annotation)
-            except (msgspec.ValidationError, UnicodeError):
-                return item
+        return next((item for item in value if not _is_valid(key, [item])), value)
+    if isinstance(value, dict) and key.is_map:
+        return next(({name: each} for name, each in value.items() if not _is_valid(key, {name: each})), value)
     return value
+
+
+def _is_valid(key: Key, value: object) -> bool:
+    try:
+        _read_value(key, value)
+    except (msgspec.ValidationError, UnicodeError):
+        return False
+    return True
 
 
 def not_allowed(key: str, value: object, allowed: str) -> Problem:

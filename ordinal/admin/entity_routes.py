@@ -34,6 +34,7 @@ from ordinal.exchange.records.tables import (
     Problem,
     Table,
     format_value,
+    list_keys,
     not_allowed,
     read_table,
 )
@@ -403,7 +404,7 @@ def _explain_unpruned(absent: Iterable[str], plan: Plan) -> list[str]:
 def _route_upsert(path: str, handler: Callable[..., Any], role: TokenRole, model: type[Table], *more: str) -> Route:
     """Return the route of a PUT, whose body has the keys of `model` that are not in the path, `why`, and `more`."""
     fields: list[Any] = [
-        (each.name, each.type) if each.required else (each.name, each.type, each.default)
+        (each.name, each.type) if each.required else (each.name, each.type, list_keys(model)[each.name].default)
         for each in msgspec.structs.fields(model)
         if f"{{{each.name}}}" not in path
     ]

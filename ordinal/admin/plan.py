@@ -121,6 +121,7 @@ class _Planner:
         self._facts = facts
         self._problems = problems
         self._references = References(state, wanted.entities)
+        self._scales = resolve_scales(state, wanted.entities, facts)
         self._plan = Plan()
 
     def build(self, now: UtcSeconds) -> Plan:
@@ -186,26 +187,26 @@ class _Planner:
 
     def _set_assets(self) -> None:
         """Define the assets before their instruments, from which the ledger would otherwise infer the scales."""
-        scales = resolve_scales(self._state, self._wanted.entities, self._facts)
         for asset in self._wanted.entities.assets:
-            self._keep(f"asset[{asset.name}].scale", scales[asset.name], asset.scale)
-        for name, scale in scales.items():
+            self._keep(f"asset[{asset.name}].scale", self._scales[asset.name], asset.scale)
+        for name, scale in self._scales.items():
             if name not in self._state.assets:
                 self._add(AssetSet(Asset(name=name, scale=scale)), [Change(f"asset[{name}]", "added")])
 
     def _set_instrument(self, new: Instrument) -> None:
         key, old = f"instrument[{new.symbol}]", self._state.last_settings.get(new.symbol)
+        record = InstrumentSet(new, quote_scale=self._scales[new.quote_asset])
         if old is None:
-            self._add(InstrumentSet(new), [Change(key, "added")])
+            self._add(record, [Change(key, "added")])
             return
         self._keep(f"{key}.base", old.base_asset, new.base_asset, ", so add an instrument with a new symbol")
         self._keep(f"{key}.quote", old.quote_asset, new.quote_asset, ", so add an instrument with a new symbol")
         listing, changes = self._state.instruments.get(new.symbol), _describe(key, old, new)
         if listing is None:
-            self._add(InstrumentSet(new, halted=True), [Change(key, "listed again, halted"), *changes])
+            self._add(structs.replace(record, halted=True), [Change(key, "listed again, halted"), *changes])
             return
         # A partition may still lack the earlier record, so a later one must start the instrument halted too.
-        self._add(InstrumentSet(new, listing.halted or old.partition != new.partition), changes)
+        self._add(structs.replace(record, halted=listing.halted or old.partition != new.partition), changes)
         if halting := [change for change in changes if change.key.removeprefix(f"{key}.") in _NEED_HALT]:
             self._plan.interruptions.append(Interruption(new.symbol, old.partition, halting))
 
@@ -286,11 +287,12 @@ def _describe(key: str, old: Table | None, new: Table) -> list[Change]:
 
 
 def _list_settings(table: Table) -> dict[str, object]:
-    """Return a table's values by key. Those of a nested table have dotted keys."""
+    """Return a table's values by key. Those of a nested table or a map have dotted keys."""
     settings: dict[str, object] = {}
     for name, value in structs.asdict(table).items():
-        if isinstance(value, Table):
-            settings |= {f"{name}.{inner}": each for inner, each in _list_settings(value).items()}
+        if isinstance(value, Table | dict):
+            nested = value if isinstance(value, dict) else _list_settings(value)
+            settings |= {f"{name}.{inner}": each for inner, each in nested.items()}
         else:
             settings[name] = value
     return settings

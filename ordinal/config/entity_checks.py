@@ -10,9 +10,10 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
-from ordinal.exchange.records.ledger.trades import DEFAULT_QUOTE_SCALE
 from ordinal.exchange.records.tables import Problem, format_value, not_allowed
 from ordinal.exchange.records.trading.entities import (
+    ALL_SYMBOLS,
+    DEFAULT_QUOTE_SCALE,
     Account,
     Asset,
     Calendar,
@@ -20,6 +21,7 @@ from ordinal.exchange.records.trading.entities import (
     Participant,
     Session,
     Token,
+    parse_decimal,
 )
 from ordinal.exchange.records.trading.reference_data import SessionSet
 from ordinal.exchange.records.trading.user_feed import user_stream
@@ -32,6 +34,7 @@ _MAX_SESSION_BYTES = MAX_PAYLOAD_BYTES * 3 // 4
 """Maximum encoded size of a session. A larger scope would make its status requests unreadable."""
 _JOURNAL_BYTES_PER_STREAM = 64
 """Session journal bytes per stream, in addition to the stream name, which is stored four times."""
+_NEEDS_LEDGER = "unused; applies only to a venue with [partition.clearing]"
 _LISTED_NAMES = 20
 """The number of allowed names that an error message shows."""
 
@@ -94,6 +97,8 @@ def check_entities(state: VenueState, given: Entities, facts: VenueFacts, is_par
     references = References(state, given)
     for account in () if is_partial else given.accounts:
         problems += check_one_of(f"account[{account.name}].participant", account.participant, references.participants)
+    if not is_partial:
+        problems += _check_participant_tables(state, given, facts)
     for session in given.sessions:
         unresolved = list(references.check(session))
         found = [*_check_deployment(session, facts), *(() if is_partial else unresolved)]
@@ -170,6 +175,31 @@ def _check_participants(given: Entities, facts: VenueFacts) -> Iterator[Problem]
         if participant.credit_check and not facts.supports_credit:
             remedy = "add the role risk:clearing:a"
             yield Problem(f"{key}.credit_check", f"true requires partition.clearing and the risk decoder; {remedy}")
+        for name in () if facts.has_ledger else ("credit_lines", "opening_balances"):
+            if getattr(participant, name):
+                yield Problem(f"{key}.{name}", _NEEDS_LEDGER)
+
+
+def _check_participant_tables(state: VenueState, given: Entities, facts: VenueFacts) -> Iterator[Problem]:
+    """Check the symbols and the assets that participants name."""
+    instruments = ChainMap({each.symbol: each for each in given.instruments}, state.last_settings)
+    given_scales = resolve_scales(state, given, facts)
+    for participant in given.participants:
+        key = f"participant[{participant.name}]"
+        for table in ("maker_fees", "taker_fees"):
+            for symbol in getattr(participant, table):
+                if symbol != ALL_SYMBOLS:
+                    yield from check_one_of(f"{key}.{table}", symbol, instruments)
+        for table in ("credit_lines", "opening_balances") if facts.has_ledger else ():
+            for asset, amount in getattr(participant, table).items():
+                scale = state.assets[asset].asset.scale if asset in state.assets else given_scales.get(asset)
+                mantissa, decimals = parse_decimal(amount)
+                if scale is None:
+                    yield not_allowed(f"{key}.{table}", asset, list_names(given_scales | state.assets))
+                elif mantissa * 10**scale % 10**decimals:
+                    yield not_allowed(f"{key}.{table}.{asset}", amount, f"at most {scale} decimal places")
+                elif table == "opening_balances" and asset in instruments and instruments[asset].cash_settled:
+                    yield Problem(f"{key}.{table}.{asset}", "a contract cannot be deposited; give a credit line")
 
 
 def _check_deployment(session: Session, facts: VenueFacts) -> Iterator[Problem]:
@@ -268,7 +298,7 @@ def _check_assets(state: VenueState, given: Entities, facts: VenueFacts) -> Iter
     """Check that the ledger can book the quantities of every instrument exactly."""
     if not facts.has_ledger:
         if given.assets:
-            yield Problem("asset", "unused; applies only to a venue with [partition.clearing]")
+            yield Problem("asset", _NEEDS_LEDGER)
         return
     scales = resolve_scales(state, given, facts)
     for instrument in given.instruments:

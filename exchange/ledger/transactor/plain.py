@@ -41,7 +41,7 @@ def build_plain_trade(state: LedgerState, trade: TradeExecuted) -> tuple[tuple[E
     A plain trade exchanges whole minor units between existing 64-bit balances that have no budget and no remainder.
     """
     symbol, base, quote, price, lots = trade.symbol, trade.base, trade.quote, trade.price, trade.quantity
-    if type(price) is not int or type(lots) is not int or base == quote:
+    if type(price) is not int or type(lots) is not int or base == quote or trade.buyer_fee or trade.seller_fee:
         return None
     for account in (trade.buyer, trade.seller):
         if account in state.credit or account in RESERVED_ACCOUNTS:

@@ -24,9 +24,8 @@ from ordinal.exchange.ledger.transactor.functions import charge_fees
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.amounts import Amount, charge, pack_amount, to_exact
 from ordinal.exchange.records.ledger.credit import BudgetExceeded, BudgetOpened, BudgetReturned
-from ordinal.exchange.records.ledger.names import ROUNDING, trades_stream
+from ordinal.exchange.records.ledger.names import FEES, ROUNDING, trades_stream
 from ordinal.exchange.records.ledger.trades import (
-    DEFAULT_QUOTE_SCALE,
     InstrumentListed,
     MarketRecord,
     ParticipantListed,
@@ -37,6 +36,7 @@ from ordinal.exchange.records.ledger.trades import (
     TradeNotCleared,
 )
 from ordinal.exchange.records.ledger.transactions import AccountOpened, Alert, AlertReason, AssetDefined, Status
+from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_SCALE
 from ordinal.exchange.records.trading.ids import format_trade_id
 
 _OVERDRAFT = AlertReason.OVERDRAFT  # looking up an enum member is slow
@@ -67,7 +67,7 @@ def _book_trade(builder: TransactionBuilder, partition: str, trade: TradeExecute
     _open_if_missing(builder, trade.seller)
     _exchange_assets(builder, trade, partition)
     _add_rounding_entries(builder)
-    charge_fees(builder, trade)
+    _charge_fees(builder, trade)
     _add_balance_alerts(builder)
 
 
@@ -87,7 +87,7 @@ def _amend_trade(builder: TransactionBuilder, partition: str, trade: TradeBusted
     for account, asset, amount in booked.fees:
         builder.add_entry(account, asset, -int(amount))
     if isinstance(trade, TradeCorrected):
-        charge_fees(builder, trade)
+        _charge_fees(builder, trade)
     _add_balance_alerts(builder)
 
 
@@ -96,6 +96,16 @@ def _exchange_assets(builder: TransactionBuilder, trade: TradeExecuted, partitio
     for asset, to_buyer in ((trade.base, trade.exact_quantity), (trade.quote, -trade.exact_cash)):
         add_exact_entry(builder, trade.buyer, trade.symbol, asset, to_buyer, partition)
         add_exact_entry(builder, trade.seller, trade.symbol, asset, -to_buyer, partition)
+
+
+def _charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
+    """Book the rate fees that the members' reports state, and then run the fee function."""
+    for account, fee in ((trade.buyer, int(trade.buyer_fee)), (trade.seller, int(trade.seller_fee))):
+        # The matcher has rounded to the asset's scale, so this division is exact unless the scale was unknown to it.
+        if amount := abs(fee) * 10 ** builder.scale(trade.quote) // 10**trade.fee_decimals:
+            builder.add_entry(account, trade.quote, -amount if fee > 0 else amount)
+            builder.add_entry(FEES, trade.quote, amount if fee > 0 else -amount)
+    charge_fees(builder, trade)
 
 
 def _add_rounding_entries(builder: TransactionBuilder) -> None:

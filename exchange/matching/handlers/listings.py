@@ -34,6 +34,7 @@ class ListingHandler:
             self._list(instrument, record.instrument, record.halted)
         else:
             self._change(instrument, record.instrument)
+        self._market.instruments[record.instrument.symbol].quote_scale = record.quote_scale
 
     def on_delisted(self, record: InstrumentDelisted) -> None:
         """Delist an instrument, or reject the record if it is not listed."""

@@ -12,6 +12,7 @@ from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.entities import Units
+from ordinal.exchange.records.trading.fees import compute_fee
 from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.exchange.records.trading.operator_commands import (
     AmendTrade,
@@ -171,8 +172,8 @@ class AmendmentHandler:
             old_quantity=latest.quantity,
             price=price,
             quantity=quantity,
-            maker=maker,
-            taker=taker,
+            maker=_add_fee(maker, trade.maker, price, quantity or latest.quantity, trade.units),
+            taker=_add_fee(taker, trade.taker, price, quantity or latest.quantity, trade.units),
             maker_status=maker_status,
             taker_status=taker_status,
         )
@@ -226,6 +227,13 @@ class AmendmentHandler:
 
     def _resolve_forgotten(self, order_position: int) -> ResolvedOrder:
         return resolve_last_report(self._market.trades.find_last_report(order_position), order_position)
+
+
+def _add_fee(half: TradeHalf, original: TradeHalf, price: int, lots: int, units: Units) -> TradeHalf:
+    """Give one side of an amendment the fee for these terms, at the rate that was in force at the fill."""
+    if (fee := original.fee) is None:
+        return half
+    return structs.replace(half, fee=compute_fee(fee.rate, price, lots, units, fee.asset, fee.decimals))
 
 
 def _convert_terms(command: AmendTrade, units: Units, old_price: int, old_quantity: int) -> tuple[int, int] | Reject:

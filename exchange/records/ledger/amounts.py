@@ -24,6 +24,9 @@ MessagePack integers end at 64 bits, so a larger amount is stored as decimal dig
 InputAmount = int | Annotated[str, msgspec.Meta(pattern=r"\A-?[1-9][0-9]{0,39}\Z")]
 """An Amount in an input record. Decoding checks that `int()` can read it; the transactor checks its range."""
 
+WideAmount = int | Annotated[str, msgspec.Meta(pattern=r"\A-?[1-9][0-9]{0,149}\Z")]
+"""An InputAmount that has room for any price times any quantity, even as an exact amount."""
+
 
 def pack_amount(amount: int) -> Amount:
     """Return the stored form of an amount."""

@@ -6,13 +6,10 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.amounts import Amount, InputAmount, Scale, to_exact
+from ordinal.exchange.records.ledger.amounts import Amount, InputAmount, Scale, WideAmount, to_exact
 from ordinal.exchange.records.ledger.credit import BudgetReport
 from ordinal.exchange.records.ledger.names import Text
 from ordinal.times import UtcNs
-
-DEFAULT_QUOTE_SCALE = 2
-"""The scale of a quote asset that was not defined before its first use."""
 
 
 class InstrumentListed(Payload, frozen=True, tag=Kind.INSTRUMENT_LISTED.value):
@@ -35,7 +32,8 @@ class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
 
     `cause`, `number` and `transact_time` are those of the Trade on the tape. The exact quantity of `base` is
     `quantity / 10**quantity_decimals`, and the exact price in `quote` is `price / 10**price_decimals`. In an auction,
-    both sides are makers, and `buyer_is_maker` is True.
+    both sides are makers, and `buyer_is_maker` is True. Each side pays the rate fee `fee / 10**fee_decimals` in
+    `quote`, or receives it if that is negative.
     """
 
     cause: int
@@ -52,6 +50,9 @@ class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
     seller: Text
     buyer_is_maker: bool
     is_auction: bool = False
+    buyer_fee: WideAmount = 0
+    seller_fee: WideAmount = 0
+    fee_decimals: Scale = 0
 
     @property
     def exact_quantity(self) -> int:

@@ -23,10 +23,17 @@ Units = tuple[int, int, int, int]
 ANY_PRECISION: Units = (1, 9, 1, 8)
 """The units of an instrument that a sandbox lists on first use. Its values are shown without trailing zeros."""
 
+RATE_DECIMALS = 8
+"""A fee rate is an integer with this many decimal places: 0.1% is 100,000."""
+
+ALL_SYMBOLS = "*"
+"""The key of a participant's fee rate for the instruments that its table does not name."""
+
 # Records omit default values, so these must not depend on the rest of the config.
 DEFAULT_SYMBOL_PARTITION = "sym-1"
 DEFAULT_USER_PARTITION = "user-1"
 DEFAULT_QUOTE_ASSET = "USD"
+DEFAULT_QUOTE_SCALE = 2
 
 SYMBOL_PATTERN = "[A-Za-z0-9^]([A-Za-z0-9_./:+=&^ -]{0,30}[A-Za-z0-9_./:+=&^-])?"
 """The symbols of instruments. They are never part of a stream name or a path, so they may contain their separators."""
@@ -71,6 +78,20 @@ _Percent = Annotated[
         r"(0|[1-9][0-9]{0,3})(\.[0-9]{1,2})?",
         'percent in quotes such as "10" or "2.5", below 10000, with two decimals at most',
     ),
+]
+_RATE = r"-?([1-4]?[0-9](\.[0-9]{1,6})?|50)"
+_Rate = Annotated[
+    str,
+    matching(_RATE, 'percent in quotes such as "0.1", or "-0.02" for a rebate; up to 50, with up to six decimals'),
+]
+_Rates = Annotated[
+    dict[Annotated[str, matching(rf"\*|{SYMBOL_PATTERN}")], Annotated[str, matching(_RATE)]],
+    Meta(max_length=500, description='percent in quotes by symbol, such as { "*" = "0.1", AAPL = "-0.02" }; up to 500'),
+]
+_Amounts = Annotated[
+    dict[Symbol, Annotated[str, matching(_QUANTITY)]],
+    Meta(max_length=100, description='amounts by asset, such as { USD = "1000.50", AAPL = 100 }; up to 100'),
+    ACCEPTS_INTEGER,
 ]
 _Title = Annotated[str, matching(r"[^\x00-\x1f\x7f-\x9f]{1,128}", "1 to 128 printable characters in quotes")]
 _SymbolPartition = Annotated[str, matching(_NAME, "the name of a symbol partition")]
@@ -120,6 +141,9 @@ class Instrument(Table, frozen=True, kw_only=True):
     reference_price: DecimalText | None = None
     volatility_auction_s: Annotated[int, Meta(ge=1, le=86_400, description="seconds, 1 to 86400")] | None = None
     min_notional: _Notional | None = None
+    maker_fee: _Rate | None = None
+    taker_fee: _Rate | None = None
+    cash_settled: bool = False
 
     def find_problems(self) -> Iterator[Problem]:
         for key in ("tick", "lot", "price_band"):
@@ -132,6 +156,8 @@ class Instrument(Table, frozen=True, kw_only=True):
         if self.volatility_auction_s is not None and self.price_band is None:
             yield Problem("volatility_auction_s", "unused without price_band; add a price band or remove the key")
         yield from _check_notional("min_notional", self.min_notional)
+        if self.cash_settled and self.base is not None:
+            yield Problem("base", "not allowed with cash_settled, because a contract is its own asset; remove the key")
 
     def check_quantity(self, key: str, quantity: str, max_lots: int) -> Iterator[Problem]:
         """Yield a problem at `key` unless `quantity` is 1 to `max_lots` whole lots."""
@@ -177,8 +203,15 @@ class Instrument(Table, frozen=True, kw_only=True):
         return None if self.min_notional is None else parse_decimal(self.min_notional)
 
     @property
+    def fee_rates(self) -> tuple[int, int]:
+        """The maker's and the taker's rate, with RATE_DECIMALS decimal places."""
+        return parse_rate(self.maker_fee or "0"), parse_rate(self.taker_fee or "0")
+
+    @property
     def base_asset(self) -> str:
         """The asset that the seller delivers. The default is the symbol, or the first half of a pair."""
+        if self.cash_settled:
+            return self.symbol
         return self.base or (pair["base"] if (pair := _PAIR.fullmatch(self.symbol)) else self.symbol)
 
     @property
@@ -202,6 +235,10 @@ class Participant(Table, frozen=True, kw_only=True):
     credit_check: bool = False
     max_notional: _Notional | None = None
     max_open_orders: Annotated[int, Meta(ge=1, le=10**9, description="1 to 1000000000")] | None = None
+    maker_fees: _Rates = {}
+    taker_fees: _Rates = {}
+    credit_lines: _Amounts = {}
+    opening_balances: _Amounts = {}
 
     def find_problems(self) -> Iterator[Problem]:
         return _check_notional("max_notional", self.max_notional)
@@ -364,6 +401,13 @@ def parse_decimal(text: str) -> tuple[int, int]:
     """Parse `"0.05"` as (5, 2). Trailing zeros set the display precision, so `"0.10"` is (10, 2)."""
     whole, _, fraction = text.partition(".")
     return int(whole + fraction), len(fraction)
+
+
+def parse_rate(percent: str) -> int:
+    """Convert a fee in percent to a rate with RATE_DECIMALS decimal places."""
+    mantissa, decimals = parse_decimal(percent)
+    factor: int = 10 ** (RATE_DECIMALS - 2 - decimals)
+    return mantissa * factor
 
 
 def _count_steps(text: str, step_text: str) -> int:

@@ -13,6 +13,7 @@ import msgspec
 from ordinal.exchange.records.codec import MAX_INT, MAX_SCALE, Payload, try_decode
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.entities import (
+    DEFAULT_QUOTE_SCALE,
     WEEKDAYS,
     Account,
     Asset,
@@ -59,12 +60,14 @@ class InstrumentSet(Payload, frozen=True, tag=Kind.INSTRUMENT_SET.value):
     """Lists an instrument, or replaces its settings. New units or assets halt it and cancel its orders.
 
     A new listing starts in the scheduled phase, or halted if `halted` is set or the symbol was delisted here.
+    `quote_scale` is the number of decimal places of the quote asset, to which fees are rounded.
     """
 
     instrument: Instrument
     halted: bool = False
     who: str = CONFIG
     why: str = ""
+    quote_scale: _Decimals = DEFAULT_QUOTE_SCALE
 
 
 class InstrumentDelisted(Payload, frozen=True, tag=Kind.INSTRUMENT_DELISTED.value):

@@ -15,6 +15,7 @@ import msgspec
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Identifiers, Units
+from ordinal.exchange.records.trading.fees import Fee as Fee
 from ordinal.exchange.records.trading.operator_commands import KillScope
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Route, Side
 from ordinal.exchange.records.trading.phases import TradingPhase as TradingPhase
@@ -173,7 +174,10 @@ class OrderRejected(Response, frozen=True, tag=Kind.ORDER_REJECTED.value):
 
 
 class TradeHalf(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """One order's side of a trade, with the order's state after it. See OrderReport for the fields."""
+    """One order's side of a trade, with the order's state after it. See OrderReport for the fields.
+
+    `fee` is None if no rate applies. In a correction it is the new fee, and in a bust the fee that is reversed.
+    """
 
     participant: str
     session: str
@@ -184,6 +188,7 @@ class TradeHalf(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_u
     cum_qty: int
     leaves_qty: int
     notional: Notional
+    fee: Fee | None = None
 
 
 class Trade(TapeRecord, frozen=True, tag=Kind.TRADE.value):

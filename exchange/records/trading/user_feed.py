@@ -12,6 +12,7 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.trading.fees import Fee
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.trade_tape import OrderReport, Report, ReportPayload
 from ordinal.times import UtcNs
@@ -35,6 +36,7 @@ class Fill(OrderReport, frozen=True, tag=Kind.FILL.value):
     last_qty: int
     liquidity: Liquidity
     trade_number: int
+    fee: Fee | None = None
 
 
 class FillAmended(OrderReport, frozen=True, tag=Kind.FILL_AMENDED.value):
@@ -54,6 +56,7 @@ class FillAmended(OrderReport, frozen=True, tag=Kind.FILL_AMENDED.value):
     quantity: int
     liquidity: Liquidity
     ord_status: OrdStatus
+    fee: Fee | None = None
 
     @property
     def last_qty(self) -> int:

@@ -1,0 +1,53 @@
+"""The fee rates that apply to each participant (docs/operators/fees.md)."""
+
+import msgspec
+
+from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.records.trading.entities import ALL_SYMBOLS, Participant, parse_rate
+from ordinal.exchange.records.trading.fees import Fee, compute_fee
+
+Fees = tuple[Fee | None, Fee | None]
+"""The maker's and the taker's fee for one trade."""
+
+NO_FEES: Fees = None, None
+
+
+class FeeRates(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """`overrides` has the maker's and the taker's rates by symbol, for each participant that has its own."""
+
+    overrides: dict[str, tuple[dict[str, int], dict[str, int]]] = {}
+
+    def set_participant(self, participant: Participant) -> None:
+        """Replace a participant's own rates."""
+        maker = {symbol: parse_rate(percent) for symbol, percent in participant.maker_fees.items()}
+        taker = {symbol: parse_rate(percent) for symbol, percent in participant.taker_fees.items()}
+        if maker or taker:
+            self.overrides[participant.name] = maker, taker
+        else:
+            self.overrides.pop(participant.name, None)
+
+    def find(self, participant: str, instrument: TradedInstrument) -> tuple[int, int]:
+        """Return a participant's rates as a maker and as a taker."""
+        if participant not in self.overrides:
+            return instrument.fee_rates
+        (maker, taker), (maker_rates, taker_rates) = instrument.fee_rates, self.overrides[participant]
+        return (
+            maker_rates.get(instrument.symbol, maker_rates.get(ALL_SYMBOLS, maker)),
+            taker_rates.get(instrument.symbol, taker_rates.get(ALL_SYMBOLS, taker)),
+        )
+
+    def charge(
+        self, instrument: TradedInstrument, maker: str, taker: str, price: int, lots: int, is_auction: bool = False
+    ) -> Fees:
+        """Return the fees of a trade between two participants.
+
+        In an auction, both pay their maker rate. Neither gets a rebate, because no taker's fee would pay for it.
+        """
+        maker_rate, taker_rate = self.find(maker, instrument)[0], self.find(taker, instrument)[not is_auction]
+        if is_auction:
+            maker_rate, taker_rate = max(maker_rate, 0), max(taker_rate, 0)
+        terms = price, lots, instrument.units, instrument.quote_asset, instrument.quote_scale
+        return (
+            compute_fee(maker_rate, *terms) if maker_rate else None,
+            compute_fee(taker_rate, *terms) if taker_rate else None,
+        )
