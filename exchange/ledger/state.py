@@ -6,10 +6,10 @@ from typing import assert_never
 import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.records.ledger.amounts import Amount
+from ordinal.exchange.records.ledger.amounts import Amount, pack_amount
 from ordinal.exchange.records.ledger.credit import BudgetChanged, SetAsideChanged
 from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS
-from ordinal.exchange.records.ledger.trades import Remainder
+from ordinal.exchange.records.ledger.trades import Remainder, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import (
     AccountOpened,
     AlertReason,
@@ -31,12 +31,17 @@ from ordinal.times import SECOND_NS, UtcNs
 STATE_PART = "state"
 """The only part of the transactor's snapshot that the view needs."""
 
+_TRADING = (TradeExecuted,)
+"""The operations whose entries are profit or loss. All other entries count as deposits or withdrawals."""
+
 
 class Account(msgspec.Struct, array_like=True, gc=False):
     """An account's (total, held) by asset, and the id of its latest transaction with an entry, or 0."""
 
     balances: dict[str, tuple[Amount, Amount]] = {}
     last_id: int = 0
+    net_deposits: dict[str, Amount] = {}
+    """By asset, the part of the total that does not come from trading."""
 
 
 class AssetCredit(msgspec.Struct, array_like=True, gc=False):
@@ -106,18 +111,21 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         details = transaction.details
         for effect in details.effects:
             self._apply_effect(effect)
-        self.apply_entries(transaction.id, transaction.entries)
+        self.apply_entries(transaction.id, transaction.entries, isinstance(transaction.operation, _TRADING))
         for alert in details.alerts:
             self.alert_counts[alert.reason] = self.alert_counts.get(alert.reason, 0) + 1
             self.last_alert = transaction.id
 
-    def apply_entries(self, transaction_id: int, entries: Iterable[Entry]) -> None:
+    def apply_entries(self, transaction_id: int, entries: Iterable[Entry], is_trading: bool = False) -> None:
         """Apply the next transaction, if it consists only of entries."""
         self.last_id = transaction_id
         for entry in entries:
             account = self.accounts[entry.account]
             account.balances[entry.asset] = entry.total, entry.held
             account.last_id = transaction_id
+            if not is_trading and entry.amount:
+                deposits = account.net_deposits
+                deposits[entry.asset] = pack_amount(int(deposits.get(entry.asset, 0)) + int(entry.amount))
 
     def _limit_holds(self, now: UtcNs) -> None:
         """Let no hold last longer than its timeout from `now`, as one would that was placed while time was ahead."""

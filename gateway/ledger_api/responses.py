@@ -56,10 +56,11 @@ class Page(Response, Generic[_Item], frozen=True):
 
 
 class Balance(Response, frozen=True):
-    """The balance in one asset. `total` includes `held`."""
+    """The balance in one asset. `total` includes `held`. `net_deposits` is the part that does not come from trading."""
 
     total: str
     held: str
+    net_deposits: str
 
 
 class Balances(Response, frozen=True):

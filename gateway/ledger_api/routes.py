@@ -120,9 +120,9 @@ async def submit_batch(context: Context, parameters: _Submit, body: Batch) -> li
 async def get_balances(context: Context, parameters: _Account) -> responses.Balances:
     """Return an account's balances."""
     check_account(context.token, parameters.account)
-    format_amount = context.presenter.format_amount
+    format_amount, deposits = context.presenter.format_amount, context.queries.net_deposits(parameters.account)
     balances = {
-        asset: responses.Balance(format_amount(total, asset), format_amount(held, asset))
+        asset: responses.Balance(*(format_amount(each, asset) for each in (total, held, deposits.get(asset, 0))))
         for asset, (total, held) in context.queries.balances(parameters.account).items()
     }
     return responses.Balances(parameters.account, balances)

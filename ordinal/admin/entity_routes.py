@@ -23,7 +23,7 @@ from ordinal.admin.halts import lock_halts, replay_sequenced
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.plan import Plan, Wanted, list_absent
 from ordinal.admin.writer import WILL_COMPLETE
-from ordinal.client.admin_messages import PREFIX, Apply, Command, Keys, Result, SetPassword, TokenResult
+from ordinal.client.admin_messages import PREFIX, Apply, Command, Keys, Result, SetLeaderboard, SetPassword, TokenResult
 from ordinal.config.demo_credentials import check_demo_credentials, find_guarded_host
 from ordinal.config.entity_checks import Entities, list_names
 from ordinal.errors import CheckFailedError, CommandError, UnknownNameError
@@ -182,6 +182,19 @@ async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -
         exists = participant.name in context.writer.log.state.participants
         outcome = _describe_upsert("participant", participant.name, exists, parameters.only_new)
         return await _change(context, peer, Wanted(Entities(participants=(participant,))), why, outcome)
+
+
+async def set_leaderboard(context: Context, parameters: Request, body: SetLeaderboard) -> Result:
+    """Set the key `leaderboard` of the named participants, or of all. Any client can read a public member's PnL."""
+    async with _claim(context) as peer:
+        records = context.writer.log.state.participants
+        for name in body.participants:
+            if name not in records:
+                raise UnknownNameError(f"no participant {name}; allowed: {list_names(records)}")
+        names = dict.fromkeys(body.participants or records)
+        changed = tuple(msgspec.structs.replace(records[name].participant, leaderboard=body.public) for name in names)
+        outcome = f"{'shown on' if body.public else 'hidden from'} the leaderboard"
+        return await _change(context, peer, Wanted(Entities(participants=changed)), body.why, outcome)
 
 
 async def put_account(context: Context, parameters: _PutNamed, body: Keys) -> Result:
@@ -425,5 +438,6 @@ ENTITY_ROUTES = (
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/disable", disable_session, "market_operator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/enable", enable_session, "market_operator"),
     Route("POST", f"{PREFIX}/tokens/{{name}}/revoke", revoke_token, "administrator"),
+    Route("POST", f"{PREFIX}/leaderboard", set_leaderboard, "administrator"),
     Route("POST", f"{PREFIX}/apply", apply_entities, "administrator"),
 )

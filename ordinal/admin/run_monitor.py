@@ -28,7 +28,9 @@ from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi
 from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.console.application import build_application, build_public_application
 from ordinal.monitor.console.openapi import build_document
+from ordinal.monitor.console.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES, add_valuation_routes
 from ordinal.monitor.monitor import Monitor
+from ordinal.monitor.valuation import Valuer
 
 log = logger()
 
@@ -68,9 +70,13 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
     add_token_routes(main, operator, monitor, limits.timeout_ms)
     local = create_application(OPENAPI_PATH, partial(build_document, ADMIN_ROUTES), limits.timeout_ms)
     add_socket_routes(local, operator, limits.timeout_ms)
+    valuer = Valuer(monitor, source)
+    for application in (main, local):
+        add_valuation_routes(application, VALUATION_ROUTES, valuer, limits.timeout_ms)
     ports = [(entry.host, entry.port, main, _for_operators(entry.tls))] if extension is None else []
     if entry.public_port is not None:
         public = build_public_application(monitor, api)
+        add_valuation_routes(public, [LEADERBOARD_ROUTE], valuer, limits.timeout_ms)
         ports.append((entry.public_host or entry.host, entry.public_port, public, entry.tls))
 
     async with AsyncExitStack() as stack:

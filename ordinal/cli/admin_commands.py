@@ -23,10 +23,12 @@ from ordinal.client.admin_messages import (
     Participants,
     PastCommands,
     Quarantine,
+    Ranking,
     Result,
     Sessions,
     SetPhase,
     Tokens,
+    Valuation,
 )
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import PURPOSES
@@ -417,6 +419,36 @@ async def list_orders(
 async def list_commands(admin: AdminClient, limit: _Limit = 100) -> PastCommands:
     """List the latest commands with their authors, newest first."""
     return await admin.list_commands(limit)
+
+
+@api_command(admin_app, "valuation", "ACME")
+async def show_valuation(
+    admin: AdminClient, participant: Annotated[str, typer.Argument(metavar="PARTICIPANT", help="Such as ACME.")]
+) -> Valuation:
+    """Show a member's positions at the last prices, with its equity and PnL."""
+    return await admin.get_valuation(participant)
+
+
+@api_command(admin_app, "ranking", "--limit 10")
+async def show_ranking(
+    admin: AdminClient,
+    search: Annotated[str, typer.Option(help="Only members with this in their names.", show_default=False)] = "",
+    offset: Annotated[int, typer.Option(min=0, help="The number of members to skip.")] = 0,
+    limit: Annotated[int, typer.Option(min=1, max=1_000, help="The most to list.")] = 100,
+) -> Ranking:
+    """List the members by PnL, highest first."""
+    return await admin.get_ranking(search, offset, limit)
+
+
+@api_command(admin_app, "leaderboard", "show ACME BOLT")
+async def set_leaderboard(
+    admin: AdminClient,
+    action: Annotated[Literal["show", "hide"], typer.Argument(metavar="ACTION", help="show or hide.")],
+    participants: Annotated[list[str] | None, typer.Argument(metavar="PARTICIPANT", help="Default: all.")] = None,
+    why: Why = "",
+) -> Result:
+    """Show or hide members on the public leaderboard, which has their names, ranks and PnL."""
+    return await admin.set_leaderboard(action == "show", participants or (), why)
 
 
 def _check_scope(scope: str, name: str) -> None:

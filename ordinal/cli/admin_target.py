@@ -16,9 +16,10 @@ import uvloop
 from ordinal.admin.attribution import build_attribution
 from ordinal.admin.service import OperatorService
 from ordinal.cli.deployment_target import find_deployment
+from ordinal.cli.ledger_output import print_rows
 from ordinal.cli.parameters import Data, Json, PortBase
 from ordinal.client.admin import AdminClient, connect_admin
-from ordinal.client.admin_messages import AdminCall, Result
+from ordinal.client.admin_messages import PREFIX, AdminCall, Ranking, Result, Valuation
 from ordinal.config.deployment import admin_socket
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
 from ordinal.exchange.operating_system import name_unix_user
@@ -102,6 +103,8 @@ class AdminTarget:
                 except ApiError as error:
                     if error.code != "unreachable":
                         raise
+            if not call.path.startswith(PREFIX):  # it needs the monitor's market data
+                raise UnreachableError(f"{name_venue(venue, data_dir)}: no monitor responds; start the venue")
             if await poll_partitions(deployment.observer) is None:
                 raise UnreachableError(
                     f"{name_venue(venue, data_dir)}: the venue is not running; nothing was published"
@@ -125,6 +128,12 @@ def print_response(response: msgspec.Struct, as_json: bool) -> None:
         print(msgspec.json.encode(response).decode())
     elif isinstance(response, Result):
         print(*map(printable, response.message.split("\n")), sep="\n")
+    elif isinstance(response, Ranking):
+        print_rows(response.members)
+        print(f"{len(response.members)} of {response.total} members; amounts in {response.currency}")
+    elif isinstance(response, Valuation):
+        print_rows(response.positions, empty="no positions")
+        print(f"equity {response.equity}, net deposits {response.net_deposits}, PnL {response.pnl} {response.currency}")
     else:
         for item in msgspec.to_builtins(msgspec.structs.astuple(response)[0]):
             shown = {key: value for key, value in item.items() if value not in (None, "", (), [], {}, False)}

@@ -11,6 +11,7 @@ from ordinal.exchange.record_text import printable
 from ordinal.gateway.ledger_api.responses import Balances, Entry, Outcome, Page, Status, Transaction
 
 _NUMBERS = {"id", "amount", "total", "held", "available", "set_aside", "scale", "version", "key", "value", "code"}
+_NUMBERS |= {"net_deposits", "quantity", "price", "rank", "equity", "pnl", "unpriced"}
 
 
 def print_json(result: object) -> None:
@@ -44,6 +45,7 @@ def print_outcomes(outcomes: Sequence[Outcome]) -> None:
 def print_balances(balances: Balances) -> None:
     """Print one row per asset."""
     rows = ({"asset": asset, **asdict(balance)} for asset, balance in balances.balances.items())
+    rows = ({name: value for name, value in row.items() if name != "net_deposits"} for row in rows)
     print_rows(rows, empty="all balances are zero")
 
 

@@ -10,7 +10,7 @@ Every method raises ApiError if its request fails. None is retried.
 import asyncio
 import io
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Literal, TypeVar
@@ -20,6 +20,8 @@ import msgspec
 from ordinal.client.admin_messages import (
     KEY_HEADER,
     PREFIX,
+    RANKING_PATH,
+    VALUATION_PATH,
     AcceptDamage,
     Activate,
     AdminCall,
@@ -32,12 +34,15 @@ from ordinal.client.admin_messages import (
     Participants,
     PastCommands,
     Quarantine,
+    Ranking,
     Result,
     Sessions,
+    SetLeaderboard,
     SetPassword,
     SetPhase,
     TokenResult,
     Tokens,
+    Valuation,
     VenueEntities,
 )
 from ordinal.client.http import NotSentError, convert_client_errors, format_target, open_http
@@ -110,6 +115,11 @@ class AdminClient:
         return await self._post(
             "/sessions/{comp_id}/password", SetPassword(password=password, why=why), comp_id=comp_id
         )
+
+    async def set_leaderboard(self, public: bool, participants: Iterable[str] = (), why: str = "") -> Result:
+        """Show or hide participants on the public leaderboard: the named ones, or else all."""
+        body = SetLeaderboard(public=public, participants=tuple(participants), why=why)
+        return await self._post("/leaderboard", body)
 
     # --- the market
 
@@ -195,6 +205,16 @@ class AdminClient:
     async def list_commands(self, limit: int = 100) -> PastCommands:
         """Return the latest commands."""
         return await self._get(PastCommands, "/commands", limit=str(limit))
+
+    async def get_valuation(self, participant: str) -> Valuation:
+        """Return a member's positions at the last prices, with its equity and PnL."""
+        call = AdminCall("GET", VALUATION_PATH, {"participant": participant})
+        return msgspec.json.decode(await self.send(call), type=Valuation)
+
+    async def get_ranking(self, search: str = "", offset: int = 0, limit: int = 100) -> Ranking:
+        """Return the members by PnL, optionally only those with `search` in their names."""
+        call = AdminCall("GET", RANKING_PATH, {"search": search, "offset": str(offset), "limit": str(limit)})
+        return msgspec.json.decode(await self.send(call), type=Ranking)
 
     async def _get(self, schema: type[_Response], path: str, **parameters: str) -> _Response:
         return msgspec.json.decode(await self.send(AdminCall("GET", PREFIX + path, parameters)), type=schema)

@@ -10,6 +10,8 @@ from ordinal.exchange.records.trading.operator_commands import MAX_AUCTION_S
 from ordinal.gateway.http.schemas import Request
 
 PREFIX = "/api/v1/admin"
+RANKING_PATH = "/api/v1/operator/ranking"
+VALUATION_PATH = "/api/v1/operator/valuation"
 KEY_HEADER = "Idempotency-Key"
 
 Keys = dict[str, Any]
@@ -53,6 +55,13 @@ class SetPassword(Command, frozen=True, kw_only=True):
     """A session's new password."""
 
     password: str
+
+
+class SetLeaderboard(Command, frozen=True, kw_only=True):
+    """Whether the public leaderboard shows `participants`, or all current participants if there are none."""
+
+    public: bool
+    participants: Annotated[tuple[str, ...], Meta(max_length=10_000)] = ()
 
 
 class Quarantine(Command, frozen=True, kw_only=True):
@@ -200,3 +209,59 @@ class PastCommands(Struct, frozen=True):
     """The latest commands, newest first."""
 
     commands: list[PastCommand]
+
+
+class Position(Struct, frozen=True):
+    """A member's balance of one asset. `price` and `value` are in the valuation's currency, or null without a price."""
+
+    asset: str
+    quantity: str
+    net_deposits: str
+    price: str | None
+    value: str | None
+
+
+class Valuation(Struct, frozen=True):
+    """A member's positions, cash included, at the last prices. `pnl` is `equity` minus `net_deposits`."""
+
+    participant: str
+    currency: str
+    equity: str
+    net_deposits: str
+    pnl: str
+    positions: list[Position]
+
+
+class Standing(Struct, frozen=True):
+    """A member's rank and totals. These leave out its positions without a price, which `unpriced` counts."""
+
+    rank: int
+    participant: str
+    equity: str
+    net_deposits: str
+    pnl: str
+    unpriced: int
+
+
+class Ranking(Struct, frozen=True):
+    """A page of the members by PnL, in `currency`. `total` counts all that match."""
+
+    members: list[Standing]
+    total: int
+    currency: str
+
+
+class PublicStanding(Struct, frozen=True):
+    """A member's rank among those on the leaderboard."""
+
+    rank: int
+    participant: str
+    pnl: str
+
+
+class Leaderboard(Struct, frozen=True):
+    """A page of the public members by PnL. `total` counts all that match. `currency` is null if none is public."""
+
+    members: list[PublicStanding]
+    total: int
+    currency: str | None

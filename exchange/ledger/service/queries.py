@@ -18,6 +18,7 @@ from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_view
 from ordinal.exchange.ledger.state import Account, AssetCredit, LedgerState
 from ordinal.exchange.pacer import Pacer
+from ordinal.exchange.records.ledger.amounts import Amount
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import FunctionChanged, Hold, Transaction, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
@@ -164,6 +165,10 @@ class LedgerQueries:
         """Return an account's balance in each asset in which it has had an entry, ordered by asset."""
         balances = sorted(self._require_account(account).balances.items())
         return {asset: Balance(int(total), int(held)) for asset, (total, held) in balances}
+
+    def net_deposits(self, account: str) -> Mapping[str, Amount]:
+        """Return, by asset, the part of an account's total that does not come from trading. Omitted assets have 0."""
+        return self._require_account(account).net_deposits
 
     def budgets(self, account: str) -> dict[str, AssetCredit]:
         """Return an account's credit budgets, ordered by asset. Only a credit-checked participant has any."""

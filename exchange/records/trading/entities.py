@@ -239,6 +239,7 @@ class Participant(Table, frozen=True, kw_only=True):
     taker_fees: _Rates = {}
     credit_lines: _Amounts = {}
     opening_balances: _Amounts = {}
+    leaderboard: bool = False
 
     def find_problems(self) -> Iterator[Problem]:
         return _check_notional("max_notional", self.max_notional)

@@ -17,6 +17,7 @@ from ordinal.gateway.public_api.messages import ClientMessage, ServerMessage, Up
 from ordinal.gateway.public_api.server import ROUTES, STREAM_PATH
 from ordinal.monitor.console.access import OPERATOR_PREFIX
 from ordinal.monitor.console.operator_routes import CONSOLE_ROUTES
+from ordinal.monitor.console.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES
 
 _ERROR_CODES = (
     "invalid_request",
@@ -44,7 +45,7 @@ _KEY_PARAMETER = {"name": KEY_HEADER, "in": "header", "required": False, "schema
 
 def build_document(admin_routes: tuple[Route, ...] = ()) -> Json:
     """Return the document of the monitor's own port."""
-    document = _describe_routes((*ROUTES, *CONSOLE_ROUTES, *admin_routes))
+    document = _describe_routes((*ROUTES, *CONSOLE_ROUTES, *VALUATION_ROUTES, *admin_routes))
     for route in admin_routes:
         if route.method != "GET" and route.role:
             document["paths"][route.path][route.method.lower()]["parameters"].append(_KEY_PARAMETER)
@@ -53,7 +54,7 @@ def build_document(admin_routes: tuple[Route, ...] = ()) -> Json:
 
 def build_public_document() -> Json:
     """Return the document of the public port."""
-    return _describe_routes(ROUTES)
+    return _describe_routes((*ROUTES, LEADERBOARD_ROUTE))
 
 
 def _describe_routes(routes: tuple[Route, ...]) -> Json:

@@ -3,17 +3,12 @@
 Docstrings appear in the OpenAPI document.
 """
 
-from collections.abc import Awaitable, Callable
-from typing import TypeVar
-
 from aiohttp import web
 
 from ordinal.client.ledger import LedgerClient
-from ordinal.client.ledger_operator import call_ledger
 from ordinal.exchange.record_text import printable, time_text
 from ordinal.exchange.telemetry.status import DecoderHostStatus, GatewayStatus, SessionStatus, select_latest_sessions
 from ordinal.gateway.http.application import add_routes, list_parameters, send_result
-from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
@@ -35,12 +30,11 @@ from ordinal.monitor.console.operator_responses import (
 )
 from ordinal.monitor.monitor import Monitor
 from ordinal.monitor.pipeline import Pipeline
+from ordinal.monitor.valuation import read_ledger
 from ordinal.polling import group_rejected_logons, select_statuses
 
 _ACCOUNTS_PER_PAGE = 25
 _ASSETS_PER_ACCOUNT = 12
-_LEDGER_TIMEOUT_S = 2
-_Result = TypeVar("_Result")
 
 
 class _BalancesQuery(Request, frozen=True):
@@ -139,32 +133,19 @@ async def list_balances(context: _Context, parameters: _BalancesQuery) -> Page[A
         page = await ledger.list_accounts(parameters.cursor, _ACCOUNTS_PER_PAGE, parameters.search)
         return Page([await _read_account(ledger, account, assets) for account in page.items], page.next)
 
-    return await _ask_ledger(context, read_page)
+    return await read_ledger(context.monitor.config, read_page)
 
 
 async def list_account_balances(context: _Context, parameters: _AccountQuery) -> AccountRow:
     """List the balances of one account. `search` matches an asset."""
-    return await _ask_ledger(context, lambda ledger: _read_account(ledger, parameters.account, parameters))
+    return await read_ledger(
+        context.monitor.config, lambda ledger: _read_account(ledger, parameters.account, parameters)
+    )
 
 
 async def _read_account(ledger: LedgerClient, account: str, assets: Search) -> AccountRow:
     page, total = assets.select((await ledger.get_balances(account)).balances.items(), lambda it: (it[0],))
     return AccountRow(account, dict(page), total)
-
-
-async def _ask_ledger(context: _Context, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
-    config = context.monitor.config
-    assert config.monitor is not None
-    if not config.monitor.list_running("ledger"):
-        raise ApiError("not_found", "the config has no ledger service; without process tables, an [[asset]] adds it")
-    try:
-        return await call_ledger(config, config.monitor.list_running("ledger"), request, _LEDGER_TIMEOUT_S)
-    except ApiError as error:
-        if error.code == "unknown_account":
-            raise ApiError("not_found", error.message) from error
-        if error.code == "unreachable":
-            raise ApiError("not_ready", "no ledger service responds; see /health/ready") from error
-        raise
 
 
 CONSOLE_ROUTES = (

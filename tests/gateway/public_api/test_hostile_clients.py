@@ -108,7 +108,7 @@ async def test_public_port_serves_only_the_public_api(venue: RunningVenue) -> No
         async with session.get("/api/v1/openapi.json", headers=PAGE) as response:
             assert response.headers["Access-Control-Allow-Origin"] == "https://app.test"
             names = [path.removeprefix("/api/v1/") for path in (await response.json())["paths"]]
-        assert names == ["instruments", "book", "trades", "candles", "stream"]
+        assert names == ["instruments", "book", "trades", "candles", "leaderboard", "stream"]
         for path in (
             "/",
             "/metrics",

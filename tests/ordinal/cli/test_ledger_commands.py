@@ -80,7 +80,7 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
         assert asyncio.run(read_total(venue.port_base + 70, "demo")) == "1200.50"
 
         expected = {
-            "balance a --json": '{"account": "a", "balances": {"GBP": {"total": "747.00", "held": "7.00"}}}\n',
+            "balance a --json": '{"account": "a", "balances": {"GBP": {"total": "747.00", "held": "7.00", ',
             "balance @fees": "asset  total  held\nGBP     2.50  0.00\n",
             f"transaction {number}": "reference  \\x1b[2J\n",
             "history b --limit 1": "deposit    GBP    1000.00  1200.50  0.00\n",

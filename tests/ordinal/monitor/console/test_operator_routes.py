@@ -86,8 +86,8 @@ def test_book_at_a_past_position(traded: TradedVenue) -> None:
 def test_balances(traded: TradedVenue) -> None:
     page = get(traded, "balances", lambda page: any(item["balances"] for item in page["items"]))
     assert {item["account"]: item["balances"] for item in page["items"]}["BOLT"] == {
-        "BETA": {"total": "-40", "held": "0"},
-        "USD": {"total": "396.00", "held": "0.00"},
+        "BETA": {"total": "-40", "held": "0", "net_deposits": "0"},
+        "USD": {"total": "396.00", "held": "0.00", "net_deposits": "0.00"},
     }
 
 

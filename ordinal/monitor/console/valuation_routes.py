@@ -1,0 +1,76 @@
+"""The routes for valuations, the ranking and the public leaderboard. Docstrings appear in the OpenAPI document."""
+
+from collections.abc import Iterable
+from typing import Annotated
+
+from aiohttp import web
+from msgspec import Meta
+
+from ordinal.client.admin_messages import (
+    RANKING_PATH,
+    VALUATION_PATH,
+    Leaderboard,
+    PublicStanding,
+    Ranking,
+    Standing,
+    Valuation,
+)
+from ordinal.gateway.http.application import add_routes, list_parameters, send_result
+from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.schemas import Request
+from ordinal.monitor.valuation import Valuer, rank_by_pnl
+
+
+class _Member(Request, frozen=True):
+    participant: Annotated[str, Meta(max_length=64)]
+
+
+class _RankingQuery(Request, frozen=True):
+    search: Annotated[str, Meta(max_length=64, description="Part of a participant's name, in any case.")] = ""
+    offset: Annotated[int, Meta(ge=0, le=10**9, description="The number of members to skip.")] = 0
+    limit: Annotated[int, Meta(ge=1, le=1_000, description="The largest number of members.")] = 100
+
+    def select(self, members: list[Standing]) -> tuple[list[Standing], int]:
+        """Return the page, and the number of members that match."""
+        found = [each for each in members if self.search.lower() in each.participant.lower()]
+        return found[self.offset : self.offset + self.limit], len(found)
+
+
+async def get_valuation(valuer: Valuer, parameters: _Member) -> Valuation:
+    """Return a member's positions at the last prices, with its equity and PnL."""
+    return await valuer.value_member(parameters.participant)
+
+
+async def get_ranking(valuer: Valuer, parameters: _RankingQuery) -> Ranking:
+    """List the members by PnL, highest first. The result is cached for a second, or longer in a large venue."""
+    currency, members = await valuer.rank_members()
+    return Ranking(*parameters.select(members), currency)
+
+
+async def get_leaderboard(valuer: Valuer, parameters: _RankingQuery) -> Leaderboard:
+    """List the members that the operator has made public, ranked among themselves by PnL."""
+    if not valuer.list_public_members():
+        return Leaderboard([], 0, None)
+    currency, members = await valuer.rank_members()
+    public = valuer.list_public_members()
+    page, total = parameters.select(rank_by_pnl(each for each in members if each.participant in public))
+    return Leaderboard([PublicStanding(each.rank, each.participant, each.pnl) for each in page], total, currency)
+
+
+LEADERBOARD_ROUTE = Route("GET", "/api/v1/leaderboard", get_leaderboard)
+VALUATION_ROUTES = (
+    Route("GET", VALUATION_PATH, get_valuation),
+    Route("GET", RANKING_PATH, get_ranking),
+    LEADERBOARD_ROUTE,
+)
+
+
+def add_valuation_routes(
+    application: web.Application, routes: Iterable[Route], valuer: Valuer, timeout_ms: int
+) -> None:
+    """Add some of VALUATION_ROUTES to an application, which must guard the operator's."""
+
+    async def serve(route: Route, request: web.Request) -> web.StreamResponse:
+        return await send_result(request, await route.call(valuer, list_parameters(request)), timeout_ms)
+
+    add_routes(application, routes, serve)
