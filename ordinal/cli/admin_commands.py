@@ -434,7 +434,7 @@ async def show_ranking(
     admin: AdminClient,
     search: Annotated[str, typer.Option(help="Only members with this in their names.", show_default=False)] = "",
     offset: Annotated[int, typer.Option(min=0, help="The number of members to skip.")] = 0,
-    limit: Annotated[int, typer.Option(min=1, max=1_000, help="The most to list.")] = 100,
+    limit: _Limit = 100,
 ) -> Ranking:
     """List the members by PnL, highest first."""
     return await admin.get_ranking(search, offset, limit)

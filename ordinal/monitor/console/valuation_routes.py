@@ -18,6 +18,7 @@ from ordinal.client.admin_messages import (
 from ordinal.gateway.http.application import add_routes, list_parameters, send_result
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import Request
+from ordinal.gateway.http.search import Search
 from ordinal.monitor.valuation import Valuer, rank_by_pnl
 
 
@@ -25,15 +26,8 @@ class _Member(Request, frozen=True):
     participant: Annotated[str, Meta(max_length=64)]
 
 
-class _RankingQuery(Request, frozen=True):
-    search: Annotated[str, Meta(max_length=64, description="Part of a participant's name, in any case.")] = ""
-    offset: Annotated[int, Meta(ge=0, le=10**9, description="The number of members to skip.")] = 0
-    limit: Annotated[int, Meta(ge=1, le=1_000, description="The largest number of members.")] = 100
-
-    def select(self, members: list[Standing]) -> tuple[list[Standing], int]:
-        """Return the page, and the number of members that match."""
-        found = [each for each in members if self.search.lower() in each.participant.lower()]
-        return found[self.offset : self.offset + self.limit], len(found)
+def _select(parameters: Search, members: Iterable[Standing]) -> tuple[list[Standing], int]:
+    return parameters.select(members, lambda member: (member.participant,))
 
 
 async def get_valuation(valuer: Valuer, parameters: _Member) -> Valuation:
@@ -41,19 +35,19 @@ async def get_valuation(valuer: Valuer, parameters: _Member) -> Valuation:
     return await valuer.value_member(parameters.participant)
 
 
-async def get_ranking(valuer: Valuer, parameters: _RankingQuery) -> Ranking:
+async def get_ranking(valuer: Valuer, parameters: Search) -> Ranking:
     """List the members by PnL, highest first. The result is cached for a second, or longer in a large venue."""
     currency, members = await valuer.rank_members()
-    return Ranking(*parameters.select(members), currency)
+    return Ranking(*_select(parameters, members), currency)
 
 
-async def get_leaderboard(valuer: Valuer, parameters: _RankingQuery) -> Leaderboard:
+async def get_leaderboard(valuer: Valuer, parameters: Search) -> Leaderboard:
     """List the members that the operator has made public, ranked among themselves by PnL."""
     if not valuer.list_public_members():
         return Leaderboard([], 0, None)
     currency, members = await valuer.rank_members()
     public = valuer.list_public_members()
-    page, total = parameters.select(rank_by_pnl(each for each in members if each.participant in public))
+    page, total = _select(parameters, rank_by_pnl(each for each in members if each.participant in public))
     return Leaderboard([PublicStanding(each.rank, each.participant, each.pnl) for each in page], total, currency)
 
 
