@@ -15,8 +15,7 @@ from ordinal.client.ledger_operator import call_ledger
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.market_data.state import InstrumentState
 from ordinal.exchange.record_text import price_text
-from ordinal.exchange.records.ledger.trades import DEFAULT_QUOTE_SCALE
-from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET
+from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE
 from ordinal.gateway.http.errors import ApiError
 from ordinal.gateway.ledger_api.responses import Balance
 from ordinal.gateway.public_api.source import MarketDataSource
