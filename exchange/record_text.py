@@ -16,6 +16,7 @@ from ordinal.exchange.records.tables import Table
 from ordinal.exchange.records.trading import order_entry
 from ordinal.exchange.records.trading.entities import ANY_PRECISION, Units
 from ordinal.exchange.records.trading.operator_commands import KillScope
+from ordinal.exchange.records.trading.trade_tape import Fee
 from ordinal.times import MICROSECOND_NS, SECOND_NS, UtcNs
 
 
@@ -159,6 +160,16 @@ def quantity_text(lots: int, units: Units) -> str:
     """Format a quantity in lots with the decimals of the lot size."""
     _, _, mantissa, decimals = units
     return _format_in_units(lots * mantissa, decimals, units)
+
+
+def fee_text(fee: Fee) -> str:
+    """Format the amount of a fee, without its asset: `4.22`, or `-1.05` for a rebate."""
+    return decimal_text(int(fee.amount), fee.decimals).decode()
+
+
+def find_fee_currency(fee: Fee) -> str | None:
+    """Return a fee's asset as a currency code for members, or None if it has other than letters and digits."""
+    return fee.asset if fee.asset.isalnum() else None
 
 
 def _format_in_units(value: int, decimals: int, units: Units) -> str:

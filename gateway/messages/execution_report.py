@@ -52,6 +52,7 @@ from ordinal.gateway.messages.value_texts import (
     TradeDates,
     UnitTexts,
     average_price,
+    format_fee,
     format_optional,
 )
 
@@ -122,10 +123,10 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
     if type(report) is OrderAccepted:
         order, texts = report.attributes, UNIT_TEXTS[report.units]
         shared = order.account, order.symbol, order.side, order.order_type, order.time_in_force, order.options
-        order_id, quantity = f"{partition}-{report.cause}", texts.quantities[order.quantity]
+        order_id, quantity = f"{partition}-{report.order_position}", texts.quantities[order.quantity]
         text = (
-            f"37={order_id}\x0117={order_id}-{report.ordinal}\x01150=0\x0139=0\x0111={report.cl_ord_id}\x01"
-            f"{texts.attributes[shared]}38={quantity}\x01{texts.price_fields[order.price]}"
+            f"37={order_id}\x0117={partition}-{report.cause}-{report.ordinal}\x01150=0\x0139=0\x01"
+            f"11={report.cl_ord_id}\x01{texts.attributes[shared]}38={quantity}\x01{texts.price_fields[order.price]}"
             f"151={quantity}\x0114=0\x016=0\x0160={TIME_TEXTS[report.transact_time]}\x01"
         )
     elif type(report) is Fill:
@@ -149,6 +150,8 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
             f"151={quantities[report.leaves_qty]}\x0114={quantities[cum_qty]}\x016={avg_px}\x01"
             f"75={dates.format(report.transact_time)}\x0160={TIME_TEXTS[report.transact_time]}\x01"
         )
+        if report.fee is not None:
+            text += format_fee(report.fee)
     elif type(report) is OrderCanceled:
         text = _format_canceled(report, partition, session)
     elif type(report) is OrderReplaced:
@@ -255,7 +258,7 @@ def _format_amended(report: FillAmended, partition: str, dates: TradeDates) -> s
     return (
         f"{_format_order(report, partition, event)}19={ref_exec_id}\x01527={trade_id}\x01"
         f"32={texts.quantities[report.last_qty]}\x0131={texts.prices[report.price]}\x01"
-        f"{_LIQUIDITY_FIELDS[report.liquidity]}75={dates.format(report.trade_time)}\x01"
+        f"{_LIQUIDITY_FIELDS[report.liquidity]}75={dates.format(report.trade_time)}\x01{format_fee(report.fee)}"
     )
 
 

@@ -24,6 +24,7 @@ from ordinal.gateway.messages.value_texts import (
     UTC_DATES,
     TradeDates,
     average_price,
+    format_fee,
     format_optional,
 )
 from ordinal.times import UtcNs
@@ -214,5 +215,5 @@ def trade_capture_report(
         f"6={avg_px}\x0160={time}\x01"
         f"552=1\x0154={attributes.side}\x0137={order_id}\x0111={fill.cl_ord_id}\x01"
         f"{format_optional(Tag.ACCOUNT, attributes.account)}40={ORDER_TYPE_CODES[attributes.order_type]}\x01"
-        f"58=LIQUIDITY_{fill.liquidity.name}\x01"
+        f"{format_fee(fill.fee)}58=LIQUIDITY_{fill.liquidity.name}\x01"
     ).encode("latin-1")

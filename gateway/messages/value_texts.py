@@ -4,11 +4,11 @@ import re
 from collections.abc import Callable, Iterable
 from typing import Final, TypeVar
 
-from ordinal.exchange.record_text import price_text, quantity_text, shortest_text
+from ordinal.exchange.record_text import fee_text, find_fee_currency, price_text, quantity_text, shortest_text
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType
 from ordinal.exchange.records.trading.reference_data import CalendarSet
-from ordinal.exchange.records.trading.trade_tape import Notional
+from ordinal.exchange.records.trading.trade_tape import Fee, Notional
 from ordinal.exchange.reference.trading_calendar import TradingCalendar
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.dictionary.tags import Tag
@@ -116,6 +116,13 @@ def average_price(notional: Notional, cum_qty: int, units: Units) -> str:
 def format_optional(tag: bytes, value: str | None) -> str:
     """Format a field, or return an empty string if the value is None."""
     return "" if value is None else f"{tag.decode()}={value}\x01"
+
+
+def format_fee(fee: Fee | None) -> str:
+    """Format Commission(12) as an absolute amount with its currency, or return an empty string if no rate applies."""
+    if fee is None:
+        return ""
+    return f"12={fee_text(fee)}\x0113=3\x01{format_optional(Tag.COMM_CURRENCY, find_fee_currency(fee))}"
 
 
 SECURITY_ID_SOURCES = {"isin": "4", "cusip": "1", "sedol": "2", "ric": "5", "figi": "S"}

@@ -25,7 +25,8 @@ from ordinal.exchange.streams.api import HistoryRemovedError, LogError
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.gateway.message_log.files import MessageLogEntry, read_session
 from ordinal.history.messages import entry_to_json, find_gateway_logs, format_entry, search_messages
-from ordinal.history.reporting.export import FileFormat, check_format, export_events
+from ordinal.history.reporting.export import FileFormat, check_format, export_events, export_member_trades
+from ordinal.history.reporting.member_trades import MemberTrades
 from ordinal.history.reporting.merged_tape import Coverage, MergedTape, parse_cut
 from ordinal.history.reporting.surveillance import analyze_events, print_findings
 from ordinal.history.venue_log import fetch_partitions, observer_config, read_log_with_ends
@@ -97,6 +98,14 @@ def export(
     config: Config,
     day: Day = None,
     after: After = None,
+    participant: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME",
+            help="Write only this member's trade file, which `ordinal dropcopy reconcile` reads.",
+            autocompletion=completion.participants,
+        ),
+    ] = None,
     out: Annotated[Path, typer.Option(metavar="DIR", help="The directory for the files.")] = Path(),
     file_format: Annotated[FileFormat, typer.Option("--format", help="The format of the files.")] = FileFormat.CSV,
     as_json: Json = False,
@@ -115,12 +124,18 @@ def export(
         label = [] if tape.day is None else [str(tape.day)]
         if cut is not None:
             label += ["after", *(str(cut[partition]) for partition in sorted(cut))]
-        orders, trades = export_events(tape.read(progress), out, "-".join(label), file_format)
-    coverage = tape.describe()
+        if participant is None:
+            orders, trades = export_events(tape.read(progress), out, "-".join(label), file_format)
+            files, coverage = {"orders": orders, "trades": trades}, tape.describe()
+        else:
+            member = MemberTrades(tape, participant)
+            trades = export_member_trades(member.read(progress), out, "-".join([participant, *label]), file_format)
+            files, coverage = {"trades": trades}, member.describe()
     if as_json:
-        print(json.dumps(msgspec.to_builtins(coverage) | msgspec.to_builtins({"orders": orders, "trades": trades})))
+        print(json.dumps(msgspec.to_builtins(coverage) | msgspec.to_builtins(files)))
     else:
-        print(f"{orders.path}: {orders.rows} rows\n{trades.path}: {trades.rows} rows")
+        for file in files.values():
+            print(f"{file.path}: {file.rows} rows")
         _print_coverage(coverage)
 
 

@@ -77,7 +77,8 @@ _SIDE_NAMES = {side: name for name, side in _SIDES.items()}
 _UNPRICED_TYPES = ("1", "3")
 """OrdType(40) of market and stop orders."""
 _STATES = {
-    "0": "live", "1": "partially filled", "2": "filled", "4": "canceled", "8": "rejected", "C": "expired",
+    "0": "live", "1": "partially filled", "2": "filled", "4": "canceled", "8": "rejected", "A": "pending",
+    "C": "expired",
 }  # fmt: skip
 """Display names by OrdStatus(39)."""
 _LIVE = ("0", "1")
@@ -388,7 +389,7 @@ def _describe_report(text: dict[bytes, str]) -> Text:
         case "F":
             last = f"{_side(text)} {text[Tag.LAST_QTY]} {text[Tag.SYMBOL]} @ {text[Tag.LAST_PX]}"
             average = f"average {text[Tag.AVG_PX]}, ExecID {text[Tag.EXEC_ID]}"
-            return Text(f"traded: {last}, {text[Tag.LEAVES_QTY]} left, {average}", "bold green")
+            return Text(f"traded: {last}{_describe_fee(text)}, {text[Tag.LEAVES_QTY]} left, {average}", "bold green")
         case "5":
             priorities = {"0": ", kept time priority", "1": ", lost time priority"}
             priority = priorities.get(text.get(Tag.PRIORITY_INDICATOR, ""), "")
@@ -405,7 +406,8 @@ def _describe_report(text: dict[bytes, str]) -> Text:
             event = "trade busted" if text[Tag.EXEC_TYPE] == "H" else "trade corrected to"
             last = f"{_side(text)} {text[Tag.LAST_QTY]} {text[Tag.SYMBOL]} @ {text[Tag.LAST_PX]}"
             totals = f"{text[Tag.CUM_QTY]} filled, {text[Tag.LEAVES_QTY]} left, average {text[Tag.AVG_PX]}"
-            return Text(f"{event}: {last}, {totals}, was ExecID {text[Tag.EXEC_REF_ID]}", "bold yellow")
+            reference = f"was ExecID {text[Tag.EXEC_REF_ID]}"
+            return Text(f"{event}: {last}{_describe_fee(text)}, {totals}, {reference}", "bold yellow")
         case "8":
             return Text(f"rejected: {reason or text.get(Tag.ORD_REJ_REASON, '')}, {order_id}", "red")
         case "I" if text[Tag.ORD_STATUS] == "8":
@@ -417,6 +419,12 @@ def _describe_report(text: dict[bytes, str]) -> Text:
                 "cyan",
             )
     return Text(f"ExecType {text[Tag.EXEC_TYPE]}: {_order_text(text)}")
+
+
+def _describe_fee(text: dict[bytes, str]) -> str:
+    if Tag.COMMISSION not in text:
+        return ""
+    return f", fee {text[Tag.COMMISSION]} {text.get(Tag.COMM_CURRENCY, '')}".rstrip()
 
 
 def _name_restatement(text: dict[bytes, str]) -> str:

@@ -15,7 +15,15 @@ from rich.text import Text
 
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.partitioners.user_partitioner import split_tape_record
-from ordinal.exchange.record_text import RecordJson, price_text, quantity_text, record_to_json, time_text, value_text
+from ordinal.exchange.record_text import (
+    RecordJson,
+    fee_text,
+    price_text,
+    quantity_text,
+    record_to_json,
+    time_text,
+    value_text,
+)
 from ordinal.exchange.records.codec import Payload, try_decode
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.ledger.trades import TradeExecuted
@@ -39,6 +47,7 @@ from ordinal.exchange.records.trading.order_entry import (
     order_stream,
 )
 from ordinal.exchange.records.trading.trade_tape import (
+    Fee,
     OrderRejected,
     OrderReport,
     RequestRejected,
@@ -81,13 +90,14 @@ _REQUEST_FIELDS = (
     *OrderOptions.__struct_fields__, "reject_reason", "detail", "who", "why", "status",
 )  # fmt: skip
 _RESPONSE_FIELDS = (
-    "last_qty", "last_px", "old_quantity", "old_price", "quantity", "price", "liquidity", "cum_qty", "leaves_qty",
-    "keeps_priority", "ord_status", "reason", "reject_reason", "detail",
+    "last_qty", "last_px", "old_quantity", "old_price", "quantity", "price", "fee", "liquidity", "cum_qty",
+    "leaves_qty", "keeps_priority", "ord_status", "reason", "reject_reason", "detail",
 )  # fmt: skip
 """Fields shown in the table, in this order. `--json` prints all fields."""
 _QUANTITIES = ("quantity", "old_quantity", "last_qty", "cum_qty", "leaves_qty", "min_qty", "max_floor")
 _PRICES = ("price", "old_price", "last_px", "stop_price")
-_CLOCK_MARGIN_NS = 60_000_000_000
+CLOCK_MARGIN_NS = 60_000_000_000
+"""How far the clocks of two partitions may differ without a search by time missing a record."""
 
 
 class TracedRequest(NamedTuple):
@@ -213,7 +223,7 @@ class _Search:
     def _find_earliest_time(self) -> UtcNs:
         """Return a time before all the order's records, whichever partition's clock has stamped them."""
         order = self._order
-        return Timeline(self._log, self._partition).correct(order.position, order.sequencing_time) - _CLOCK_MARGIN_NS
+        return Timeline(self._log, self._partition).correct(order.position, order.sequencing_time) - CLOCK_MARGIN_NS
 
     def _scan_journals(self, end: End) -> None:
         """Add the outbound messages to the order's reports."""
@@ -364,6 +374,8 @@ def _rows(traced: list[TraceEntry], units: Units | None) -> Iterator[tuple[str, 
 
 
 def _text(name: str, value: object, units: Units | None) -> str:
+    if isinstance(value, Fee):
+        return fee_text(value)
     if units is not None and isinstance(value, int) and name in _PRICES:
         return price_text(value, units)
     if units is not None and isinstance(value, int) and name in _QUANTITIES:

@@ -219,6 +219,7 @@ _TABLE: Final = """
 464 TestMessageIndicator BOOLEAN
 468 RoundingDirection CHAR 0 1 2
 469 RoundingModulus FLOAT
+479 CommCurrency CURRENCY
 480 CancellationRights CHAR M N O Y
 481 MoneyLaunderingStatus CHAR 1 2 3 N Y
 487 TradeReportTransType INT

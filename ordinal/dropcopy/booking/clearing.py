@@ -10,6 +10,7 @@ from pathlib import Path
 from ordinal.dropcopy.booking.entry import Action, BookingError, JournalEntry, sum_fees
 from ordinal.dropcopy.booking.fields import (
     SIDES,
+    build_error,
     parse_amount,
     parse_choice,
     parse_currency,
@@ -24,10 +25,15 @@ from ordinal.dropcopy.errors import InvalidInputError, reason_of
 from ordinal.times import UtcNs
 
 _REQUIRED = ("exec_id", "transact_time", "account", "symbol", "side", "quantity", "price")
-_OPTIONAL = ("liquidity", "fee", "trade_id", "order_id", "action", "ref_exec_id", "ref_time")
+_OPTIONAL = (
+    "liquidity", "fee", "fee_currency", "trade_id", "order_id", "action", "ref_exec_id", "ref_time", "account_hex",
+    "function_fee", "function_fee_base",
+)  # fmt: skip
+"""The last two, from Ordinal's trade file, are not compared: no drop copy has the fees of ledger functions."""
 _ACTIONS: dict[str, Action] = {"": "fill", "fill": "fill", "bust": "bust", "correction": "correction"}
 _SIDES = {"buy": "buy", "sell": "sell", **SIDES}
 _LIQUIDITY = {"": "", "add": "add", "remove": "remove", "1": "add", "2": "remove"}
+_HEX = re.compile(r"0x((?:[0-9a-f]{2})+)")
 _ISO_TIME = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d)(\.\d+)?(Z|[+-][\d:]+)")
 
 
@@ -65,7 +71,7 @@ def parse_record(record: dict[str, str], config: DropCopyConfig) -> JournalEntry
         parse_text("exec_id", record["exec_id"]),
         parse_choice("side", record["side"].lower(), _SIDES),
         parse_choice("liquidity", record.get("liquidity", "").lower(), _LIQUIDITY),
-        parse_optional_text("account", record["account"]) or "",
+        parse_optional_text("account", _read_account(record)) or "",
         parse_text("symbol", record["symbol"]),
         transact_time=_parse_any_time("transact_time", record["transact_time"]),
         order_id=parse_optional_text("order_id", record.get("order_id")),
@@ -74,7 +80,7 @@ def parse_record(record: dict[str, str], config: DropCopyConfig) -> JournalEntry
         entry.quantity = parse_quantity("quantity", record["quantity"], action)
         entry.price = parse_amount("price", record["price"])
         if record.get("fee") and config.booking.fees == "reported":
-            entry.reported_fee = _parse_fees(record["fee"])
+            entry.reported_fee = _parse_fees(record["fee"], record.get("fee_currency", ""))
     if action != "fill":
         entry.ref_exec_id = parse_text("ref_exec_id", record.get("ref_exec_id"))
         entry.ref_time = _parse_any_time("ref_time", record["ref_time"]) if record.get("ref_time") else None
@@ -87,10 +93,22 @@ def parse_record(record: dict[str, str], config: DropCopyConfig) -> JournalEntry
     return entry
 
 
-def _parse_fees(text: str) -> Fees:
+def _read_account(record: dict[str, str]) -> str:
+    """Return the account as FIX reports it. `account_hex` has the bytes of one that a CSV cell does not preserve."""
+    if not (text := record.get("account_hex")):
+        return record["account"]
+    if not (match := _HEX.fullmatch(text)):
+        raise build_error("account_hex", text, "expected 0x and two lowercase hexadecimal digits for each byte")
+    return bytes.fromhex(match[1]).decode("latin-1")
+
+
+def _parse_fees(text: str, default_currency: str) -> Fees:
     """Parse `2.5`, `2.5 USD` or `0.001 BTC + 90 USDT`."""
     parts = (part.strip().partition(" ") for part in text.split("+"))
-    return sum_fees((parse_currency("fee", currency), parse_amount("fee", amount)) for amount, _, currency in parts)
+    return sum_fees(
+        (parse_currency("fee", currency or default_currency), parse_amount("fee", amount))
+        for amount, _, currency in parts
+    )
 
 
 def _parse_any_time(name: str, value: str) -> UtcNs:

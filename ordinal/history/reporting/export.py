@@ -1,4 +1,4 @@
-"""`ordinal export`: writes the merged tape as an orders file and a trades file, in CSV or Parquet."""
+"""`ordinal export`: writes the merged tape as an orders file and a trades file, or as a member's trade file."""
 
 import csv
 import io
@@ -22,6 +22,7 @@ from ordinal.history.reporting.merged_tape import TapeEvent
 from ordinal.history.reporting.rows import (
     DecimalText,
     MemberText,
+    MemberTradeRow,
     OrderEventRow,
     Time,
     TradeRow,
@@ -33,7 +34,7 @@ from ordinal.times import MICROSECOND_NS, UtcNs
 BATCH_ROWS = 32_768
 """The rows of one file that are held in memory, and the size of a Parquet row group."""
 
-_Row = OrderEventRow | TradeRow
+_Row = OrderEventRow | TradeRow | MemberTradeRow
 
 
 class FileFormat(StrEnum):
@@ -64,19 +65,39 @@ def export_events(
     Existing files are replaced only after all events are written. Raises CheckFailedError if writing fails.
     """
     paths = [directory / f"{name}-{label}.{file_format}" for name in ("orders", "trades")]
+    with (
+        _explain_failure(directory),
+        _replace_files(paths) as (order_stream, trade_stream),
+        closing(_Table(order_stream, OrderEventRow, file_format)) as orders,
+        closing(_Table(trade_stream, TradeRow, file_format)) as trades,
+    ):
+        for event in events:
+            for row in build_order_rows(event):
+                orders.add(row)
+            if isinstance(event.record, Trade | TradeAmended):
+                trades.add(build_trade_row(event, event.record))
+    return ExportedFile(str(paths[0]), orders.rows), ExportedFile(str(paths[1]), trades.rows)
+
+
+def export_member_trades(
+    rows: Iterable[MemberTradeRow], directory: Path, label: str, file_format: FileFormat
+) -> ExportedFile:
+    """Write a member's trade file `trades-LABEL` to `directory`. Raises CheckFailedError if writing fails."""
+    path = directory / f"trades-{label}.{file_format}"
+    with (
+        _explain_failure(directory),
+        _replace_files([path]) as (stream,),
+        closing(_Table(stream, MemberTradeRow, file_format)) as trades,
+    ):
+        for row in rows:
+            trades.add(row)
+    return ExportedFile(str(path), trades.rows)
+
+
+@contextmanager
+def _explain_failure(directory: Path) -> Iterator[None]:
     try:
-        directory.mkdir(parents=True, exist_ok=True)
-        with _replace_files(paths) as (order_stream, trade_stream):
-            with (
-                closing(_Table(order_stream, OrderEventRow, file_format)) as orders,
-                closing(_Table(trade_stream, TradeRow, file_format)) as trades,
-            ):
-                for event in events:
-                    for row in build_order_rows(event):
-                        orders.add(row)
-                    if isinstance(event.record, Trade | TradeAmended):
-                        trades.add(build_trade_row(event, event.record))
-            return ExportedFile(str(paths[0]), orders.rows), ExportedFile(str(paths[1]), trades.rows)
+        yield
     except OSError as error:
         raise CheckFailedError(f"export to {directory} failed: {system_reason_of(error)}") from error
 
@@ -84,6 +105,7 @@ def export_events(
 @contextmanager
 def _replace_files(paths: Sequence[Path]) -> Iterator[list[BinaryIO]]:
     """Open temporary files. On success, sync them all and rename them to `paths`, which share a directory."""
+    paths[0].parent.mkdir(parents=True, exist_ok=True)
     temporaries = [path.with_name(f".{path.name}.{os.getpid()}.tmp") for path in paths]
     with ExitStack() as stack:
         streams: list[BinaryIO] = []

@@ -81,7 +81,8 @@ class MergedTape:
     def __init__(
         self, history: History, settled: Mapping[str, End], day: date | None, after: Mapping[str, End] | None
     ) -> None:
-        self._history = history
+        self.history = history
+        self.settled = settled
         self._is_running = bool(settled)
         stored = {name: history.partitions[name].end for name in PartitionKind.SYMBOL.select(history.partitions)}
         self._ends = {name: min(end, settled.get(name, end)) for name, end in sorted(stored.items())}
@@ -141,8 +142,8 @@ class MergedTape:
 
     def _limit_to_day(self, day_start: UtcNs, day_end: UtcNs) -> None:
         for name, end in self._ends.items():
-            start = find_boundary(self._history, name, day_start, end)
-            stop = find_boundary(self._history, name, day_end, end)
+            start = find_boundary(self.history, name, day_start, end)
+            stop = find_boundary(self.history, name, day_end, end)
             self._start[name] = max(self._start[name], start.position)
             self._stops[name] = stop._replace(position=max(self._start[name], stop.position if stop.is_final else end))
 
@@ -164,9 +165,9 @@ class MergedTape:
 
     def _read_runs(self, partition: str, progress: Progress) -> Iterator[ReadRun]:
         start, stop = self._start[partition], self._stops[partition].position
-        for first, end in self._history.partitions[partition].split(start, stop, _PROGRESS_POSITIONS):
+        for first, end in self.history.partitions[partition].split(start, stop, _PROGRESS_POSITIONS):
             progress(partition, first - start, stop - start)
-            for run in self._history.runs(partition, first, end, trade_tape.STREAM.__eq__):
+            for run in self.history.runs(partition, first, end, trade_tape.STREAM.__eq__):
                 time = self._timelines[partition].correct(run.position, run.sequencing_time)
                 yield run if time == run.sequencing_time else msgspec.structs.replace(run, sequencing_time=time)
 
@@ -182,7 +183,7 @@ class MergedTape:
         """Return the corrected time of the last record below `end`, or 0 if there is none."""
         if not end:
             return LogTimeNs(0)
-        record = next(self._history.records(partition, Position(end - 1)))
+        record = next(self.history.records(partition, Position(end - 1)))
         return self._timelines[partition].correct(record.position, record.sequencing_time)
 
 

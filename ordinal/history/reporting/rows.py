@@ -1,4 +1,4 @@
-"""The rows of the orders and trades files (docs/operators/export.md).
+"""The rows of the orders file, the trades file and a member's trade file (docs/operators/export.md).
 
 A column's annotation selects its format: `Time` is in nanoseconds UTC, `DecimalText` is an exact decimal, and
 `MemberText` comes from outside the venue, so CSV must escape it.
@@ -11,13 +11,14 @@ from typing import Annotated
 import msgspec
 
 from ordinal.exchange.partitioners.user_partitioner import split_amendment, split_trade
-from ordinal.exchange.record_text import price_text, quantity_text, value_text
+from ordinal.exchange.record_text import escape_cell, fee_text, find_fee_currency, price_text, quantity_text, value_text
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Side
 from ordinal.exchange.records.trading.trade_tape import (
     CancelReason,
     CancelRejected,
+    Fee,
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
@@ -44,6 +45,7 @@ _CACHED_TEXTS = 4_096
 _format_price = lru_cache(_CACHED_TEXTS)(price_text)
 _format_quantity = lru_cache(_CACHED_TEXTS)(quantity_text)
 _format_enum = lru_cache(_CACHED_TEXTS)(value_text)
+_MEMBER_LIQUIDITY = {Liquidity.ADDED: "add", Liquidity.REMOVED: "remove", Liquidity.AUCTION: None}
 _ORDER_EVENTS: dict[type[Report], tuple[str, OrdStatus | None]] = {
     OrderAccepted: ("ACCEPTED", None),
     Fill: ("FILL", None),
@@ -117,6 +119,65 @@ class TradeRow(msgspec.Struct, gc=False):
     sell_cl_ord_id: MemberText
     sell_side: str
     event: str
+    buy_fee: DecimalText
+    sell_fee: DecimalText
+    fee_asset: str | None
+
+
+class MemberTradeRow(msgspec.Struct, gc=False):
+    """One participant's side of a trade, bust or correction, as `ordinal dropcopy reconcile` reads it."""
+
+    exec_id: str
+    transact_time: Time
+    account: MemberText
+    symbol: str
+    side: str
+    quantity: DecimalText
+    price: DecimalText
+    liquidity: str | None
+    fee: DecimalText
+    fee_currency: str | None
+    trade_id: str
+    order_id: str
+    action: str = "fill"
+    ref_exec_id: str | None = None
+    function_fee: DecimalText = None
+    function_fee_base: DecimalText = None
+    account_hex: str | None = None
+
+
+def build_member_row(partition: str, fill: Fill | FillAmended) -> MemberTradeRow:
+    """Build the row of a report, without the fees of ledger functions."""
+    order = fill.attributes
+    row = MemberTradeRow(
+        exec_id=_format_exec_id(partition, fill),
+        transact_time=fill.transact_time,
+        account=order.account,
+        symbol=order.symbol,
+        side="buy" if order.side is Side.BUY else "sell",
+        quantity=_format_quantity(fill.last_qty, fill.units),
+        price=_format_price(fill.last_px if isinstance(fill, Fill) else fill.price, fill.units),
+        liquidity=_MEMBER_LIQUIDITY[fill.liquidity],
+        fee=_format_fee(fill.fee),
+        fee_currency=None if fill.fee is None else find_fee_currency(fill.fee),
+        trade_id=_format_trade_id(partition, fill),
+        order_id=format_order_id(partition, fill.order_position),
+    )
+    if isinstance(fill, FillAmended):
+        row.action = _name_amendment(fill).lower()
+        row.ref_exec_id = format_exec_id(partition, fill.ref_cause, fill.ref_ordinal)
+    if order.account and not _is_preserved_in_csv(order.account):
+        row.account_hex = f"0x{order.account.encode('latin-1').hex()}"
+    return row
+
+
+def _is_preserved_in_csv(text: str) -> bool:
+    """Return whether a reader that strips spaces gets the member's own bytes from the text's cell."""
+    return text.isascii() and escape_cell(text).strip() == text
+
+
+def _format_fee(fee: Fee | None) -> str | None:
+    return None if fee is None else fee_text(fee)
 
 
 def build_trade_row(event: TapeEvent, trade: Trade | TradeAmended) -> TradeRow:
@@ -125,6 +186,7 @@ def build_trade_row(event: TapeEvent, trade: Trade | TradeAmended) -> TradeRow:
     maker, taker = split_trade(trade) if isinstance(trade, Trade) else split_amendment(trade)
     aggressor = None if taker.liquidity is Liquidity.AUCTION else "BUY" if is_buy else "SELL"
     buy, sell = (taker, maker) if is_buy else (maker, taker)
+    either_fee = buy.fee or sell.fee
     return TradeRow(
         sequencing_time=event.sequencing_time,
         partition=partition,
@@ -149,6 +211,9 @@ def build_trade_row(event: TapeEvent, trade: Trade | TradeAmended) -> TradeRow:
         sell_cl_ord_id=sell.cl_ord_id,
         sell_side=sell.attributes.side.name,
         event=_name_amendment(buy) if isinstance(buy, FillAmended) else "TRADE",
+        buy_fee=_format_fee(buy.fee),
+        sell_fee=_format_fee(sell.fee),
+        fee_asset=None if either_fee is None else either_fee.asset,
     )
 
 

@@ -176,6 +176,12 @@ def test_rejects_and_fills_of_untracked_orders_are_shown() -> None:
     assert report(terminal, filled) == "traded: buy 5 ALFA @ 9, 0 left, average 9, ExecID sym-1-9-1, OrderID sym-1-2"
 
 
+def test_fee_of_a_fill_is_shown() -> None:
+    traded = f"{HEAD}|17=E|150=F|39=1|32=40|31=10.50|151=60|14=40|6=10.5|12=-0.42|13=3|479=USD"
+    line = "#1 traded: buy 40 ALFA @ 10.50, fee -0.42 USD, 60 left, average 10.50, ExecID E"
+    assert report(terminal_with_order(), traded) == line
+
+
 def test_market_order_is_shown_at_market() -> None:
     terminal = Terminal("T")
     terminal.command("buy ALFA 10", NOON)

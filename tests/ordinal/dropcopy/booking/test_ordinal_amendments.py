@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import astuple
 
+from ordinal.exchange.records.trading.fees import Fee
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.user_feed import FillAmended
 from ordinal.gateway.messages.dictionary.translation import translate_message
@@ -37,6 +38,15 @@ def test_live_amendments_are_booked(database, version):
     assert books.book(live(FILL, version), live(CORRECTION, version)) == ["acc ABC 2 9 0 0"]
     books.book(live(BUST, version))
     assert (books.fills(), books.pending()) == ([], None)
+
+
+@pytest.mark.parametrize("send", [live, replayed])
+def test_a_correction_replaces_the_fee_and_a_bust_reverses_it(database, send):
+    books = Books(database, "ordinal")
+    assert books.book(send(amend(FILL, fee=Fee(-2, 2, "USD", -100_000)))) == ["acc ABC 3 9.89 0 -0.02 USD"]
+    rounded_away = Fee(0, 2, "USD", -100_000)
+    assert books.book(send(amend(CORRECTION, fee=rounded_away))) == ["acc ABC 2 9 0 0"]
+    assert books.book(send(amend(BUST, fee=rounded_away))) == []
 
 
 def test_replay_recovers_a_missed_correction_and_repeats_nothing(database):

@@ -57,9 +57,9 @@ ORDERS = [
 TRADES = [
     "sequencing_time,partition,position,transact_time,trade_id,symbol,price,quantity,aggressor,buy_participant,"
     "buy_session,buy_account,buy_order_id,buy_exec_id,buy_cl_ord_id,sell_participant,sell_session,sell_account,"
-    "sell_order_id,sell_exec_id,sell_cl_ord_id,sell_side,event",
+    "sell_order_id,sell_exec_id,sell_cl_ord_id,sell_side,event,buy_fee,sell_fee,fee_asset",
     "T,sym-1,12,T,sym-1-10-T1,ALFA,9.90,4,SELL,ACME,ACME-1,DESK,sym-1-6,sym-1-10-1,A1,BOLT,BOLT-1,,sym-1-10,"
-    "sym-1-10-2,B1,SELL_SHORT,TRADE",
+    "sym-1-10-2,B1,SELL_SHORT,TRADE,,,",
 ]
 
 

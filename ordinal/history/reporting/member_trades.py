@@ -1,0 +1,187 @@
+"""The rows of a member's trade file: its side of each trade, bust and correction, with all fees.
+
+Rate fees are on the tape. The fees of the ledger's `trade_fee` function are the rest of what the ledger has charged.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from ordinal.errors import UsageError
+from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_view
+from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.ledger.transactor.functions import TRADE_FEE
+from ordinal.exchange.partitioners.user_partitioner import split_amendment, split_trade
+from ordinal.exchange.records.codec import decimal_text
+from ordinal.exchange.records.ledger.amounts import to_exact
+from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
+from ordinal.exchange.records.ledger.trades import TradeExecuted
+from ordinal.exchange.records.ledger.transactions import Status, Transaction, decode_transaction
+from ordinal.exchange.records.partitions import CLEARING, PartitionKind
+from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.records.trading import trade_tape
+from ordinal.exchange.records.trading.trade_tape import Fee, Trade, TradeAmended
+from ordinal.exchange.streams.api import History, HistoryRemovedError
+from ordinal.exchange.streams.venue_time import Timeline, find_by_time
+from ordinal.history.audit.workers import Progress
+from ordinal.history.order_search import encode_needle
+from ordinal.history.reporting.merged_tape import Coverage, MergedTape, TapeEvent, decode_tape_at
+from ordinal.history.reporting.rows import MemberTradeRow, build_member_row
+from ordinal.history.trace import CLOCK_MARGIN_NS
+from ordinal.history.venue_log import read_state
+from ordinal.times import UtcNs
+
+
+class MemberTrades:
+    """One pass over a participant's trades on a merged tape. Raises UsageError if the log lacks the participant."""
+
+    def __init__(self, tape: MergedTape, participant: str) -> None:
+        history = tape.history
+        partitions = PartitionKind.SYMBOL.select(history.partitions)
+        if not any(participant in read_state(history, name).participants for name in partitions):
+            raise UsageError(f"--participant: no participant {participant}; `ordinal config dump` lists them")
+        self._tape = tape
+        self._participant = participant
+        self._ledger: _LedgerFees | None = None
+        self._unknown_fees = 0
+        if end := min(clearing_end(history), tape.settled.get(CLEARING, clearing_end(history))):
+            state = _read_ledger_state(history, end)
+            if TRADE_FEE in state.functions:  # a removed function keeps its entry
+                self._ledger = _LedgerFees(history, end, participant, state.assets)
+
+    def read(self, progress: Progress) -> Iterator[MemberTradeRow]:
+        """Yield the rows in merge order. A self-trade has two, the maker's first."""
+        for event in self._tape.read(progress):
+            trade = event.record
+            if not isinstance(trade, Trade | TradeAmended):
+                continue
+            both = split_trade(trade) if isinstance(trade, Trade) else split_amendment(trade)
+            fills = [fill for fill in both if fill.participant == self._participant]
+            rows = [build_member_row(event.partition, fill) for fill in fills]
+            if rows and self._ledger is not None:
+                self._add_function_fees(rows, self._ledger.find(event, trade, [fill.fee for fill in fills]))
+            yield from rows
+
+    def _add_function_fees(self, rows: list[MemberTradeRow], fees: tuple[str, str] | None) -> None:
+        if fees is None:
+            self._unknown_fees += len(rows)
+        else:  # a function charges an account, so the first row of a self-trade has the fees of both sides
+            rows[0].function_fee, rows[0].function_fee_base = fees
+
+    def describe(self) -> Coverage:
+        """Return the range that `read` has covered. It is not complete while a function fee is unknown."""
+        coverage = self._tape.describe()
+        if not self._unknown_fees:
+            return coverage
+        note = (
+            f"{self._unknown_fees} rows have no function_fee, because the log lacks their ledger transactions; "
+            "repeat the command once the ledger has booked them"
+        )
+        return replace(coverage, complete=False, notes=[*coverage.notes, note])
+
+
+def _read_ledger_state(history: History, end: End) -> LedgerState:
+    view, records = restore_stored_view(history, end)
+    for record in records:
+        view.state.apply(decode_transaction(record.payload))
+    return view.state
+
+
+class _Booking(NamedTuple):
+    """The transaction of a trade, bust or correction, with its operation."""
+
+    transaction: Transaction
+    trade: TradeExecuted
+
+
+class _LedgerFees:
+    """Finds a participant's function fees in the transactions below the clearing partition's position `end`."""
+
+    def __init__(self, history: History, end: End, participant: str, scales: dict[str, int]) -> None:
+        self._history = history
+        self._end = end
+        self._participant = participant
+        self._scales = scales
+        self._readers: dict[str, tuple[_Booking | None, Iterator[_Booking]]] = {}
+        """By symbol partition: the next trade in the ledger, and those after it. They have the order of the tape."""
+
+    def find(
+        self, event: TapeEvent, trade: Trade | TradeAmended, rate_fees: Iterable[Fee | None]
+    ) -> tuple[str, str] | None:
+        """Return the fees in the quote asset and the base asset, or None if the trade's transactions are missing.
+
+        Like a rate fee, that of a correction is the new fee, and that of a bust the fee that it reverses.
+        """
+        if isinstance(trade, Trade):
+            bookings = self._find_trade(event.partition, trade)
+        else:
+            bookings = self._find_history(event, trade)
+        if not bookings or any(booking.transaction.status is not Status.OK for booking in bookings):
+            return None
+        if isinstance(trade, TradeAmended) and not trade.quantity:
+            bookings.pop()
+        paid: Counter[str] = Counter()
+        for transaction, _ in bookings:
+            for index, entry in enumerate(transaction.entries):
+                if entry.account == self._participant and transaction.is_fee(index):
+                    paid[entry.asset] -= to_exact(int(entry.amount), self._scales[entry.asset])
+        quote, base = bookings[0].trade.quote, bookings[0].trade.base
+        paid[quote] -= sum(to_exact(int(fee.amount), fee.decimals) for fee in rate_fees if fee is not None)
+        return self._format(paid[quote], quote), self._format(paid[base], base)
+
+    def _format(self, exact: int, asset: str) -> str:
+        scale = self._scales[asset]
+        return decimal_text(exact // to_exact(1, scale), scale).decode()
+
+    def _find_trade(self, partition: str, trade: Trade) -> list[_Booking]:
+        """Return the booking of a trade, if any. Call it for the trades of each partition in order."""
+        if partition not in self._readers:
+            bookings = self._search(partition, trade.cause, trade.transact_time, self._participant)
+            trades = (booking for booking in bookings if type(booking.trade) is TradeExecuted)
+            self._readers[partition] = next(trades, None), trades
+        booking, later = self._readers[partition]
+        wanted = trade.cause, trade.number
+        while booking is not None and (booking.trade.cause, booking.trade.number) < wanted:
+            booking = next(later, None)
+        self._readers[partition] = booking, later
+        return [booking] if booking is not None and (booking.trade.cause, booking.trade.number) == wanted else []
+
+    def _find_history(self, event: TapeEvent, amendment: TradeAmended) -> list[_Booking]:
+        """Return the bookings of a trade up to that of an amendment, or none if one is missing."""
+        wanted = amendment.trade_cause, amendment.trade_number
+        try:
+            count = 1 + self._count_amendments(event, amendment)
+            candidates = self._search(
+                event.partition, amendment.trade_cause, amendment.trade_time, amendment.trade_time
+            )
+            bookings = list(islice((it for it in candidates if (it.trade.cause, it.trade.number) == wanted), count))
+        except HistoryRemovedError:
+            return []
+        return bookings if len(bookings) == count else []
+
+    def _count_amendments(self, event: TapeEvent, last: TradeAmended) -> int:
+        """Count the busts and corrections of a trade, up to and including `last`."""
+        needles = [encode_needle(last.trade_time)]
+        count = 0
+        for record in self._history.search(
+            event.partition, Position(last.trade_cause), End(event.position + 1), needles
+        ):
+            if record.stream == trade_tape.STREAM:
+                other = decode_tape_at(event.partition, record.position, record.payload)
+                if isinstance(other, TradeAmended):
+                    count += (other.trade_cause, other.trade_number) == (last.trade_cause, last.trade_number)
+        return count
+
+    def _search(self, partition: str, cause: int, time: UtcNs, value: int | str) -> Iterator[_Booking]:
+        """Yield a symbol partition's bookings that may contain `value`, from before the trade at `cause` and `time`."""
+        since = Timeline(self._history, partition).correct(cause, time) - CLOCK_MARGIN_NS
+        first = find_by_time(self._history, CLEARING, since, self._end)
+        source = trades_stream(partition)
+        for record in self._history.search(CLEARING, first, self._end, [encode_needle(value)]):
+            if record.stream == TRANSACTIONS:
+                transaction = decode_transaction(record.payload)
+                if transaction.source == source and isinstance(transaction.operation, TradeExecuted):
+                    yield _Booking(transaction, transaction.operation)
