@@ -61,6 +61,8 @@ _OUTBOUND = """\
 _NAMES: Final = {Version.FIX_4_2: "4.2", Version.FIX_4_4: "4.4", Version.FIX_5_0_SP2: "5.0 SP2"}
 _PORTS: Final = {port: port.replace("_", " ").capitalize() for port in Port}
 _TYPES: Final = {
+    "AMT": "decimal",
+    "CURRENCY": "text",
     "BOOLEAN": "`Y` or `N`",
     "CHAR": "a character",
     "FLOAT": "a decimal number",
