@@ -1,11 +1,14 @@
 """The ledger's tables, which the transactor and the view both maintain by applying transactions. Sans-I/O."""
 
+from bisect import insort
 from collections.abc import Iterable, Mapping
 from typing import assert_never
+from zlib import crc32
 
 import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
+from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.records.ledger.amounts import Amount, pack_amount
 from ordinal.exchange.records.ledger.credit import BudgetChanged, SetAsideChanged
 from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS
@@ -16,6 +19,7 @@ from ordinal.exchange.records.ledger.transactions import (
     AssetDefined,
     Effect,
     Entry,
+    FreezeChanged,
     FunctionChanged,
     Hold,
     HoldClosed,
@@ -26,10 +30,14 @@ from ordinal.exchange.records.ledger.transactions import (
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.positions import skip_lost
+from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.times import SECOND_NS, UtcNs
 
 STATE_PART = "state"
 """The only part of the transactor's snapshot that the view needs."""
+
+REFERENCE_BUCKETS = 16_384
+"""A lookup by reference reads one in this many of the transactions that have a reference."""
 
 _TRADING = (TradeExecuted,)
 """The operations whose entries are profit or loss. All other entries count as deposits or withdrawals."""
@@ -51,6 +59,30 @@ class AssetCredit(msgspec.Struct, array_like=True, gc=False):
     set_aside: Amount = 0
 
 
+class Reversals(msgspec.Struct, array_like=True):
+    """The `limit` highest reversed ids, in ascending order. Nothing is known about those up to `forgotten_through`."""
+
+    ids: list[int] = []
+    reversed_by: dict[int, int] = {}
+    """The id of the reversal of each."""
+    forgotten_through: int = 0
+    limit: int = LedgerLimits().remembered_reversals
+
+    def add(self, original: int, reversal: int) -> None:
+        """Add a reversed id, and drop the lowest ones beyond the limit."""
+        insort(self.ids, original)
+        self.reversed_by[original] = reversal
+        while len(self.ids) > self.limit:
+            lowest = self.ids.pop(0)
+            del self.reversed_by[lowest]
+            self.forgotten_through = max(self.forgotten_through, lowest)
+
+
+def hash_reference(reference: str) -> int:
+    """Return the bucket of a reference in `LedgerState.last_uses`."""
+    return crc32(reference.encode()) % REFERENCE_BUCKETS
+
+
 class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     """The state after transaction `last_id`. Only applying a transaction changes it. Tables are in insertion order."""
 
@@ -58,6 +90,11 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     assets: dict[str, int] = {}
     """The scale of each asset."""
     accounts: dict[str, Account] = msgspec.field(default_factory=lambda: {name: Account() for name in SYSTEM_ACCOUNTS})
+    frozen: dict[str, int] = {}
+    """The frozen accounts, each with the id of the transaction that froze it."""
+    reversals: Reversals = msgspec.field(default_factory=Reversals)
+    last_uses: dict[int, int] = {}
+    """By bucket, the id of the latest transaction that was the first use of its reference."""
     holds: dict[str, Hold] = {}
     """The open holds that submitters placed. Those of budgets are in `credit`."""
     functions: dict[str, FunctionChanged] = {}
@@ -108,9 +145,13 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             self.lost_ids.append((self.last_id + 1, transaction.id))
         elif type(transaction.operation) is ClockAccepted:
             self._limit_holds(transaction.time)
+        elif type(transaction.operation) is LimitSet and transaction.operation.name == "remembered_reversals":
+            self.reversals.limit = transaction.operation.value
+        if transaction.previous_use is not None:
+            self.last_uses[hash_reference(transaction.reference)] = transaction.id
         details = transaction.details
         for effect in details.effects:
-            self._apply_effect(effect)
+            self._apply_effect(effect, transaction.id)
         self.apply_entries(transaction.id, transaction.entries, isinstance(transaction.operation, _TRADING))
         for alert in details.alerts:
             self.alert_counts[alert.reason] = self.alert_counts.get(alert.reason, 0) + 1
@@ -134,7 +175,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             if hold.expires_at > latest:
                 self.holds[name] = msgspec.structs.replace(hold, expires_at=latest)
 
-    def _apply_effect(self, effect: Effect) -> None:
+    def _apply_effect(self, effect: Effect, transaction_id: int) -> None:
         match effect:
             case AccountOpened():
                 self.accounts[effect.account] = Account()
@@ -162,7 +203,11 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             case Remainder():
                 del self.remainders[effect.key]
             case TransactionReversed():
-                pass
+                self.reversals.add(effect.transaction, transaction_id)
+            case FreezeChanged() if effect.frozen:
+                self.frozen[effect.account] = transaction_id
+            case FreezeChanged():
+                del self.frozen[effect.account]
             case _:
                 assert_never(effect)
 

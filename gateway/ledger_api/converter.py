@@ -55,7 +55,7 @@ async def convert_batch(batch: Sequence[api.Submission], token: Token, scales: S
                 if isinstance(operation, api.AdminOperation):
                     check_role(token, "administrator")
                 record = _convert_operation(operation, scales)
-            converted.append(records.Submission(record, submission.reference or "", token.name))
+            converted.append(records.Submission(record, submission.reference or "", token.name, submission.memo))
     except ApiError as error:
         if len(batch) == 1:
             raise

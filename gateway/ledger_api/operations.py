@@ -6,12 +6,17 @@ from collections.abc import Iterable
 from functools import cache
 from typing import Annotated, Literal, get_args
 
-from msgspec import Meta
+from msgspec import Meta, structs
 
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.ledger.amounts import Scale
 from ordinal.exchange.records.ledger.names import ASSET_PATTERN, MAX_TEXT_LENGTH, NAME_PATTERN
-from ordinal.exchange.records.ledger.operations import MAX_ARGUMENTS, MAX_CHAIN_LENGTH, MAX_HOLD_TIMEOUT_S
+from ordinal.exchange.records.ledger.operations import (
+    MAX_ARGUMENTS,
+    MAX_CHAIN_LENGTH,
+    MAX_HOLD_TIMEOUT_S,
+    MAX_MEMO_LENGTH,
+)
 from ordinal.gateway.http.schemas import Request
 
 AMOUNT_PATTERN = r"(0|[1-9][0-9]{0,38})(?:\.([0-9]{1,38}))?"
@@ -52,6 +57,18 @@ class OpenAccount(_Tagged, frozen=True):
     """Opens an account, which can have a balance in any asset."""
 
     account: NewName
+
+
+class FreezeAccount(_Tagged, frozen=True):
+    """Rejects the later operations that would debit or credit an account. Needs admin permission."""
+
+    account: Name
+
+
+class UnfreezeAccount(_Tagged, frozen=True):
+    """Ends the freeze of an account. Needs admin permission."""
+
+    account: Name
 
 
 class Deposit(_Tagged, frozen=True):
@@ -156,15 +173,19 @@ class SetAside(_Tagged, frozen=True):
     asset: Name
 
 
-AdminOperation = DefineAsset | RegisterFunction | RemoveFunction
+AdminOperation = DefineAsset | RegisterFunction | RemoveFunction | FreezeAccount | UnfreezeAccount
 Operation = ChainableOperation | Chain | SetAside | AdminOperation
 
 
 class Submission(Request, frozen=True):
-    """An operation and its idempotency key. Repeating a `reference` with the same token returns the first outcome."""
+    """An operation and its idempotency key. Repeating a `reference` with the same token returns the first outcome.
+
+    `memo` is free text for the transaction and the statements. Every token that may read the transaction sees it.
+    """
 
     operation: Operation
     reference: Name | None = None
+    memo: Annotated[str, Meta(max_length=MAX_MEMO_LENGTH)] = ""
 
 
 Batch = Annotated[list[Submission], Meta(min_length=1)]
@@ -179,6 +200,7 @@ REMEDIES = {
     r"\.operation\.type`$": f"allowed: {_list_types(Operation)}",
     r"\]\.type`$": f"allowed in a chain: {_list_types(ChainableOperation)}",
     r"unknown field `type`": 'wrap the operation in {"operation": ...}',
+    r"unknown field `(memo|reference)`": 'put it beside "operation", not inside',
     r"\$\.wait`$": f"allowed: {', '.join(get_args(Wait))}",
 }
 """Remedies for common mistakes in a submission, by a pattern in the error message."""
@@ -193,6 +215,6 @@ def add_references(batch: Iterable[Submission | Operation], prefix: str) -> list
     """Return submissions that are safe to repeat: an item without a reference gets `PREFIX/INDEX`."""
     submissions = (item if isinstance(item, Submission) else Submission(item) for item in batch)
     return [
-        Submission(item.operation, f"{prefix}/{index}") if item.reference is None else item
+        structs.replace(item, reference=f"{prefix}/{index}") if item.reference is None else item
         for index, item in enumerate(submissions)
     ]

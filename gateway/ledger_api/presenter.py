@@ -12,7 +12,7 @@ from ordinal.exchange.records.ledger.amounts import EXACT_DECIMALS, Amount
 from ordinal.exchange.records.ledger.credit import BudgetChanged
 from ordinal.exchange.records.ledger.operations import CallFunction, Chain, RegisterFunction, Reversal
 from ordinal.exchange.records.ledger.trades import Remainder, TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Entry, Hold, Status, Transaction, ValueSet
+from ordinal.exchange.records.ledger.transactions import Entry, Hold, Status, Transaction, TransactionReversed, ValueSet
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.ledger_api import responses
 from ordinal.gateway.ledger_api.operations import format_type
@@ -41,10 +41,11 @@ def present_value(account: str, asset: str, key: int, value: Amount) -> response
 
 
 class Presenter:
-    """Converts records for one token. `scales` has the decimal places of each asset."""
+    """Converts records for one token. `scales` and `reversed_by` are those of LedgerQueries."""
 
-    def __init__(self, scales: Mapping[str, int], token: Token) -> None:
+    def __init__(self, scales: Mapping[str, int], reversed_by: Mapping[int, int], token: Token) -> None:
         self._scales = scales
+        self._reversed_by = reversed_by
         self._token = token
 
     def format_amount(self, amount: Amount, asset: str) -> str:
@@ -65,10 +66,12 @@ class Presenter:
         if trade_id := transaction.trade_id:
             operation["trade_id"] = trade_id
         entries = [self._present_entry(entry, transaction.is_fee(n)) for n, entry in enumerate(transaction.entries)]
+        memo, reversed_by = details.memo or None, self._reversed_by.get(transaction.id)
+        reverses = tuple(each.transaction for each in details.effects if isinstance(each, TransactionReversed))
         if token.accounts is not None:
             public = {key: operation[key] for key in _PUBLIC_FIELDS if key in operation}
-            return responses.Transaction(*header, public, [each for each in entries if each.account in token.accounts])
-        sees_reference = token.role == "administrator" or token.name == transaction.submitter
+            own = [each for each in entries if each.account in token.accounts]
+            return responses.Transaction(*header, public, own, memo=memo, reverses=reverses, reversed_by=reversed_by)
         return responses.Transaction(
             *header,
             operation,
@@ -82,11 +85,18 @@ class Presenter:
                 responses.FunctionRun(it.name, it.version, it.digest.hex(), it.code) for it in details.functions
             ],
             submitter=transaction.submitter or None,
-            reference=(transaction.reference or None) if sees_reference else None,
+            reference=(transaction.reference or None) if self.sees_reference(transaction) else None,
             message=details.text,
             failed_index=details.failed_index,
             first_transaction=details.first_id,
+            memo=memo,
+            reverses=reverses,
+            reversed_by=reversed_by,
         )
+
+    def sees_reference(self, transaction: Transaction) -> bool:
+        """Return whether the token may know a transaction's reference."""
+        return self._token.role == "administrator" or self._token.name == transaction.submitter
 
     def _present_entry(self, entry: Entry, fee: bool) -> responses.Entry:
         amount, total, held = (self.format_amount(it, entry.asset) for it in (entry.amount, entry.total, entry.held))

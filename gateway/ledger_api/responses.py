@@ -68,6 +68,7 @@ class Balances(Response, frozen=True):
 
     account: str
     balances: dict[str, Balance]
+    frozen: bool = False
 
 
 class Budgets(Response, frozen=True):
@@ -153,6 +154,7 @@ class Transaction(Response, frozen=True):
     """A committed transaction. `operation` and each of `effects` have a `type` and the fields of that type.
 
     Only the submitter and admin tokens see `reference`. `first_transaction` is the first use of a repeated reference.
+    `reverses` has the transactions that this one has reversed, and `reversed_by` is the one that has reversed it.
     """
 
     id: int
@@ -168,6 +170,9 @@ class Transaction(Response, frozen=True):
     message: str | None = None
     failed_index: int | None = None
     first_transaction: int | None = None
+    memo: str | None = None
+    reverses: tuple[int, ...] = ()
+    reversed_by: int | None = None
 
 
 class Status(Response, frozen=True):

@@ -43,7 +43,7 @@ class Context(NamedTuple):
     @property
     def presenter(self) -> Presenter:
         """Converts records for this caller."""
-        return Presenter(self.queries.scales, self.token)
+        return Presenter(self.queries.scales, self.queries.reversed_by, self.token)
 
 
 class _Submit(Request, frozen=True):
@@ -81,6 +81,10 @@ class _History(_Paging, frozen=True):
 
 class _Accounts(_Paging, frozen=True, kw_only=True):
     search: SearchText = ""
+
+
+class _Reference(_Paging, frozen=True):
+    reference: Name
 
 
 class _Holds(_Paging, frozen=True):
@@ -125,7 +129,7 @@ async def get_balances(context: Context, parameters: _Account) -> responses.Bala
         asset: responses.Balance(*(format_amount(each, asset) for each in (total, held, deposits.get(asset, 0))))
         for asset, (total, held) in context.queries.balances(parameters.account).items()
     }
-    return responses.Balances(parameters.account, balances)
+    return responses.Balances(parameters.account, balances, parameters.account in context.queries.frozen)
 
 
 async def list_budgets(context: Context, parameters: _Account) -> list[responses.Budgets]:
@@ -154,6 +158,16 @@ async def get_transaction(context: Context, parameters: _Id) -> Transaction:
     if context.token.accounts is not None and not transaction.entries:
         raise NotFoundError("transaction", parameters.id)
     return transaction
+
+
+async def find_transactions(context: Context, parameters: _Reference) -> Page[Transaction]:
+    """List the first uses of a reference, newest first: the token's own, or every submitter's for an administrator.
+
+    An empty page need not be the last.
+    """
+    page = await context.queries.find(parameters.reference, parameters.decode_cursor(int), parameters.limit)
+    visible = filter(context.presenter.sees_reference, page.items)
+    return Page(list(map(context.presenter.present_transaction, visible)), _encode_cursor(page.next))
 
 
 async def get_statement(context: Context, parameters: _Statement) -> CsvFile:
@@ -221,6 +235,7 @@ ROUTES = (
     Route("GET", "/v1/accounts/{account}/balances", get_balances, "viewer", scoped=True),
     Route("GET", "/v1/accounts/{account}/budgets", list_budgets, "viewer", scoped=True),
     Route("GET", "/v1/accounts/{account}/history", list_history, "viewer", scoped=True),
+    Route("GET", "/v1/transactions", find_transactions, "treasury"),
     Route("GET", "/v1/transactions/{id}", get_transaction, "viewer", scoped=True),
     Route("GET", "/v1/statements/{day}", get_statement, "viewer", scoped=True),
     Route("GET", "/v1/assets", list_assets, "viewer", scoped=True),

@@ -40,6 +40,7 @@ class _Row(NamedTuple):
     time: str = ""
     operation: str = ""
     reference: str = ""
+    memo: str = ""
 
 
 def write_statement(
@@ -126,6 +127,7 @@ class _Statement:
                 time=time_text(transaction.time),
                 operation=operation,
                 reference=escape_cell(reference),
+                memo=escape_cell(transaction.details.memo),
             )
             self._writer.writerow(row)
 

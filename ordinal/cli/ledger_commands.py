@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING, Annotated, Generic, TypeVar
 
 import msgspec
 import typer
+from msgspec.structs import replace
 
 from ordinal.cli import ledger_output as output
 from ordinal.cli.parameters import Config, Data, Json, PortBase
-from ordinal.errors import UsageError
+from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.records.codec import MAX_SCALE
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.gateway.http.schemas import explain_error
@@ -44,6 +45,7 @@ File = Annotated[Path, typer.Argument(metavar="FILE", help="A path, or - for sta
 Cursor = Annotated[str, typer.Option(help="Continue after the page that printed this cursor.")]
 Limit = Annotated[int, typer.Option(min=1, help="The largest number of items to show.")]
 Ref = Annotated[str | None, typer.Option("--ref", help="Idempotency key: a repeat returns the first outcome.")]
+Memo = Annotated[str, typer.Option(help="Text for the transaction and the statements.", show_default=False)]
 Wait = Annotated[api.Wait, typer.Option(help="The level to wait for. A computed outcome is provisional.")]
 
 ledger_app = typer.Typer(no_args_is_help=True)
@@ -77,6 +79,7 @@ def _submit(
     *,
     context: typer.Context,
     ref: Ref = None,
+    memo: Memo = "",
     wait: Wait = "readable",
     as_json: Json = False,
     data: Data = None,
@@ -85,9 +88,10 @@ def _submit(
     if ref == "":
         raise UsageError("--ref: empty; give a reference or omit the option")
     reference = ref or api.generate_reference()
-    batch = (
-        api.add_references(request, reference) if isinstance(request, list) else [api.Submission(request, reference)]
-    )
+    if isinstance(request, list):
+        batch = [replace(item, memo=item.memo or memo) for item in api.add_references(request, reference)]
+    else:
+        batch = [api.Submission(request, reference, memo)]
     target = _open_target(context, data, port_base)
     outcomes = target.submit(batch, wait, reference)
     if as_json:
@@ -157,6 +161,18 @@ def _read_json(file: Path, schema: type[_Result]) -> _Result:
 def _open(account: Account) -> api.Operation:
     """Open an account."""
     return api.OpenAccount(account)
+
+
+@_command("freeze", _submit, 'ACME --memo "court order 17"')
+def _freeze(account: Account) -> api.Operation:
+    """Reject the operations that would debit or credit an account. Its trades are still booked."""
+    return api.FreezeAccount(account)
+
+
+@_command("unfreeze", _submit, "ACME")
+def _unfreeze(account: Account) -> api.Operation:
+    """End the freeze of an account."""
+    return api.UnfreezeAccount(account)
 
 
 @_command("asset", _submit, "EUR 2")
@@ -235,9 +251,9 @@ def _chain(file: File) -> api.Operation:
 
 @_command("batch", _submit, "payroll.json --ref payroll-june")
 def _batch(file: File) -> list[api.Submission]:
-    """Execute a JSON array of {"operation", "reference"} as independent transactions.
+    """Execute a JSON array of {"operation", "reference", "memo"} as independent transactions.
 
-    An item without a reference gets REF/INDEX.
+    An item without a reference gets REF/INDEX, and one without a memo gets --memo.
     """
     return _read_json(file, list[api.Submission])
 
@@ -299,6 +315,18 @@ def _budgets(account: Account) -> _Query[list[responses.Budgets]]:
 def _transaction(transaction: Id) -> _Query[responses.Transaction]:
     """Show a transaction."""
     return _Query(lambda ledger: ledger.get_transaction(transaction), output.print_transaction)
+
+
+@_command("find", _show, "wire-17")
+def _find(reference: Annotated[str, typer.Argument(metavar="REFERENCE")]) -> _Query[list[responses.Transaction]]:
+    """Show the transaction that first used a reference. There can be one for each submitter."""
+
+    async def fetch(ledger: "LedgerClient") -> list[responses.Transaction]:
+        if found := await ledger.find_transactions(reference):
+            return found
+        raise CheckFailedError(f"no committed transaction has the reference {reference!a}")
+
+    return _Query(fetch, output.print_transactions)
 
 
 @_command("history", _show, "ACME --limit 10")

@@ -47,11 +47,13 @@ def print_balances(balances: Balances) -> None:
     rows = ({"asset": asset, **asdict(balance)} for asset, balance in balances.balances.items())
     rows = ({name: value for name, value in row.items() if name != "net_deposits"} for row in rows)
     print_rows(rows, empty="all balances are zero")
+    if balances.frozen:
+        print("the account is frozen")
 
 
 def print_transaction(transaction: Transaction) -> None:
     """Print the fields of a transaction, and then its lists."""
-    fields = {name: value for name, value in asdict(transaction).items() if not isinstance(value, list | None)}
+    fields = {name: value for name, value in asdict(transaction).items() if not isinstance(value, list) and value}
     _print_fields([*fields.items(), *(("effect", effect) for effect in transaction.effects)])
     entries = [_to_row(entry) | {"": "fee" if entry.fee else ""} for entry in transaction.entries]
     for rows in (entries, transaction.functions, transaction.alerts):
@@ -60,11 +62,21 @@ def print_transaction(transaction: Transaction) -> None:
             print_rows(rows)
 
 
+def print_transactions(transactions: Sequence[Transaction]) -> None:
+    """Print transactions with an empty line between them."""
+    for index, transaction in enumerate(transactions):
+        if index:
+            print()
+        print_transaction(transaction)
+
+
 def print_history(account: str, page: Page[Transaction]) -> None:
     """Print one row per entry of the account, newest first."""
+    has_memos = any(item.memo for item in page.items)
     print_rows(
         {"id": item.id, "time": item.time, "operation": "fee" if entry.fee else item.operation["type"]}
         | {name: value for name, value in _to_row(entry).items() if name != "account"}
+        | ({"memo": item.memo or ""} if has_memos else {})
         for item in page.items
         for entry in reversed(item.entries)
         if entry.account == account
@@ -94,7 +106,7 @@ def _print_fields(fields: Sequence[tuple[str, object]]) -> None:
 def _format_value(value: object) -> str:
     if isinstance(value, dict):
         return " ".join(item if key == "type" else f"{key}={_format_value(item)}" for key, item in value.items())
-    if isinstance(value, list):
+    if isinstance(value, list | tuple):
         return f"[{', '.join(map(_format_value, value))}]"
     if isinstance(value, datetime):
         return value.isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -10,6 +10,7 @@ from ordinal.gateway.ledger_api.operations import (
     Chain,
     DefineAsset,
     Deposit,
+    FreezeAccount,
     OpenAccount,
     Operation,
     PlaceHold,
@@ -21,6 +22,7 @@ from ordinal.gateway.ledger_api.operations import (
     SetAside,
     Submission,
     Transfer,
+    UnfreezeAccount,
     Withdrawal,
 )
 from ordinal.gateway.ledger_api.responses import (
@@ -54,6 +56,7 @@ __all__ = [
     "DefineAsset",
     "Deposit",
     "Entry",
+    "FreezeAccount",
     "Function",
     "FunctionValue",
     "Hold",
@@ -80,6 +83,7 @@ __all__ = [
     "Token",
     "Transaction",
     "Transfer",
+    "UnfreezeAccount",
     "Withdrawal",
     "connect",
     "connect_admin",

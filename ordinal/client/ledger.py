@@ -55,13 +55,16 @@ class LedgerClient:
     def __init__(self, transport: Transport) -> None:
         self._send = transport
 
-    async def submit(self, operation: Operation, reference: str | None = None, wait: Wait = "readable") -> Outcome:
+    async def submit(
+        self, operation: Operation, reference: str | None = None, wait: Wait = "readable", memo: str = ""
+    ) -> Outcome:
         """Execute one operation. A reject raises ApiError with the status as its code.
 
         Without a `reference`, the client generates one for its own retries. Pass one to be able to repeat the call
         after `outcome_unknown` or a crash.
         """
-        body = msgspec.json.encode(Submission(operation, generate_reference() if reference is None else reference))
+        reference = generate_reference() if reference is None else reference
+        body = msgspec.json.encode(Submission(operation, reference, memo))
         return msgspec.json.decode(await self._send(LedgerCall("/v1/operations", {"wait": wait}, body)), type=Outcome)
 
     async def submit_batch(self, batch: Iterable[Submission | Operation], wait: Wait = "readable") -> list[Outcome]:
@@ -78,6 +81,16 @@ class LedgerClient:
     async def get_transaction(self, transaction: int) -> Transaction:
         """Return a committed transaction."""
         return await self._get(Transaction, "/v1/transactions/{id}", id=transaction)
+
+    async def find_transactions(self, reference: str) -> list[Transaction]:
+        """Return the token's first use of a reference, or every submitter's for an administrator, newest first."""
+        found: list[Transaction] = []
+        cursor: str | None = ""
+        while cursor is not None:
+            page = await self._get(Page[Transaction], "/v1/transactions", reference=reference, cursor=cursor)
+            found += page.items
+            cursor = page.next
+        return found
 
     async def get_status(self) -> Status:
         """Return the pipeline's indexes and the alert counts."""

@@ -18,6 +18,8 @@ StateKey = tuple[str, str, str, int]
 _SIGN_BIT = 1 << 63
 _LOW_BITS = (1 << 64) - 1
 _NONE = -1
+_INSTRUMENT = "#"
+"""Distinguishes an instrument's state from that of its base asset, which often has the same name."""
 
 IMPORT_MODULE = "ledger"
 
@@ -49,14 +51,18 @@ class HostCall:
 
     `changes` holds the net amount per (account, asset) and `writes` the last value per key, both in order of first
     use. The public methods are the imports. They take indexes into `accounts` and `assets`, and raise TrapError.
+    `symbol` is the instrument of a fee. It follows the assets, and has a name and state but no balances.
     """
 
-    __slots__ = ("_accounts", "_assets", "_function", "_ledger", "changes", "writes")
+    __slots__ = ("_accounts", "_assets", "_function", "_ledger", "_scopes", "changes", "writes")
 
-    def __init__(self, function: str, accounts: Sequence[str], assets: Sequence[str], ledger: LedgerReader) -> None:
+    def __init__(
+        self, function: str, accounts: Sequence[str], assets: Sequence[str], ledger: LedgerReader, symbol: str = ""
+    ) -> None:
         self._function = function
         self._accounts = accounts
         self._assets = assets
+        self._scopes = (*assets, _INSTRUMENT + symbol) if symbol else assets
         self._ledger = ledger
         self.changes: dict[tuple[str, str], int] = {}
         self.writes: dict[StateKey, int] = {}
@@ -77,6 +83,12 @@ class HostCall:
         self.writes[self._resolve_key(account, asset, key)] = value
         if len(self.writes) > MAX_WRITES:
             raise TrapError(f"more than {MAX_WRITES} keys written")
+
+    def get_account_name(self, account: int, word: int) -> int:
+        return _read_word(_select("account", self._accounts, account), word)
+
+    def get_asset_name(self, asset: int, word: int) -> int:
+        return _read_word(_select("asset", self._scopes, asset).removeprefix(_INSTRUMENT), word)
 
     def credit_128(self, account: int, asset: int, low: int, high: int) -> None:
         self.credit(account, asset, _join(low, high))
@@ -111,7 +123,7 @@ class HostCall:
         return (
             self._function,
             "" if account == _NONE else _select("account", self._accounts, account),
-            "" if asset == _NONE else _select("asset", self._assets, asset),
+            "" if asset == _NONE else _select("asset", self._scopes, asset),
             key,
         )
 
@@ -132,6 +144,8 @@ IMPORTS = {
     "get_balance": Signature("i32 i32", "i64"),
     "get_state": Signature("i32 i32 i64", "i64"),
     "set_state": Signature("i32 i32 i64 i64"),
+    "get_account_name": Signature("i32 i32", "i64"),
+    "get_asset_name": Signature("i32 i32", "i64"),
     "credit_128": Signature("i32 i32 i64 i64"),
     "debit_128": Signature("i32 i32 i64 i64"),
     "get_balance_128": Signature("i32 i32 i32", "i64"),
@@ -158,6 +172,13 @@ def split(value: int) -> tuple[int, int]:
 
 def _join(low: int, high: int) -> int:
     return (high << 64) | (low & _LOW_BITS)
+
+
+def _read_word(name: str, word: int) -> int:
+    """Return eight bytes of a name, padded with zeros, as `i64.load` would read them from memory."""
+    if word < 0:
+        raise TrapError(f"word index {word} is negative")
+    return int.from_bytes(name.encode()[8 * word : 8 * word + 8].ljust(8, b"\0"), "little", signed=True)
 
 
 def _select(field: str, names: Sequence[str], index: int) -> str:

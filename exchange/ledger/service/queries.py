@@ -1,7 +1,7 @@
 """Queries of committed state and history. A running service and a stopped venue's log use the same class."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
 from contextlib import suppress
 from heapq import nsmallest
 from typing import Generic, NamedTuple, TypeVar
@@ -16,7 +16,7 @@ from ordinal.exchange.ledger.service.errors import (
 )
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_view
-from ordinal.exchange.ledger.state import Account, AssetCredit, LedgerState
+from ordinal.exchange.ledger.state import Account, AssetCredit, LedgerState, hash_reference
 from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.records.ledger.amounts import Amount
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
@@ -161,6 +161,16 @@ class LedgerQueries:
         """The number of alerts ever raised, by reason."""
         return self._state.count_alerts()
 
+    @property
+    def reversed_by(self) -> Mapping[int, int]:
+        """The id of the reversal of each transaction that is among the `remembered_reversals`."""
+        return self._state.reversals.reversed_by
+
+    @property
+    def frozen(self) -> Container[str]:
+        """The frozen accounts."""
+        return self._state.frozen
+
     def balances(self, account: str) -> dict[str, Balance]:
         """Return an account's balance in each asset in which it has had an entry, ordered by asset."""
         balances = sorted(self._require_account(account).balances.items())
@@ -217,6 +227,14 @@ class LedgerQueries:
             return next((entry.previous for entry in transaction.entries if entry.account == account), None)
 
         return await self._follow(self._require_account(account).last_id, previous, start, limit)
+
+    async def find(self, reference: str, start: int | None = None, limit: int = 100) -> QueryPage[Transaction, int]:
+        """Return each submitter's first use of a reference, newest first. An empty page need not be the last."""
+        self._check_limit(limit)
+        head = self._state.last_uses.get(hash_reference(reference), 0)
+        page = await self._follow(head, lambda each: each.previous_use, start, LEDGER_PAGE_SIZE)
+        found = [each for each in page.items if each.reference == reference]
+        return QueryPage(found[:limit], found[limit].id if len(found) > limit else page.next)
 
     async def alerts(self, start: int | None = None, limit: int = 100) -> QueryPage[Transaction, int]:
         """Return the transactions with alerts, newest first. A short page need not be the last."""

@@ -88,7 +88,7 @@ def charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
     arguments = cash, quantity, _BOTH_MAKERS if trade.is_auction else int(trade.buyer_is_maker)
     savepoint = builder.savepoint()
     try:
-        _run(builder, TRADE_FEE, (maker, taker, FEES), (trade.quote, trade.base), arguments)
+        _run(builder, TRADE_FEE, (maker, taker, FEES), (trade.quote, trade.base), arguments, trade.symbol)
         builder.check_balanced(savepoint)
         for entry in builder.find_overflows(savepoint):
             raise RejectedError(Status.OVERFLOW, f"the fee would take {entry.account} out of the 128-bit range")
@@ -105,11 +105,16 @@ def _require_function(builder: TransactionBuilder, name: str) -> tuple[int, byte
 
 
 def _run(
-    builder: TransactionBuilder, name: str, accounts: Sequence[str], assets: Sequence[str], arguments: Sequence[int]
+    builder: TransactionBuilder,
+    name: str,
+    accounts: Sequence[str],
+    assets: Sequence[str],
+    arguments: Sequence[int],
+    symbol: str = "",
 ) -> None:
     version, digest = _require_function(builder, name)
     pending = _PendingLedger(builder)
-    host = HostCall(name, accounts, assets, pending)
+    host = HostCall(name, accounts, assets, pending, symbol)
     code = 0
     try:
         code = builder.ledger.registry.load(name).run(arguments, host)

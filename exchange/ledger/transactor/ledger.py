@@ -1,6 +1,5 @@
 """The transactor's whole state: the tables that it shares with the view, and those that only it needs."""
 
-from bisect import bisect_left, insort
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from heapq import heappop, heappush
@@ -23,7 +22,6 @@ from ordinal.exchange.records.ledger.transactions import (
     Hold,
     HoldClosed,
     Transaction,
-    TransactionReversed,
 )
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES
 from ordinal.times import UtcNs
@@ -62,24 +60,6 @@ class ExpiryQueue:
     def rebuild(self) -> None:
         """Index the open holds again, as is necessary after their expiry times have changed."""
         self._heap = sorted((hold.expires_at, hold.name) for hold in self._holds.values() if hold.expires_at)
-
-
-class ReversedIds(msgspec.Struct, array_like=True):
-    """The highest reversed ids in ascending order. Nothing is known about the ids up to `forgotten_through`."""
-
-    ids: list[int] = []
-    forgotten_through: int = 0
-
-    def __contains__(self, transaction_id: int) -> bool:
-        index = bisect_left(self.ids, transaction_id)
-        return self.ids[index : index + 1] == [transaction_id]
-
-    def add(self, transaction_id: int, limit: int) -> None:
-        """Add an id, and drop the lowest ones beyond `limit`."""
-        insort(self.ids, transaction_id)
-        if len(self.ids) > limit:
-            self.forgotten_through = max(self.forgotten_through, self.ids[-limit - 1])
-            del self.ids[:-limit]
 
 
 class BookedTrade(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -186,7 +166,6 @@ class Ledger:
         self.state = LedgerState()
         self.limits = LedgerLimits()
         self.window = DeduplicationWindow()
-        self.reversed = ReversedIds()
         self.trades = BookedTrades()
         self.registry = FunctionRegistry()
         self.expiries = ExpiryQueue(self.state.holds)
@@ -206,8 +185,6 @@ class Ledger:
                 self.expiries.add(effect)
             elif isinstance(effect, HoldClosed):
                 self.window.add_closed_hold(effect.name, effect.outcome)
-            elif isinstance(effect, TransactionReversed):
-                self.reversed.add(effect.transaction, self.limits.remembered_reversals)
             elif isinstance(effect, FunctionChanged):
                 operation = transaction.operation
                 binary = operation.binary if isinstance(operation, RegisterFunction) else None
@@ -219,7 +196,7 @@ class Ledger:
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""
         yield self.state.snapshot()
-        yield Part(_RULES_PART, False, lambda: encode((self.limits, self.reversed)))
+        yield Part(_RULES_PART, False, lambda: msgspec.msgpack.encode(self.limits))
         yield from self.window.snapshot()
         yield from self.trades.snapshot()
         yield from self.registry.snapshot(self.state.functions)
@@ -227,9 +204,7 @@ class Ledger:
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore a new ledger from a snapshot. Raises ValueError if it has another format."""
         self.state = restore_state(parts)
-        self.limits, self.reversed = msgspec.msgpack.decode(
-            parts.get(_RULES_PART, b""), type=tuple[LedgerLimits, ReversedIds]
-        )
+        self.limits = msgspec.msgpack.decode(parts.get(_RULES_PART, b""), type=LedgerLimits)
         self.window.restore(parts)
         self.trades.restore(parts)
         self.registry.restore(self.state.functions, parts)

@@ -25,6 +25,7 @@ from ordinal.exchange.records.ledger.operations import (
     Chain,
     DefineAsset,
     Deposit,
+    FreezeAccount,
     LedgerRefdata,
     OpenAccount,
     Operation,
@@ -35,11 +36,13 @@ from ordinal.exchange.records.ledger.operations import (
     RemoveFunction,
     Reversal,
     Transfer,
+    UnfreezeAccount,
     Withdrawal,
 )
 from ordinal.exchange.records.ledger.transactions import (
     AccountOpened,
     AssetDefined,
+    FreezeChanged,
     Hold,
     HoldClosed,
     Status,
@@ -78,6 +81,8 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
             release_hold(builder, operation)
         case OpenAccount():
             _open_account(builder, operation.account)
+        case FreezeAccount() | UnfreezeAccount():
+            _set_frozen(builder, operation.account, isinstance(operation, FreezeAccount))
         case Reversal():
             _reverse(builder, operation)
         case Chain():
@@ -93,6 +98,8 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
             set_aside(builder, operation)
         case _:
             assert_never(operation)
+    if builder.state.frozen:
+        _check_not_frozen(builder, *(entry.account for entry in builder.entries[since.entries :] if entry.amount))
     builder.check(since)
 
 
@@ -131,6 +138,20 @@ def _open_account(builder: TransactionBuilder, account: str) -> None:
     builder.effects.append(AccountOpened(account))
 
 
+def _set_frozen(builder: TransactionBuilder, account: str, frozen: bool) -> None:
+    check_not_reserved(account)
+    builder.require_account(account)
+    if (account in builder.state.frozen) != frozen:
+        builder.effects.append(FreezeChanged(account, frozen))
+
+
+def _check_not_frozen(builder: TransactionBuilder, *accounts: str) -> None:
+    for account in accounts:
+        if since := builder.state.frozen.get(account):
+            text = f"account {account!a} is frozen since transaction {since}; unfreeze it first"
+            raise RejectedError(Status.ACCOUNT_FROZEN, text)
+
+
 def _define_asset(builder: TransactionBuilder, operation: DefineAsset) -> None:
     scale = builder.state.assets.get(operation.asset)
     if scale is None:
@@ -141,7 +162,7 @@ def _define_asset(builder: TransactionBuilder, operation: DefineAsset) -> None:
 
 
 def _reverse(builder: TransactionBuilder, operation: Reversal) -> None:
-    original, reversed_ids = operation.transaction, builder.ledger.reversed
+    original, reversals = operation.transaction, builder.state.reversals
     for leg in operation.legs:
         builder.require_account(leg.account)
         builder.require_asset(leg.asset)
@@ -149,10 +170,10 @@ def _reverse(builder: TransactionBuilder, operation: Reversal) -> None:
         raise RejectedError(Status.UNKNOWN_TRANSACTION, f"transaction {original} does not exist")
     if not operation.legs:
         raise RejectedError(Status.NOT_REVERSIBLE, f"transaction {original} moved nothing, or is a trade")
-    if original <= reversed_ids.forgotten_through:
+    if original <= reversals.forgotten_through:
         raise RejectedError(Status.TOO_OLD_TO_REVERSE, f"transaction {original} is too old; correct it with a transfer")
     effect = TransactionReversed(original)
-    if original in reversed_ids or effect in builder.effects:
+    if original in reversals.reversed_by or effect in builder.effects:
         raise RejectedError(Status.ALREADY_REVERSED, f"transaction {original} is already reversed")
     builder.effects.append(effect)
     for leg in reversed(operation.legs):
@@ -177,6 +198,7 @@ def place_hold(builder: TransactionBuilder, operation: PlaceHold) -> None:
     check_movement(builder, source, target, asset)
     if _find_hold(builder, name) is not Status.UNKNOWN_HOLD:
         raise RejectedError(Status.HOLD_EXISTS, f"hold {name!a} is open or was closed recently; choose another name")
+    _check_not_frozen(builder, source, target)
     pending = sum(isinstance(effect, Hold) - isinstance(effect, HoldClosed) for effect in builder.effects)
     check_capacity(len(builder.state.holds) + pending, builder.ledger.limits.open_holds, "open_holds")
     expires_at = builder.time + operation.timeout_s * SECOND_NS if operation.timeout_s else 0

@@ -23,6 +23,8 @@ def build_plain_transfer(state: LedgerState, transfer: Transfer) -> tuple[Entry,
         return ()
     if source is target or transfer.source in RESERVED_ACCOUNTS or transfer.target in RESERVED_ACCOUNTS:
         return ()
+    if transfer.source in state.frozen or transfer.target in state.frozen:
+        return ()
     if not (
         type(amount) is int and type(source_total) is int and type(source_held) is int and type(target_total) is int
     ):

@@ -6,6 +6,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from ordinal.exchange.decoding.decoder import Part
+from ordinal.exchange.ledger.state import hash_reference
 from ordinal.exchange.ledger.transactor.budgets import allocate_budget
 from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
 from ordinal.exchange.ledger.transactor.deduplication import FirstUse
@@ -25,6 +26,7 @@ from ordinal.exchange.records.ledger.operations import Transfer, decode_ledger_r
 from ordinal.exchange.records.ledger.trades import TradeExecuted, decode_market_record
 from ordinal.exchange.records.ledger.transactions import (
     MAX_TRANSACTION_BYTES,
+    NO_DETAILS,
     Alert,
     AlertReason,
     AnyOperation,
@@ -142,15 +144,18 @@ class Transactor:
         operation, key = submission.operation, encode((owner, submission.reference))
         first, state = ledger.window.find_reference(key, operation), ledger.state
         entries: tuple[Entry, ...] = ()
-        if type(operation) is Transfer and first is None and not is_quarantined:
+        bucket = hash_reference(submission.reference)
+        previous_use = state.last_uses.get(bucket, 0) if submission.reference and first is None else None
+        if type(operation) is Transfer and first is None and not is_quarantined and not submission.memo:
             entries = build_plain_transfer(state, operation)
         if entries:
             transaction = Transaction(
                 state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
-                operation, _OK, entries,
+                operation, _OK, entries, NO_DETAILS, previous_use,
             )  # fmt: skip
             if submission.reference:
                 ledger.window.add_reference(key, operation, transaction.id, _OK)
+                state.last_uses[bucket] = transaction.id
             state.apply_entries(transaction.id, entries)
             ledger.window.advance(state.count, ledger.limits.deduplication_window)
             return ((self._destination, encode(transaction)),)
@@ -167,11 +172,11 @@ class Transactor:
                 status, details = _reject(builder, stream, reject)
         transaction = Transaction(
             state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
-            operation, status, entries, details,
+            operation, status, entries, replace(details, memo=submission.memo), previous_use,
         )  # fmt: skip
         output = encode(transaction)
         if len(output) > MAX_TRANSACTION_BYTES:
-            details = Details(functions=details.functions, text=_TOO_LARGE)
+            details = Details(functions=details.functions, text=_TOO_LARGE, memo=submission.memo)
             transaction = replace(transaction, status=Status.LIMIT_EXCEEDED, entries=(), details=details)
             output = encode(transaction)
         if first is None and submission.reference:

@@ -21,6 +21,7 @@ MAX_BINARY_BYTES = 60 * 1024
 
 MAX_ARGUMENTS = 16
 
+MAX_MEMO_LENGTH = 256
 MAX_CHAIN_LENGTH = 64
 MAX_HOLD_TIMEOUT_S = 10 * 366 * DAY_S
 
@@ -56,6 +57,18 @@ class DefineAsset(Payload, frozen=True, tag=Kind.DEFINE_ASSET.value):
 
 class OpenAccount(Payload, frozen=True, tag=Kind.OPEN_ACCOUNT.value):
     """Opens an account, which can have a balance in any asset."""
+
+    account: Text
+
+
+class FreezeAccount(Payload, frozen=True, tag=Kind.FREEZE_ACCOUNT.value):
+    """Rejects the later submissions that would debit or credit an account. Its trades are still booked."""
+
+    account: Text
+
+
+class UnfreezeAccount(Payload, frozen=True, tag=Kind.UNFREEZE_ACCOUNT.value):
+    """Ends the freeze of an account."""
 
     account: Text
 
@@ -147,7 +160,8 @@ class Chain(Payload, frozen=True, tag=Kind.CHAIN.value):
     operations: Annotated[tuple[ChainableOperation, ...], msgspec.Meta(min_length=1, max_length=MAX_CHAIN_LENGTH)]
 
 
-Operation = ChainableOperation | Chain | DefineAsset | RegisterFunction | RemoveFunction | SetAside
+_AdminOperation = DefineAsset | RegisterFunction | RemoveFunction | FreezeAccount | UnfreezeAccount
+Operation = ChainableOperation | Chain | _AdminOperation | SetAside
 
 
 class Submission(Payload, frozen=True, tag=Kind.SUBMISSION.value):
@@ -155,12 +169,13 @@ class Submission(Payload, frozen=True, tag=Kind.SUBMISSION.value):
 
     `submitter` is the name of a token, or `user:NAME` for a Unix user. `reference` is the idempotency key, and an empty
     one disables deduplication. Each token has its own references. All Unix users share theirs, so that one operator can
-    safely repeat the command of another.
+    safely repeat the command of another. `memo` is only copied to the transaction.
     """
 
     operation: Operation
     reference: Text = ""
     submitter: Text = ""
+    memo: Annotated[str, msgspec.Meta(max_length=MAX_MEMO_LENGTH)] = ""
 
 
 LedgerRefdata = DefineAsset | LimitSet

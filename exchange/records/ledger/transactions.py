@@ -84,6 +84,8 @@ class Status(IntEnum):
     FUNCTION_REJECTED = 44
     """The function returned a non-zero status."""
 
+    ACCOUNT_FROZEN = 49
+    """The operation would debit or credit a frozen account, or place a hold from or for one."""
     LIMIT_EXCEEDED = 50
     """A table of the ledger is full, or the transaction is too large. Its size is checked last."""
     UNBALANCED = 51
@@ -162,6 +164,13 @@ class AccountOpened(Payload, frozen=True, tag=Kind.ACCOUNT_OPENED.value):
     account: str
 
 
+class FreezeChanged(Payload, frozen=True, tag=Kind.FREEZE_CHANGED.value):
+    """An account was frozen or unfrozen."""
+
+    account: str
+    frozen: bool
+
+
 class Hold(Payload, frozen=True, tag=Kind.HOLD.value):
     """A hold was placed. `expires_at` is in nanoseconds UTC, `timeout_s` after it was placed; 0 means never."""
 
@@ -190,6 +199,7 @@ class TransactionReversed(Payload, frozen=True, tag=Kind.TRANSACTION_REVERSED.va
 Effect = (
     AssetDefined
     | AccountOpened
+    | FreezeChanged
     | Hold
     | HoldClosed
     | TransactionReversed
@@ -226,6 +236,7 @@ class Details(Options, frozen=True):
     - `text`: explains a reject.
     - `failed_index`: the rejected operation of a chain, counted from 0.
     - `first_id`, `first_status`: the transaction that first used the reference, for DUPLICATE and REFERENCE_CONFLICT.
+    - `memo`: the submitter's text.
     """
 
     effects: tuple[Effect, ...] = ()
@@ -236,6 +247,7 @@ class Details(Options, frozen=True):
     failed_index: int | None = None
     first_id: int | None = None
     first_status: Status | None = None
+    memo: str = ""
 
 
 NO_DETAILS = Details()
@@ -249,7 +261,8 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
 
     `id` is one more than the previous one, except that the transaction of a RecordsLost has its `next_id`. `source` and
     `source_position` are the input record's stream and stream position, and `time` is its sequencing time in
-    nanoseconds UTC. `operation` is None if the input was not decoded.
+    nanoseconds UTC. `operation` is None if the input was not decoded. `previous_use` is set only for the first use of
+    a reference, and is the id of the last earlier one in the same hash bucket, or 0 (decision 140).
 
     A trade's first four entries are the buyer's base, the seller's base, the buyer's quote and the seller's quote.
     Entries of `@rounding` follow if those do not sum to zero, and any further entries are fees. A bust has the same
@@ -266,6 +279,7 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
     status: Status
     entries: tuple[Entry, ...] = ()
     details: Details = NO_DETAILS
+    previous_use: int | None = None
 
     @property
     def trade_id(self) -> str | None:

@@ -4,6 +4,7 @@ import csv
 import hashlib
 import json
 import re
+from itertools import count
 from typing import get_args
 from unittest.mock import ANY
 
@@ -11,6 +12,7 @@ import pytest
 
 from ordinal.cli.ledger_output import print_balances, print_history, print_transaction
 from ordinal.exchange.ledger.functions.registry import validate_function
+from ordinal.exchange.ledger.state import hash_reference
 from ordinal.exchange.records.ledger import operations as records
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.gateway.http.errors import ApiError
@@ -85,6 +87,7 @@ async def test_bad_input_gets_a_code_and_writes_nothing(api: Api) -> None:
         ("operations", transfer(reference="\ud800"), 400, "malformed_json"),
         ("operations", transfer(1.5), 400, "invalid_request"),
         ("operations", transfer(memo="x"), 400, "invalid_request"),
+        ("operations", transfer() | {"memo": "x" * 257}, 400, "invalid_request"),
         ("operations", transfer(reference=""), 400, "invalid_request"),
         ("operations", transfer(reference="x" * 129), 400, "invalid_request"),
         ("operations", transfer(asset="EUR"), 404, "unknown_asset"),
@@ -119,7 +122,7 @@ async def test_common_mistakes_get_a_remedy(api: Api) -> None:
     chain = {"operation": {"type": "chain", "operations": [{"type": "chain"}]}}
     for path, body, remedy in (
         ("operations", transfer(5), "put the number in double quotes"),
-        ("operations", transfer(type="withdraw"), "set_aside, transfer, withdrawal"),
+        ("operations", transfer(type="withdraw"), "transfer, unfreeze_account, withdrawal"),
         ("operations", chain, "allowed in a chain: call_function, deposit, "),
         ("operations", transfer(asset="usd"), "did you mean 'USD'?"),
         ("operations?wait=soon", transfer(), "allowed: computed, committed, readable"),
@@ -222,9 +225,15 @@ async def test_permissions(api: Api) -> None:
             assert await api.fail(path.format(account="alice", day="2026-01-01", name="f"), body, "bob") == (403, ANY)
         target = path.format(account="alice", day="2026-01-01", name="f", id=1) + "?unknown=1"
         statuses = [(await api.request(target, body, token))[0] for token in ("read", "desk", "write", "admin")]
-        assert statuses == ([400, 400, 400, 400] if body is None else [403, 403, 400, 400])
+        is_for_viewers = body is None and path != "/v1/transactions"
+        assert statuses == ([400, 400, 400, 400] if is_for_viewers else [403, 403, 400, 400])
     writer = await api.connect("write")
-    for operation in (op.DefineAsset("EUR", 2), op.RegisterFunction("f", SPLIT), op.RemoveFunction("f")):
+    for operation in (
+        op.DefineAsset("EUR", 2),
+        op.RegisterFunction("f", SPLIT),
+        op.RemoveFunction("f"),
+        op.UnfreezeAccount("bob"),
+    ):
         with pytest.raises(ApiError, match="token write has the role treasury; this needs the role administrator"):
             await writer.submit(operation)
     api.server.set_tokens({})
@@ -246,6 +255,44 @@ async def test_references_are_private_to_a_token(api: Api) -> None:
     assert [(row["total"], row["reference"]) for row in rows] == expected
     with pytest.raises(ApiError, match="not_final"):
         await writer.get_statement(day, final=True)
+
+
+async def test_lookup_finds_the_first_use_of_a_reference(api: Api) -> None:
+    admin, writer = await api.connect(), await api.connect("write")
+    colliding = next(text for n in count() if hash_reference(text := f"r{n}") == hash_reference("wire"))
+    await writer.submit_batch([op.Submission(op.Withdrawal("bob", "9", "USD"), "wire")])
+    await admin.submit(op.Deposit("bob", "1", "USD"), "wire")
+    for reference in (colliding, "wire", "other"):
+        await admin.submit_batch([op.Submission(op.Transfer("alice", "bob", "1", "USD"), reference)])
+    assert [(it.id, it.status) for it in await writer.find_transactions("wire")] == [(5, "insufficient_funds")]
+    assert [it.id for it in await admin.find_transactions("wire")] == [6, 5]
+    assert [it.id for it in await admin.find_transactions(colliding)] == [7]
+    assert [it.id for it in await admin.find_transactions("other")] == [9]
+    assert await admin.find_transactions("none") == []
+    _, first = await api.request("/v1/transactions?reference=wire&limit=1")
+    _, second = await api.request(f"/v1/transactions?reference=wire&limit=1&cursor={first['next']}")
+    assert ([it["id"] for it in first["items"] + second["items"]], second["next"]) == ([6, 5], None)
+
+
+async def test_memo_reversal_links_and_freeze_are_shown(api: Api, capsys: pytest.CaptureFixture[str]) -> None:
+    admin, bob = await api.connect(), await api.connect("bob")
+    await admin.submit(op.Transfer("alice", "bob", "1", "USD"), memo="rent\x1b[2J")
+    await admin.submit(op.Reversal(5))
+    await admin.submit(op.FreezeAccount("bob"))
+    with pytest.raises(ApiError, match="account_frozen: account 'bob' is frozen since transaction 7"):
+        await admin.submit(op.Deposit("bob", "1", "USD"))
+    history = await bob.list_history("bob")
+    assert [(it.memo, it.reverses, it.reversed_by) for it in history.items] == [
+        (None, (5,), None),
+        ("rent\x1b[2J", (), 6),
+    ]
+    print_history("bob", history)
+    for number in (5, 6):
+        print_transaction(await admin.get_transaction(number))
+    print_balances(await bob.get_balances("bob"))
+    text = re.sub(" +", " ", capsys.readouterr().out)
+    for line in ("0.00 rent\\x1b[2J", "memo rent\\x1b[2J", "reversed_by 6", "reverses [5]", "the account is frozen"):
+        assert f"{line}\n" in text
 
 
 async def test_account_token_does_not_see_the_counterparty(api: Api) -> None:

@@ -31,7 +31,7 @@ def read_statement(
     out = io.StringIO()
     is_final = write_statement(open_local_history(venue.directory), date(2100, 1, day), out, account, settled)
     header, *rows = csv.reader(io.StringIO(out.getvalue()))
-    assert ",".join(header) == "date,account,asset,type,amount,total,held,transaction,time,operation,reference"
+    assert ",".join(header) == "date,account,asset,type,amount,total,held,transaction,time,operation,reference,memo"
     return [",".join(row[1:]).rstrip(",") for row in rows], is_final
 
 
@@ -108,7 +108,7 @@ async def test_unsettled_transactions_are_left_out(venue: LedgerVenue) -> None:
     assert read_statement(venue, 2, "bob", settled) == ([], False)
 
 
-async def test_references_cannot_become_formulas(venue: LedgerVenue) -> None:
+async def test_references_and_memos_cannot_become_formulas(venue: LedgerVenue) -> None:
     escaped = {
         "=A1": "'=A1",
         " +1": "' +1",
@@ -119,8 +119,9 @@ async def test_references_cannot_become_formulas(venue: LedgerVenue) -> None:
         "'": "''",
     }
     escaped |= {"a;=1": "a;'=1", 'a;"=1': "a;'\"=1", "a-1": "a-1"}
-    await venue.service.submit([Submission(Deposit("bob", "USD", 1), reference) for reference in escaped])
-    assert [row.split(",")[-1] for row in read_statement(venue, 2, "bob")[0][1:-1]] == list(escaped.values())
+    await venue.service.submit([Submission(Deposit("bob", "USD", 1), text, memo=text) for text in escaped])
+    rows = read_statement(venue, 2, "bob")[0][1:-1]
+    assert [row.split(",")[-2:] for row in rows] == [[text, text] for text in escaped.values()]
 
 
 async def test_only_a_day_with_removed_history_fails(venue: LedgerVenue) -> None:

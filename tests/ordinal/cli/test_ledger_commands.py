@@ -61,6 +61,7 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
             f"function register split {CONFIGS}/functions/split_payment.wat",
             "function call split --account a --account b --account @fees --asset GBP 10000 250",
             "function remove split",
+            *("freeze b --ref court --memo 'order 17'", "unfreeze b"),
         ):
             assert ": ok" in ledger.run(line)
         number = json.loads(ledger.run("transfer a b 9 GBP --json --ref '\x1b[2J'"))["transaction"]
@@ -82,7 +83,8 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
         expected = {
             "balance a --json": '{"account": "a", "balances": {"GBP": {"total": "747.00", "held": "7.00", ',
             "balance @fees": "asset  total  held\nGBP     2.50  0.00\n",
-            f"transaction {number}": "reference  \\x1b[2J\n",
+            f"transaction {number}": f"reference    \\x1b[2J\nreversed_by  {number + 1}\n",
+            "find court": "memo       order 17\n",
             "history b --limit 1": "deposit    GBP    1000.00  1200.50  0.00\n",
             "accounts": "account\n@external\n@fees\n@rounding\na\nb\n",
             "assets": "GBP        2\n",
@@ -99,6 +101,7 @@ def test_every_command(ledger: Commands, tmp_path: Path) -> None:
     for line, text in expected.items():
         assert text in ledger.run(line)
     assert ledger.run("balance nobody", 1) == "unknown_account: account 'nobody' does not exist\n"
+    assert ledger.run("find nothing", 1) == "no committed transaction has the reference 'nothing'\n"
     assert ledger.run("open c", 3).startswith("no ledger service responds")
 
 

@@ -103,6 +103,24 @@ def test_invalid_source_is_rejected(source: bytes, message: str) -> None:
         validate_function(source)
 
 
+@pytest.mark.parametrize(
+    ("definitions", "flag"),
+    [
+        ("(memory 33)", "rustc: -C link-arg=-zstack-size=16384"),
+        ("(table 18 funcref)", "rustc: #![no_std]"),
+        ('(import "env" "credit" (func (param i32 i32 i64)))', 'clang: __attribute__((import_module("ledger"),'),
+        ('(import "env" "memory" (memory 1))', "-Wl,--import-memory"),
+        ("(func v128.const i64x2 0 0 drop)", "clang: -mcpu=mvp"),
+        (f'(@custom ".debug_info" "{"x" * 1_048_576}")', "rustc: -O -C lto -C strip=symbols"),
+    ],
+    ids=lambda value: value[:30],
+)
+def test_error_for_a_binary_names_the_compiler_flag(definitions: str, flag: str) -> None:
+    with pytest.raises(InvalidFunctionError) as raised:
+        validate_function(build_module(OK, definitions))
+    assert flag in str(raised.value)
+
+
 def test_alternative_encoding_cannot_hide_an_instruction() -> None:
     # Bit 6 of the alignment announces a third immediate, which the analysis would read as an opcode.
     binary = build_module("i32.const 0 i32.load nop", "(memory 1)")

@@ -134,7 +134,7 @@ async def test_an_invalid_batch_submits_nothing(venue: LedgerVenue) -> None:
     batches = [[], transfers(1, 2, 3), *([*transfers(1), Submission(OpenAccount(name))] for name in names)]
     errors = await asyncio.gather(*map(service.submit, batches), return_exceptions=True)
     assert [error.code for error in errors] == ["invalid_request", *["too_large"] * 3, "invalid_request"]
-    assert str(errors[2]).startswith("operations[1]: 70011 bytes")
+    assert str(errors[2]).startswith("operations[1]: 70012 bytes")
     assert outcomes(await service.submit(transfers(1))) == [(5, "1", "OK")]
 
 

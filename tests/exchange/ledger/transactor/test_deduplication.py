@@ -92,6 +92,13 @@ def test_quarantine_uses_an_id_and_the_reference() -> None:
     assert outcome(retry) == (Status.DUPLICATE, 7, Status.OK)
 
 
+@pytest.fixture
+def few_buckets(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the index of references reach its fixed size at once."""
+    monkeypatch.setattr("ordinal.exchange.ledger.state.REFERENCE_BUCKETS", 4)
+
+
+@pytest.mark.usefixtures("few_buckets")
 def test_snapshot_rewrites_only_the_open_page_of_the_window() -> None:
     transactor = funded(A=10**9, B=0).transactor
     for number in range(2 * 8192):
@@ -109,6 +116,7 @@ def test_snapshot_without_a_page_is_rejected() -> None:
         Transactor("clearing").restore(parts)
 
 
+@pytest.mark.usefixtures("few_buckets")
 def test_memory_does_not_grow_with_history_while_the_collector_is_off() -> None:
     partition = funded(A=10**9, B=0)
     partition.set_limit("deduplication_window", 20)

@@ -217,6 +217,18 @@ def test_fee_function_sees_the_booked_trade() -> None:
     assert (details.functions, details.alerts) == ((), ())
 
 
+def test_fee_function_reads_names_and_keeps_state_per_instrument() -> None:
+    names = [("get_account_name", 1, 0), ("get_asset_name", 2, 0), ("get_asset_name", 2, 1), ("get_asset_name", 2, 2)]
+    body = "".join(call("set_state", -1, 2, key, call(*name)) for key, name in enumerate(names))
+    partition = with_function(build_module(body + OK, parameters=3), "trade_fee")
+    effects = partition.trade(symbol="ALFA/USD.X").details.effects
+    assert [(effect.asset, effect.value.to_bytes(8, "little")) for effect in effects] == [
+        ("#ALFA/USD.X", b"BOLT\0\0\0\0"), ("#ALFA/USD.X", b"ALFA/USD"), ("#ALFA/USD.X", b".X\0\0\0\0\0\0"),
+    ]  # fmt: skip
+    partition.submit(RegisterFunction("trade_fee", build_module(call("debit", 0, 2, 1) + OK, parameters=3)))
+    assert "asset index 2 is out of range" in partition.trade().details.alerts[0].text
+
+
 def test_fee_may_overdraw_with_an_alert() -> None:
     transaction = with_function(load_example("tiered_fee"), "trade_fee", 3150).trade()
     assert transaction.details.alerts == ((AlertReason.OVERDRAFT, "ACME", "USD", "the available balance is -0.03 USD"),)

@@ -35,7 +35,7 @@ def pay(amount: int, target: str = "B") -> Transfer:
 def test_transaction_describes_a_transfer_completely() -> None:
     entries = (Entry("A", "USD", -30, 70, 0, 3), Entry("B", "USD", 30, 30, 0, 0))
     assert funded(A=100, B=0).submit(pay(30), "r1", "desk") == Transaction(
-        5, START_TIME, OPERATIONS, 3, "r1", "desk", pay(30), Status.OK, entries
+        5, START_TIME, OPERATIONS, 3, "r1", "desk", pay(30), Status.OK, entries, previous_use=0
     )
 
 
