@@ -61,10 +61,10 @@ _OUTBOUND = """\
 _NAMES: Final = {Version.FIX_4_2: "4.2", Version.FIX_4_4: "4.4", Version.FIX_5_0_SP2: "5.0 SP2"}
 _PORTS: Final = {port: port.replace("_", " ").capitalize() for port in Port}
 _TYPES: Final = {
-    "AMT": "decimal",
-    "CURRENCY": "text",
+    "AMT": "a decimal number",
     "BOOLEAN": "`Y` or `N`",
     "CHAR": "a character",
+    "CURRENCY": "a currency code",
     "FLOAT": "a decimal number",
     "INT": "an integer",
     "LENGTH": "an integer",

@@ -15,8 +15,9 @@ class LatencyTracker:
     """Times the orders of one connection.
 
     The orders of one read share a receive time, so the work is per read and not per order. A symbol partition answers
-    a session's requests in order. Only the last `max_reads` reads are kept for each partition: `in_flight_orders`
-    covers all that are unanswered.
+    a session's requests in order, except for an order that waits for credit, which is not timed once an order of a
+    later read is answered. Only the last `max_reads` reads are kept for each partition: `in_flight_orders` covers all
+    that are unanswered.
     """
 
     def __init__(self, histogram: Histogram, max_reads: int) -> None:
@@ -39,6 +40,7 @@ class LatencyTracker:
         reads = self._reads.get(partition)
         if not reads:
             return
+        orders = sorted(orders)
         start = bisect_left(orders, reads[0][0])  # skips the orders of an earlier connection
         while len(reads) > 1 and reads[1][0] <= orders[-1]:
             _, received = reads.popleft()

@@ -41,6 +41,16 @@ def test_orders_of_an_earlier_connection_are_not_timed() -> None:
     assert (sum(histogram.counts), histogram.sum_ns) == (1, 30)
 
 
+def test_a_late_report_does_not_disturb_the_timing_of_other_orders() -> None:
+    histogram = Histogram()
+    tracker = LatencyTracker(histogram, 10)
+    tracker.on_published("sym-1", (0, 2), 100)
+    tracker.on_published("sym-1", (0, 3), 200)
+    tracker.on_reported("sym-1", [(0, 3), (0, 2)], 1)
+    tracker.on_written(2, 230)
+    assert (sum(histogram.counts), histogram.sum_ns) == (2, 130 + 30)
+
+
 def count_timed(running: Venue) -> int:
     return sum(running.gateway.status().order_latency.counts)
 

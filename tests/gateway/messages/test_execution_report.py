@@ -36,6 +36,7 @@ from tests.kit.reports import (
     MASS_CANCELED,
     ORDER_41,
     REDUCED,
+    REBATED_FILL,
     REJECTED,
     REPLACE_REJECTED,
     REPLACED,
@@ -73,6 +74,16 @@ BODIES = [
           (CORRECTED, "150=G|39=1", "151=6|14=4|6=9.9"), (BUSTED, "150=H|39=4", "151=0|14=0|6=0"),
       ]
       for liquidity, liquidity_field in [(Liquidity.ADDED, "851=1"), (Liquidity.AUCTION, "58=LIQUIDITY_AUCTION")]),
+    *((amend(record, fee=REBATED_FILL.fee), "CL1", "8",
+       f"37=sym-1-41|17=sym-1-70-0|{event}|11=A1|{ORDER}{totals}|{AT}19=sym-1-57-1|527=sym-1-57-T2|32=3|31=9.90|851=1|"
+       "75=20260105|12=-0.02|13=3|479=USD|")
+      for record, event, totals in [
+          (CORRECTED, "150=G|39=1", "151=6|14=4|6=9.9"), (BUSTED, "150=H|39=4", "151=0|14=0|6=0"),
+      ]),
+    (REBATED_FILL, "CL1", "8",
+     f"37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=1|11=A1|{ORDER}32=3|31=9.89|851=1|151=6|14=4|6=9.8925|"
+     f"75=20260105|{AT}12=-0.02|13=3|479=USD|"),
+    (amend(ACCEPTED, cause=50), "CL1", "8", f"37=sym-1-41|17=sym-1-50-0|150=0|39=0|11=A1|{ORDER}151=10|14=0|6=0|{AT}"),
     (ACCEPTED, "CL1", "8", f"37=sym-1-41|17=sym-1-41-0|150=0|39=0|11=A1|{ORDER}151=10|14=0|6=0|{AT}"),
     (MARKET, "CL1", "8",
      f"37=sym-1-41|17=sym-1-41-0|150=0|39=0|11=A1|55=ABC|54=1|40=1|59=3|38=10|151=10|14=0|6=0|{AT}"),
