@@ -303,7 +303,7 @@ def _format_order_rejected(report: OrderRejected, partition: str) -> str:
         attributes = _format_attributes(report.attributes, UNIT_TEXTS[report.units])
     reason = REJECT_MAPPINGS[report.reject_reason].ord_rej_reason
     order_id, exec_id = (
-        format_order_id(partition, report.cause),
+        format_order_id(partition, report.order_position),
         format_exec_id(partition, report.cause, report.ordinal),
     )
     return (

@@ -152,8 +152,6 @@ def _list_cl_ord_ids(report: TapeRecord) -> tuple[str, ...]:
 
 
 def _match_order(partition: str, report: TapeRecord) -> OrderMatch | None:
-    if isinstance(report, OrderRejected):
-        return OrderMatch(report.transact_time, format_order_id(partition, report.cause), report.session)
-    if isinstance(report, OrderReport | RequestRejected) and report.order_position is not None:
+    if isinstance(report, OrderReport | OrderRejected | RequestRejected) and report.order_position is not None:
         return OrderMatch(report.transact_time, format_order_id(partition, report.order_position), report.session)
     return None

@@ -66,6 +66,8 @@ from ordinal.history.sent_reports import Location, SentReport, find_sent_reports
 from ordinal.history.venue_log import VenueLayout, parse_order_id
 from ordinal.times import UtcNs
 
+_AboutOrder = OrderReport | OrderRejected | RequestRejected
+
 _HEADINGS = (
     "partition",
     "position",
@@ -196,6 +198,7 @@ class _Search:
         self._user_stream = user_stream(partition, participant)
         self._cl_ord_ids: set[str] = set()
         self._causes: set[int] = set()
+        self._sent_requests: set[TracedRequest] = set()
         self._trades: set[tuple[int, int]] = set()
         self._needles: dict[bytes, None] = {}
         self._found: dict[tuple[str, int], TraceEntry] = {}
@@ -309,27 +312,34 @@ class _Search:
         request = None
         if isinstance(subject, SessionRecord):
             request = TracedRequest(find_sender(record, payload)[1], subject.sequence_index, subject.msg_seq_num)
+            self._sent_requests.add(request)
         entry = TraceEntry(self._partition, record, payload.kind.name.lower(), None, request, subject)
         self._found[self._partition, record.position] = entry
 
     def _on_response(self, partition: str, record: Record, kind: str, response: TapeRecord) -> None:
-        referenced = response.order_position if isinstance(response, OrderReport | RequestRejected) else None
-        if referenced is None and response.cause not in self._causes:
+        # The cause does not identify the request: one that waited for funds is answered under a later cause.
+        request = _originating_request(response)
+        referenced = response.order_position if isinstance(response, _AboutOrder) else None
+        if referenced is None and not (request in self._sent_requests if request else response.cause in self._causes):
             return
         if referenced is not None and referenced != self._order.position:
-            # If this answers the request, the matcher evicted the order and another reused its ClOrdID.
-            if trade_tape.find_request(response) is not None:
-                self._found.pop((self._partition, response.cause), None)
+            self._forget_request(response.cause, request)
             return
         if isinstance(response, Fill):
             self._trades.add((response.cause, response.trade_number))
             self._add_needle(response.cause)  # finds the operator's AmendTrade
         has_exec_id = isinstance(response, OrderReport | OrderRejected) and not isinstance(response, StatusReport)
         exec_id = format_exec_id(self._partition, response.cause, response.ordinal) if has_exec_id else None
-        entry = TraceEntry(partition, record, kind, exec_id, _originating_request(response), response)
+        entry = TraceEntry(partition, record, kind, exec_id, request, response)
         self._found[key := (partition, record.position)] = entry
         if record.stream == self._user_stream:
             self._locations[record.stream, record.stream_position] = key
+
+    def _forget_request(self, position: int, answered: TracedRequest | None) -> None:
+        """Drop a request that was answered for another order, which reused the ClOrdID after this one was evicted."""
+        entry = self._found.get((self._partition, position))
+        if entry is not None and answered is not None and entry.request == answered:
+            del self._found[self._partition, position]
 
 
 def _originating_request(response: TapeRecord) -> TracedRequest | None:

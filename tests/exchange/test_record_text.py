@@ -134,7 +134,7 @@ def test_enums_are_shown_by_name_and_unknown_values_as_numbers() -> None:
     assert payload_text(encode(rejected)) == (
         "order_rejected cause=41 ordinal=0 transact_time=1767603600123456789 participant=ACME session=CL1 route= "
         "sequence_index=7 msg_seq_num=2 cl_ord_id=A1 account=- symbol=ABC side=7 attributes=- units=- "
-        "reject_reason=PRICE_OFF_TICK detail=9.901 amounts="
+        "reject_reason=PRICE_OFF_TICK detail=9.901 amounts= parked_at=-"
     )
 
 

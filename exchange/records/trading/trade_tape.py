@@ -156,10 +156,10 @@ class OrderAccepted(OrderChange, frozen=True, tag=Kind.ORDER_ACCEPTED.value):
 
 
 class OrderRejected(Response, frozen=True, tag=Kind.ORDER_REJECTED.value):
-    """An order was rejected. It still has an OrderID, derived from `cause`.
+    """An order was rejected. It still has an OrderID.
 
     `attributes` and `units` are None if the gateway could not convert the order or the partition lacks the symbol.
-    `amounts` is that of an InvalidOrder.
+    `amounts` is that of an InvalidOrder. `parked_at` is the position of an order that has waited for funds.
     """
 
     cl_ord_id: str
@@ -171,6 +171,12 @@ class OrderRejected(Response, frozen=True, tag=Kind.ORDER_REJECTED.value):
     reject_reason: RejectReason
     detail: str
     amounts: bytes = b""
+    parked_at: int | None = None
+
+    @property
+    def order_position(self) -> int:
+        """The position of the record that entered the order, which forms the OrderID."""
+        return self.cause if self.parked_at is None else self.parked_at
 
 
 class TradeHalf(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):

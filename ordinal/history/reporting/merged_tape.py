@@ -7,6 +7,7 @@ expiries belong to the day that ends, and the request to the next.
 import re
 from collections.abc import Iterator, Mapping
 from datetime import date
+from itertools import islice
 from typing import NamedTuple
 
 import msgspec
@@ -19,7 +20,14 @@ from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.records.trading import clock, trade_tape
-from ordinal.exchange.records.trading.trade_tape import TapePayload, decode_tape, find_request
+from ordinal.exchange.records.trading.trade_tape import (
+    OrderAccepted,
+    OrderCanceled,
+    OrderExpired,
+    TapePayload,
+    decode_tape,
+    find_request,
+)
 from ordinal.exchange.reference.published_calendar import read_calendar
 from ordinal.exchange.streams.api import History, HistoryRemovedError, ReadRun
 from ordinal.exchange.streams.merge import Merge
@@ -224,14 +232,28 @@ def decode_tape_at(partition: str, position: int, payload: bytes) -> TapePayload
 
 def _find_response(history: History, partition: str, first: Position, stop: int, end: End) -> int | None:
     """Return the position below `end` of the first response to a request from `first` up to `stop`, or None."""
+    records = _read_tape(history, partition, first, end)
+    for position, record in records:
+        if record.cause >= stop:
+            return None
+        if record.cause < first or find_request(record) is None:
+            continue
+        # An order that still waits for funds at the end of its day is accepted just before it expires.
+        is_from_earlier_day = isinstance(record, OrderAccepted) and record.order_position < first
+        if not (is_from_earlier_day and any(_is_ended_by_venue(following) for _, following in islice(records, 1))):
+            return position
+    return None
+
+
+def _is_ended_by_venue(record: TapePayload) -> bool:
+    return isinstance(record, OrderExpired | OrderCanceled) and find_request(record) is None
+
+
+def _read_tape(history: History, partition: str, first: Position, end: End) -> Iterator[tuple[int, TapePayload]]:
+    """Yield the tape records from `first` to `end`, with their positions."""
     for run in history.runs(partition, first, end, trade_tape.STREAM.__eq__):
         for position, payload in enumerate(run.payloads, run.position):
-            record = decode_tape_at(partition, position, payload)
-            if record.cause >= stop:
-                return None
-            if record.cause >= first and find_request(record) is not None:
-                return position
-    return None
+            yield position, decode_tape_at(partition, position, payload)
 
 
 def _find_effects_end(history: History, partition: str, cause: Position) -> tuple[End, bool]:
@@ -255,11 +277,10 @@ def _find_effects_end(history: History, partition: str, cause: Position) -> tupl
 def _scan_effects_end(history: History, partition: str, cause: Position) -> tuple[End, bool]:
     """Like `_find_effects_end`, but read forward. This shows whether removed records lie before or after `cause`."""
     end = End(cause + 1)
-    for run in history.runs(partition, cause, history.partitions[partition].end, trade_tape.STREAM.__eq__):
-        for position, payload in enumerate(run.payloads, run.position):
-            if decode_tape_at(partition, position, payload).cause > cause:
-                return end, True
-            end = End(position + 1)
+    for position, record in _read_tape(history, partition, cause, history.partitions[partition].end):
+        if record.cause > cause:
+            return end, True
+        end = End(position + 1)
     return end, False
 
 

@@ -268,7 +268,8 @@ def _name_amendment(report: FillAmended) -> str:
 
 def _build_order_reject(event: TapeEvent, reject: OrderRejected) -> OrderEventRow:
     row = _start_row(event, reject, "REJECTED")
-    row.order_id, row.exec_id = format_order_id(event.partition, reject.cause), _format_exec_id(event.partition, reject)
+    row.order_id = format_order_id(event.partition, reject.order_position)
+    row.exec_id = _format_exec_id(event.partition, reject)
     row.cl_ord_id, row.account, row.symbol = reject.cl_ord_id, reject.account, reject.symbol
     row.side, row.status = _format_enum("side", reject.side), "REJECTED"
     row.reason, row.detail = reject.reject_reason.name, reject.detail or None
