@@ -80,6 +80,7 @@ golden: $(INSTALLED_TEST)
 docs: $(INSTALLED)
 	$(BIN)/python -m docs.generators.cli_page > docs/reference/cli.md
 	$(BIN)/python -m docs.generators.messages_page > docs/reference/messages.md
+	$(BIN)/python -m docs.generators.records_page > docs/reference/records.md
 	$(BIN)/python -m docs.generators.rejects_page > docs/reference/rejects.md
 	$(BIN)/python -m docs.generators.decisions_page > docs/decisions/README.md
 

@@ -109,6 +109,11 @@ def record_to_json(record: Record) -> RecordJson:
     }
 
 
+def record_to_raw_json(record: Record) -> dict[str, object]:
+    """Return the `--raw` form of a record, which loses nothing: the payload is in hexadecimal."""
+    return record._asdict() | {"payload": record.payload.hex()}
+
+
 def record_to_line(record: Record) -> str:
     """Format a record as one line: position, time, stream, stream position, kind and fields."""
     kind, payload = describe_payload(record.payload)

@@ -52,12 +52,13 @@ from ordinal.config.venue import BOTS, Venue
 from ordinal.errors import NotProvedError, UsageError
 from ordinal.exchange.hosting.book_socket import BookView
 from ordinal.exchange.operating_system import count_usable_cpus
-from ordinal.exchange.record_text import record_to_json, record_to_line
+from ordinal.exchange.record_text import record_to_json, record_to_line, record_to_raw_json
 from ordinal.exchange.records.positions import End, Record
 from ordinal.exchange.telemetry.log import set_up_logging
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, plan_bots, write_plan
 from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.history.audit.continuous_audit import follow_audit
+from ordinal.history.audit.digests import DigestReport, DigestRequest, digest_venue, load_digests
 from ordinal.history.audit.replay import AuditedStream, DifferenceError, UnprovedRange, audit_venue, format_audit_result
 from ordinal.history.book import ask_matchers, print_book, view_book
 from ordinal.history.order_search import find_orders
@@ -167,6 +168,9 @@ def tail(
     ] = None,
     level: Annotated[str, typer.Option(help="sequenced, or committed:K (synced by K committers).")] = "committed:1",
     follow: Annotated[bool, typer.Option(help="Keep printing new records.")] = False,
+    raw: Annotated[
+        bool, typer.Option("--raw", help="Print JSON with each payload's stored bytes, which may hold password hashes.")
+    ] = False,
     as_json: Json = False,
     data: Data = None,
     port_base: PortBase = None,
@@ -181,7 +185,8 @@ def tail(
     wanted = TailQuery(partition, first, end, stream, level, follow, last)
 
     def show(record: Record) -> None:
-        print(json.dumps(record_to_json(record)) if as_json else record_to_line(record), flush=follow)
+        to_json = record_to_raw_json if raw else record_to_json
+        print(json.dumps(to_json(record)) if raw or as_json else record_to_line(record), flush=follow)
 
     set_up_logging("tail", "error")
     try:
@@ -269,11 +274,20 @@ def audit(
     jobs: Annotated[
         int | None, typer.Option(min=1, help="Partitions to audit in parallel, without --follow. Default: one per CPU.")
     ] = None,
+    verify: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Fail unless the log matches the digests of an earlier audit.")
+    ] = None,
+    continue_from: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="Trust the digests of an earlier audit, and hash only later records."),
+    ] = None,
     as_json: Json = False,
     data: Data = None,
     port_base: PortBase = None,
 ) -> None:
     """Replay the input and compare the tape and every participant's stream with the log, byte for byte.
+
+    Prints a digest of each partition's history. Publish the digests, so that a later rewrite of the log is evident.
 
     Exits with 1 and shows the first difference, if there is one. Exits with 4 if the only output that the installed
     code does not reproduce was written by another decoder version. CONFIG may also be a backup's directory.
@@ -281,7 +295,11 @@ def audit(
     Example: ordinal audit config/demo.toml
     """
     venue, data_dir, has_all_history = _find_audited_venue(config, data, port_base)
+    if follow and (verify or continue_from):
+        raise UsageError("--follow: not allowed with --verify or --continue-from, because it computes no digests")
     from_checkpoint = from_checkpoint or not has_all_history
+    request = DigestRequest(load_digests(verify), load_digests(continue_from))
+    digests = DigestReport([], [], [])
     proved: dict[str, End] = {}
     unproved: list[UnprovedRange] = []
     try:
@@ -290,6 +308,9 @@ def audit(
                 audited, proved = follow_audit(venue, data_dir, partition, progress)
             else:
                 jobs = jobs or count_usable_cpus()
+                # Digests come first, so that the replay includes every record that they cover.
+                if verify or continue_from or not from_checkpoint:
+                    digests = digest_venue(venue, data_dir, partition, request, progress, jobs)
                 audited, unproved = audit_venue(venue, data_dir, partition, progress, from_checkpoint, jobs)
     except DifferenceError as error:
         if as_json:
@@ -298,9 +319,9 @@ def audit(
     if as_json:
         streams = [asdict(entry) for entry in audited]
         not_proved = [entry._asdict() for entry in unproved]
-        print(json.dumps({"difference": None, "streams": streams, "not_proved": not_proved}))
+        print(json.dumps({"difference": None, "streams": streams, "not_proved": not_proved} | digests.to_json()))
     else:
-        _print_audited(audited, from_checkpoint or follow)
+        _print_audited(audited, digests, from_checkpoint or follow)
         for name, end in proved.items():
             print(f"{name}: no difference below position {end}")
     if unproved:
@@ -318,9 +339,13 @@ def _find_audited_venue(config: Path, data: Path | None, port_base: int | None) 
     return venue, data_dir, not is_backup(data_dir) or load_backup(data_dir).has_all_history
 
 
-def _print_audited(audited: list[AuditedStream], quick: bool) -> None:
+def _print_audited(audited: list[AuditedStream], digests: DigestReport, quick: bool) -> None:
     for entry in audited:
         print(format_audit_result(entry))
+    for digest in digests.verified:
+        print(f"{digest.partition}: the records below {digest.end} match the published digest")
+    for line in (*digests.digests, *(f"no digest: {reason}" for reason in digests.no_digest)):
+        print(line)
     suffix = " since the latest checkpoints; earlier records were not checked" if quick else ""
     print(f"no difference in {sum(entry.equal for entry in audited)} records{suffix}")
 

@@ -12,7 +12,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.status_client import StatusClient, open_status_client
+from ordinal.exchange.hosting.status_client import NODE, StatusClient, open_status_client
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.records.trading import reference_data
@@ -22,8 +22,8 @@ from ordinal.exchange.records.trading.reference_data import InstrumentSet, decod
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.exchange.telemetry.status import PartitionStatus
-from ordinal.polling import PartitionPoller
+from ordinal.exchange.telemetry.status import PartitionStatus, ProcessStatus
+from ordinal.polling import PartitionPoller, poll_statuses
 
 DATA_DIR_HINT = "use --data to select another data directory"
 """The remedy in errors about a data directory that lacks what a command needs."""
@@ -72,6 +72,19 @@ def read_log(config: ProcessConfig) -> History:
         if isinstance(error, LogError) and error.retryable:
             raise UnreachableError(reason_of(error)) from error
         raise CheckFailedError(reason_of(error)) from error
+
+
+async def fetch_settled_ends(venue: Venue, data_dir: Path) -> dict[str, End] | None:
+    """Return the settled end of each partition, or None if the venue is stopped, so that its whole log is settled.
+
+    Raises UnreachableError if any process is running, but a partition's ends are unknown.
+    """
+    if (status := await fetch_partitions(venue, data_dir)) is not None:
+        return {entry.name: End(entry.levels[f"committed:{venue.settle_level}"]) for entry in status}
+    async with connect_status(observer_config(venue, data_dir)) as client:
+        if await poll_statuses(client, (NODE, *venue.processes), ProcessStatus):
+            raise UnreachableError(f"{data_dir}: the venue is running, but no sequencer responds; see ordinal status")
+    return None
 
 
 async def read_settled_log(venue: Venue, data_dir: Path) -> tuple[History, dict[str, End]]:

@@ -14,6 +14,7 @@ from tests.kit.running_venue import RunningVenue, read_totals, read_transactions
 from tests.kit.waiting import until_equal
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
+from tests.ordinal.history.audit.outsider import run_reader, select_lines
 
 pytestmark = pytest.mark.long
 
@@ -60,7 +61,11 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path
         await trade(acme, bolt, "kept", 1)
         await acme.order("resting", "sell 5 ALFA 11.00")
         await acme.until("|11=resting|")
+        (tmp_path / "kept").write_text(venue.output("audit"))
         assert f"{backup}: backup of demo up to" in venue.output("backup", str(backup))
+        with venue.paused(*venue.find_all("sequencer"), "sequencer-2"):
+            unsettled = venue.report("audit", "sym-1")
+        assert (unsettled["digests"], "no sequencer responds" in unsettled["no_digest"][0]) == ([], True)
         first_sent = utc_now()
         lost = await trade(acme, bolt, "lost", 20)
         crux = await venue.logged_on("CRUX-2")  # the backup has no journal for it
@@ -69,6 +74,7 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path
         with Deployment(tmp_path, CONFIG.read_text(), None, venue.drop_copy_port) as member:
             member.start()
             member.wait_for(lambda: member.health().get("status") == "ok" and len(member.fills()) == 2)
+    (tmp_path / "lost").write_text(venue.output("audit", "sym-1"))
     shutil.rmtree(data)
     edit_config(config, append=LATE_INSTRUMENT)
 
@@ -95,7 +101,17 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(tmp_path
         venue.wait_until_healthy()
         await check_tools(venue, values(lost, 37)[0], values(new, 37)[0], lost_transaction)
         check_ingestion(tmp_path, venue, values(lost, 17)[1])
-    assert "no difference in" in venue.output("audit")
+    check_digests(tmp_path, venue)
+
+
+def check_digests(directory: Path, venue: RunningVenue) -> None:
+    """Digests show the loss, and an outsider can read across the lost range and the logs of both sequencers."""
+    audit = venue.output("audit", "--verify", str(directory / "kept"))
+    assert "the venue lost its latest records" in venue.run("audit", "--verify", str(directory / "lost")).stderr
+    venue.output("backup", str(directory / "second"))
+    read = run_reader(directory / "second").stdout
+    assert select_lines(read, "digest") == select_lines(audit, "digest")
+    assert [line.split()[2:] for line in select_lines(read, "volume")] == [["ALFA", "301"]]
 
 
 async def check_tools(venue: RunningVenue, lost_order: str, new_order: str, lost_transaction: int) -> None:

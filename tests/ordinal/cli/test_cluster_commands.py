@@ -24,6 +24,7 @@ from tests.kit.ports import free_port_base
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, http, running_venue
 from tests.kit.waiting import wait_for
+from tests.ordinal.history.audit.outsider import digest_export
 from tests.ordinal.monitor.console.traded_venue import trade
 
 AUDITOR = '[process.auditor]\nnode = "n3"\nruns = ["auditor:sym-1", "auditor:user-1", "auditor:clearing"]\n'
@@ -124,6 +125,13 @@ def test_audit(venue: RunningVenue, tmp_path: Path) -> None:
     assert (report["difference"], report["not_proved"]) == (None, [])
     equal = {(row["partition"], row["stream"]): row["equal"] for row in report["streams"]}
     assert (equal["user-1", "sym-1/ACME"], equal["user-2", "sym-1/BOLT"]) == (4, 3)
+    digests = {digest["partition"]: digest for digest in report["digests"]}
+    assert ({"sym-1", "command", "session", "state"} - digests.keys(), report["no_digest"]) == (set(), [])
+    options = ("--raw", "--to", str(digests["sym-1"]["end"]), "--port-base", str(venue.port_base))
+    assert (
+        digest_export("sym-1", ordinal("tail", str(venue.config), "sym-1", *options).stdout)
+        == digests["sym-1"]["value"]
+    )
 
 
 def test_auditor_verifies_the_trade(run: Run, order_ids: list[str]) -> None:

@@ -1,0 +1,132 @@
+"""Recompute each trading day's volume per instrument, and each partition's digest, from a backup.
+
+This reader follows docs/reference/formats.md and imports nothing from Ordinal:
+
+    pip install msgpack zstandard
+    python daily_volume.py BACKUP
+"""
+
+import struct
+import sys
+import zlib
+from collections import defaultdict
+from datetime import datetime, time, timedelta
+from decimal import Decimal, getcontext
+from hashlib import sha256
+from pathlib import Path
+from zoneinfo import ZoneInfo
+
+import msgpack
+import zstandard
+
+SEGMENT_HEADER = struct.Struct("<8sIIQ")
+BLOCK_HEADER = struct.Struct("<4sBxHIQqIIQI")
+ARCHIVE_ROW = struct.Struct("<QII")
+ARCHIVE_TRAILER = struct.Struct("<QIII8s")
+DIGEST_HEADER = struct.Struct("<QQqqI")
+STREAM_BOUND, TRADE, CALENDAR_SET, TRADE_AMENDED = 1, 42, 180, 221
+
+
+def require(condition, problem):
+    if not condition:
+        sys.exit(problem)
+
+
+def read_segment(path):
+    """Return the bytes of a segment, from its file or else from its archive."""
+    if path.exists():
+        return path.read_bytes()
+    data = path.with_suffix(".archive").read_bytes()
+    _, count, _, version, magic = ARCHIVE_TRAILER.unpack(data[-ARCHIVE_TRAILER.size :])
+    require((magic, version) == (b"ORDARCHV", 1), f"{path}: unknown archive format")
+    table = data[-ARCHIVE_TRAILER.size - count * ARCHIVE_ROW.size : -ARCHIVE_TRAILER.size]
+    chunks = [data[offset : offset + size] for offset, size, _ in ARCHIVE_ROW.iter_unpack(table)]
+    require(all(chunks), f"{path}: retention has removed records")
+    return b"".join(map(zstandard.decompress, chunks))
+
+
+def read_blocks(log):
+    """Yield the partition number, first position, sequencing time, record count and body of each block."""
+    log_offset = 0
+    for path in sorted({path.with_suffix(".log") for path in log.glob("segment-*")}):
+        data, offset = read_segment(path), SEGMENT_HEADER.size
+        magic, version, _, base = SEGMENT_HEADER.unpack_from(data)
+        require((magic, version) == (b"ORDINALS", 5), f"{path}: unknown segment format")
+        require(base == log_offset, f"{path}: blocks are missing before it")
+        while offset < len(data):
+            magic, version, number, _, first, sequenced, count, size, _, crc = BLOCK_HEADER.unpack_from(data, offset)
+            start = offset + BLOCK_HEADER.size
+            body = data[start : start + size]
+            is_intact = (magic, version, crc) == (b"ORDB", 1, zlib.crc32(data[offset : start - 4] + body))
+            require(is_intact, f"{path}: damaged at byte {offset}")
+            yield number, first, sequenced, count, msgpack.unpackb(body)
+            offset = start + size
+        log_offset += len(data) - SEGMENT_HEADER.size
+
+
+class Partition:
+    """Follows the records of one partition, and adds its trades to `volumes`."""
+
+    def __init__(self, name, volumes):
+        self.name, self.volumes = name, volumes
+        self.end, self.digest = 0, sha256(name.encode()).digest()
+        self.streams = {0: "streams"}
+        self.calendar = {}
+        self.trade_days = {}
+
+    def read_block(self, first, sequenced, runs):
+        require(first == self.end, f"{self.name}: expected position {self.end}, found {first}")
+        for number, stream_first, event_time, payloads, _ in runs:
+            stream = self.streams[number]
+            for stream_position, payload in enumerate(payloads, stream_first):
+                header = DIGEST_HEADER.pack(self.end, stream_position, event_time, sequenced, len(stream.encode()))
+                self.digest = sha256(self.digest + header + stream.encode() + payload).digest()
+                self.end += 1
+                if stream in ("streams", "refdata", "tape"):
+                    self.read_record(msgpack.unpackb(payload, strict_map_key=False))
+
+    def read_record(self, record):
+        """Apply a record. docs/reference/records.md names the fields at these indexes."""
+        if record[0] == STREAM_BOUND:
+            self.streams[record[1]] = record[2]
+        elif record[0] == CALENDAR_SET:
+            self.calendar = record[1]
+        elif record[0] == TRADE:
+            day = self.trade_days[record[1]] = self.find_day(record[3])
+            self.add_volume(day, maker=record[8], units=record[5], lots=record[7])
+        elif record[0] == TRADE_AMENDED:  # a bust has the quantity 0
+            day = self.trade_days[record[4]]
+            self.add_volume(day, maker=record[15], units=record[10], lots=record[14] - record[12])
+
+    def find_day(self, nanoseconds):
+        """Return the trading day of a time. A day is named by the local date of its last second."""
+        local = datetime.fromtimestamp(nanoseconds // 10**9, ZoneInfo(self.calendar.get("time_zone", "UTC")))
+        day_end = time.fromisoformat(self.calendar.get("day_end", "00:00"))
+        return local.date() + timedelta(days=1 if time(0) < day_end <= local.time() else 0)
+
+    def add_volume(self, day, maker, units, lots):
+        symbol = maker[5][1]
+        _, _, lot_mantissa, lot_decimals = units
+        self.volumes[day, symbol] += Decimal(lots * lot_mantissa).scaleb(-lot_decimals)
+
+
+def main(backup):
+    require((backup / "manifest.json").exists(), f"{backup}: not a complete backup")
+    getcontext().prec = 80  # so that no sum is rounded
+    volumes = defaultdict(Decimal)
+    for log in (backup / "log", *sorted(backup.glob("sequencers/*/log"))):
+        partitions = {}
+        for number, first, sequenced, count, body in read_blocks(log):
+            if count:
+                partitions[number].read_block(first, sequenced, body)
+            else:  # an epoch begins, at a later position if records were lost
+                partitions.setdefault(number, Partition(body[0], volumes)).end = first
+        for partition in partitions.values():
+            print("digest", partition.name, partition.end, partition.digest.hex())
+    for (day, symbol), volume in sorted(volumes.items()):
+        print("volume", day, symbol, f"{volume:f}")
+
+
+if __name__ == "__main__":
+    require(len(sys.argv) == 2, "usage: python daily_volume.py BACKUP")
+    main(Path(sys.argv[1]))

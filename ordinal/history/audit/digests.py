@@ -1,0 +1,171 @@
+"""The digests of `ordinal audit`: a SHA-256 chain over a partition's records (docs/reference/formats.md).
+
+A replay shows that a log is consistent. A digest that was published earlier shows that it is still the same log.
+"""
+
+import re
+import struct
+from collections.abc import Sequence
+from hashlib import sha256
+from pathlib import Path
+from typing import NamedTuple
+
+import uvloop
+
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
+from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.streams.api import History, LogError
+from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.history.audit.workers import Progress, map_partitions
+from ordinal.history.venue_log import check_partition, fetch_settled_ends, observer_config, read_log
+
+_RECORD_HEADER = struct.Struct("<QQqqI")
+_LINE = re.compile(r"digest ([a-z0-9-]+) ([0-9]{1,18}) ([0-9a-f]{64})")
+_REPORT_EVERY = 10_000
+
+
+class Digest(NamedTuple):
+    """The digest, in hexadecimal, of a partition's records below position `end`."""
+
+    partition: str
+    end: int
+    value: str
+
+    def __str__(self) -> str:
+        return f"digest {self.partition} {self.end} {self.value}"
+
+
+class DigestRequest(NamedTuple):
+    """The digests to verify, and those to continue from without reading the records that they cover."""
+
+    published: Sequence[Digest] = ()
+    trusted: Sequence[Digest] = ()
+
+
+class DigestReport(NamedTuple):
+    """The present digests, the published ones that match, and the reason for each missing digest."""
+
+    digests: list[Digest]
+    verified: list[Digest]
+    no_digest: list[str]
+
+    def to_json(self) -> dict[str, object]:
+        """Return the keys that the report adds to `ordinal audit --json`."""
+        return {
+            "digests": [digest._asdict() for digest in self.digests],
+            "verified": [digest._asdict() for digest in self.verified],
+            "no_digest": self.no_digest,
+        }
+
+
+def load_digests(file: Path | None) -> list[Digest]:
+    """Read the lines of a file that begin with `digest`. Raises UsageError if one is malformed, or there is none."""
+    if file is None:
+        return []
+    try:
+        lines = file.read_text(encoding="utf-8-sig", errors="replace").splitlines()
+    except OSError as error:
+        raise UsageError(f"{file}: {system_reason_of(error).lower()}; allowed: a readable file") from error
+    allowed = "allowed: lines `digest PARTITION END SHA-256`, as ordinal audit prints them"
+    digests = []
+    for number, line in enumerate(map(str.strip, lines), 1):
+        if match := _LINE.fullmatch(line):
+            digests.append(Digest(match[1], int(match[2]), match[3]))
+        elif line.startswith("digest"):
+            raise UsageError(f"{file}: line {number} is malformed; {allowed}")
+    if not digests:
+        raise UsageError(f"{file}: has no digest; {allowed}")
+    return digests
+
+
+def digest_venue(
+    venue: Venue, data_dir: Path, only: str | None, request: DigestRequest, progress: Progress, jobs: int
+) -> DigestReport:
+    """Verify the published digests of one partition or all, and compute each partition's digest at its settled end.
+
+    Raises CheckFailedError if a digest of the request cannot be verified or continued, UsageError if the request does
+    not fit together, and as `read_log` does. Without a request, unreadable records only leave out their partition.
+    """
+    if only is not None:
+        check_partition(venue, only)
+    observer = observer_config(venue, data_dir)
+    report = DigestReport([], [], [])
+    try:
+        settled = (
+            None if select_engine(observer).stores_only_settled else uvloop.run(fetch_settled_ends(venue, data_dir))
+        )
+    except UnreachableError as error:
+        report.no_digest.append(f"the settled ends are unknown: {error}")
+        settled = {}
+    log = read_log(observer)
+    named = [digest.partition for digest in (*request.published, *request.trusted)]
+    partitions = [name for name in dict.fromkeys([*log.partitions, *named]) if only in (None, name)]
+    if request.published and not any(digest.partition in partitions for digest in request.published):
+        raise UsageError(f"--verify: has no digest of {only}; choose another file or partition")
+
+    def digest_partition(partition: str, progress: Progress) -> DigestReport:
+        if partition not in log.partitions:
+            raise CheckFailedError(f"{partition}: has a digest, but the log has no such partition")
+        end = log.partitions[partition].end if settled is None else settled.get(partition)
+        try:
+            return _follow_chain(log, partition, end, request, progress)
+        except LogError as error:
+            if error.retryable:
+                raise
+            reason = f"{partition}: {error}; use a backup that has these records, or --continue-from a later digest"
+            if named:
+                raise CheckFailedError(reason) from error
+            return DigestReport([], [], [reason])
+
+    for part in map_partitions(digest_partition, partitions, progress, jobs):
+        report.digests.extend(part.digests)
+        report.verified.extend(part.verified)
+        report.no_digest.extend(part.no_digest)
+    return report
+
+
+def _follow_chain(
+    log: History, partition: str, settled: End | None, request: DigestRequest, progress: Progress
+) -> DigestReport:
+    """Follow one partition's chain through the published digests, and on to `settled` if that is known."""
+    origin = Digest(partition, 0, sha256(partition.encode()).hexdigest())
+    current = max((digest for digest in request.trusted if digest.partition == partition), default=origin)
+    published = sorted({digest for digest in request.published if digest.partition == partition})
+    if published and published[0].end < current.end:
+        problem = f"{partition} ends at {published[0].end}, before that of --continue-from at {current.end}"
+        raise UsageError(f"--verify: the digest of {problem}; continue from an earlier digest")
+    stored = log.partitions[partition]
+    for digest in (current, *published):
+        # A restore skips positions, so the end of the log alone does not show that it has lost records.
+        is_lost = any(first < digest.end < end for first, end in stored.lost_ranges)
+        if is_lost or digest.end > stored.end:
+            reason = "the venue lost its latest records" if is_lost else f"the log ends at {stored.end}"
+            raise CheckFailedError(f"{partition}: a digest covers the records below {digest.end}, but {reason}")
+    for digest in published:
+        first, current = current.end, extend_digest(log, current, End(digest.end), progress)
+        if current != digest:
+            problem = f"{partition}: the records from {first} to {digest.end} are not those of the published digest"
+            raise CheckFailedError((problem, f"  published: {digest.value}", f"  computed:  {current.value}"))
+    if settled is None:
+        return DigestReport([], published, [])
+    end = End(max(current.end, min(settled, stored.end)))
+    return DigestReport([extend_digest(log, current, end, progress)], published, [])
+
+
+def extend_digest(log: History, start: Digest, end: End, progress: Progress) -> Digest:
+    """Return the digest at `end`, reading only the records after `start`. Raises LogError if one is unreadable."""
+    value, report_at = bytes.fromhex(start.value), start.end
+    for run in log.runs(start.partition, Position(start.end), end, lambda _: True):
+        if run.position >= report_at:
+            progress(f"{start.partition} digest", run.position, end)
+            report_at = run.position + _REPORT_EVERY
+        stream = run.stream.encode()
+        for index, payload in enumerate(run.payloads):
+            header = _RECORD_HEADER.pack(
+                run.position + index, run.first + index, run.event_time, run.sequencing_time, len(stream)
+            )
+            value = sha256(value + header + stream + payload).digest()
+    progress(f"{start.partition} digest", end, end)
+    return Digest(start.partition, end, value.hex())

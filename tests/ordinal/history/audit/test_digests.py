@@ -1,0 +1,179 @@
+"""`ordinal audit` prints digests, and a later audit with `--verify` shows whether the log was rewritten."""
+
+import asyncio
+import json
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from ordinal.cli.app import run_command
+from ordinal.config.loader import load_venue
+from ordinal.errors import UnreachableError
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, seal_block, split_blocks
+from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
+from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
+from ordinal.history.audit.digests import DigestReport, DigestRequest, digest_venue, load_digests
+from tests.exchange.streams.local.storage import sealed_log
+from tests.kit.configs import write_demo
+from tests.kit.local_streams import client, sequencer, written_size
+from tests.kit.logs import write_derived_log, write_log
+from tests.kit.records import new_order
+from tests.ordinal.history.audit.outsider import digest_export, run_reader, select_lines
+
+Command = Callable[..., tuple[int, str]]
+SEGMENT = Path("data/venue/log/segment-00000001.log")
+DATA = SEGMENT.parents[1]
+ORDERS = [
+    ("sym-1", f"orders/{name}/{name}-1", None, [
+        encode(new_order(1, 1, "C1", None, "ALFA", side, OrderType.LIMIT, TimeInForce.DAY, 40, 1050))
+    ])
+    for name, side in (("ACME", Side.SELL), ("BOLT", Side.BUY))
+]  # fmt: skip
+
+
+@pytest.fixture
+def ordinal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Command:
+    """Write a venue with one trade, and its audit to `monday`. Return a function that runs a command line there."""
+
+    def run(line: str) -> tuple[int, str]:
+        code = run_command(line.split())
+        return code, "".join(capsys.readouterr())
+
+    monkeypatch.chdir(tmp_path)
+    write_demo(tmp_path)
+    asyncio.run(write_derived_log(tmp_path / DATA, ORDERS))
+    code, output = run("audit")
+    assert code == 0, output
+    Path("monday").write_text(output)
+    return run
+
+
+def append_journal(*payloads: bytes) -> None:
+    asyncio.run(write_log(DATA.absolute(), [("session", "ACME-1", None, list(payloads))]))
+
+
+def test_outsider_computes_the_same_digests_from_a_backup_and_from_an_export(ordinal: Command) -> None:
+    published = select_lines(Path("monday").read_text(), "digest")
+    assert [line.split()[1] for line in published] == [
+        "command", "session", "state", "sym-1", "sym-2", "user-1", "user-2",
+    ]  # fmt: skip
+    assert f"digest sym-1 13 {digest_export('sym-1', ordinal('tail sym-1 --raw')[1])}" in published
+    assert ordinal("backup backup")[0] == 0
+    output = run_reader(Path("backup")).stdout
+    assert select_lines(output, "digest") == published
+    assert [line.split()[2:] for line in select_lines(output, "volume")] == [["ALFA", "40"]]
+    assert ordinal("audit backup --verify monday")[0] == 0
+
+
+def test_longer_log_matches_earlier_digests(ordinal: Command) -> None:
+    append_journal(b"later")
+    code, tuesday = ordinal("audit --verify monday")
+    assert (code, "sym-1: the records below 13 match the published digest\n" in tuesday) == (0, True)
+    Path("both").write_text(tuesday + Path("monday").read_text())
+    report = json.loads(ordinal("audit session --verify both --json")[1])
+    assert [digest["end"] for digest in report["verified"]] == [0, 2]
+    assert (report["digests"], report["no_digest"]) == (report["verified"][1:], [])
+    continued = ordinal("audit --from-checkpoint --continue-from monday")[1]
+    assert select_lines(continued, "digest") == select_lines(tuesday, "digest")
+    assert select_lines(ordinal("audit --from-checkpoint")[1], "digest") == []
+
+
+def test_consistent_rewrite_passes_the_replay_but_not_the_digests(ordinal: Command) -> None:
+    data = SEGMENT.read_bytes()[: written_size(SEGMENT)]
+    forged = [
+        seal_block(
+            it.partition, it.epoch, it.first, it.sequencing_time, it.record_count, it.synced,
+            block[HEADER_SIZE:].replace(b"\xa2C1", b"\xa2C2"),
+        )
+        for it, block, _ in split_blocks(data[SEGMENT_HEADER_SIZE:])
+    ]  # fmt: skip
+    SEGMENT.write_bytes(data[:SEGMENT_HEADER_SIZE] + b"".join(forged))
+    assert ordinal("audit")[0] == 0
+    code, output = ordinal("audit --verify monday")
+    assert (code, output.splitlines()[0]) == (
+        1,
+        "sym-1: the records from 0 to 13 are not those of the published digest",
+    )
+
+
+def test_truncated_log_and_missing_partition_are_evident(ordinal: Command) -> None:
+    shutil.copytree(DATA / "log", "older/log")
+    append_journal(b"later")
+    Path("tuesday").write_text(ordinal("audit")[1])
+    for option in ("--verify", "--continue-from"):
+        assert ordinal(f"audit session --data older {option} tuesday") == (
+            1, "session: a digest covers the records below 2, but the log ends at 0\n",
+        )  # fmt: skip
+    Path("other").write_text(f"digest sym-3 5 {'0' * 64}\n")
+    assert ordinal("audit --verify other") == (1, "sym-3: has a digest, but the log has no such partition\n")
+
+
+def test_digests_end_at_the_settled_end(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fetch_ends(*_: object) -> dict[str, int]:
+        return {"sym-1": 7}
+
+    async def fail(*_: object) -> None:
+        raise UnreachableError("sequencer does not respond")
+
+    monkeypatch.setattr("ordinal.history.audit.digests.fetch_settled_ends", fetch_ends)
+    expected = f"digest sym-1 7 {digest_export('sym-1', ordinal('tail sym-1 --raw --to 7')[1])}"
+    assert select_lines(ordinal("audit sym-1")[1], "digest") == [expected]
+    monkeypatch.setattr("ordinal.history.audit.digests.fetch_settled_ends", fail)
+    report = json.loads(ordinal("audit sym-1 --verify monday --json")[1])
+    assert (report["digests"], len(report["verified"]), report["no_digest"]) == (
+        [], 1, ["the settled ends are unknown: sequencer does not respond"],
+    )  # fmt: skip
+
+
+async def fill_segments() -> None:
+    """Seal two segments with malformed orders."""
+    async with sequencer(DATA.absolute(), sealed_log.LIMITS), client(DATA.absolute(), "writer") as writer:
+        publication = writer.publication("sym-1", "orders/A/1", None, from_end=True)
+        await publication.wait_open()
+        for _ in range(90):
+            publication.stage([bytes(40_000)] * 2)
+            await publication.wait_settled()
+
+
+def digest_sym_1(request: DigestRequest) -> DigestReport:
+    """Compute the digest without the replay, which would need a checkpoint."""
+    return digest_venue(load_venue(Path("venue.toml")), DATA, "sym-1", request, lambda *_: None, 1)
+
+
+def test_archives_keep_the_digests_and_removal_needs_a_later_one(ordinal: Command) -> None:
+    asyncio.run(fill_segments())
+    Path("tuesday").write_text(ordinal("audit")[1])
+    asyncio.run(sealed_log.retain(DATA.absolute(), ARCHIVE, 2))
+    code, output = ordinal("audit --verify tuesday")
+    assert code == 0, output
+    assert ordinal("backup backup")[0] == 0
+    assert select_lines(run_reader(Path("backup")).stdout, "digest") == select_lines(output, "digest")
+
+    asyncio.run(sealed_log.retain(DATA.absolute(), REMOVE, 2))
+    published = load_digests(Path("tuesday"))
+    assert digest_sym_1(DigestRequest(trusted=published)).digests == [it for it in published if it.partition == "sym-1"]
+    report = digest_sym_1(DigestRequest())
+    assert (report.digests, "removed from byte" in report.no_digest[0]) == ([], True)
+    code, output = ordinal("audit sym-1 --from-checkpoint --verify tuesday")
+    assert (code, output.endswith("or --continue-from a later digest\n")) == (1, True), output
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "error"),
+    [
+        ("no difference\n", "--verify file", "file: has no digest"),
+        (f"\ndigest sym-1 13 {'0' * 63}\n", "--verify file", "file: line 2 is malformed"),
+        ("", "--continue-from absent", "absent: no such file or directory"),
+        (f"digest sym-1 13 {'0' * 64}", "sym-2 --verify file", "--verify: has no digest of sym-2"),
+        (f"digest sym-1 12 {'0' * 64}", "--verify file --continue-from monday", "--verify: the digest of sym-1 ends"),
+        ("", "--verify monday --follow", "--follow: not allowed with --verify"),
+    ],
+)
+def test_request_that_would_verify_nothing_is_rejected(ordinal: Command, text: str, options: str, error: str) -> None:
+    Path("file").write_text(text)
+    code, output = ordinal(f"audit {options}")
+    assert (code, output[: len(error)]) == (2, error)
