@@ -6,7 +6,7 @@ Each factory imports its decoder, so that a process loads only the decoders that
 from collections.abc import Mapping
 
 from ordinal.exchange.decoding.decoder import Decoder, DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
-from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
+from ordinal.exchange.records.ledger.credit import CREDIT
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, trades_stream
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.platform.projection import ProjectionEntry, kind_of_projection, projection_stream
@@ -40,7 +40,7 @@ def _create_clearing_partitioner(partition: str) -> Decoder:
 def _create_risk_decoder(partition: str) -> Decoder:
     from ordinal.exchange.ledger.risk import RiskDecoder
 
-    return RiskDecoder(partition)
+    return RiskDecoder()
 
 
 def _create_market_data_decoder(partition: str) -> Decoder:
@@ -60,11 +60,7 @@ DECODERS = (
         kind="matcher",
         factory=_create_matcher,
         input=PartitionKind.SYMBOL,
-        outputs=(
-            OutputStreams(trade_tape.STREAM),
-            OutputStreams(clock.HEARTBEAT_STREAM),
-            OutputStreams(BUDGETS, optional=True),
-        ),
+        outputs=(OutputStreams(trade_tape.STREAM), OutputStreams(clock.HEARTBEAT_STREAM)),
         read_level=ReadLevel.SEQUENCED,
         snapshot_mode=SnapshotMode.FORKED,
     ),
@@ -93,7 +89,7 @@ DECODERS = (
         kind="risk",
         factory=_create_risk_decoder,
         input=PartitionKind.CLEARING,
-        outputs=(OutputStreams(RISK, optional=True), OutputStreams(CREDIT, into=PartitionKind.SYMBOL, optional=True)),
+        outputs=(OutputStreams(CREDIT, into=PartitionKind.SYMBOL, optional=True),),
         batched=True,
         required=False,
     ),

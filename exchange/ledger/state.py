@@ -1,18 +1,24 @@
 """The ledger's tables, which the transactor and the view both maintain by applying transactions. Sans-I/O."""
 
 from bisect import insort
+from zlib import crc32
+from ordinal.exchange.ledger.limits import LedgerLimits
 from collections.abc import Iterable, Mapping
 from typing import assert_never
-from zlib import crc32
 
 import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.records.ledger.amounts import Amount, pack_amount
-from ordinal.exchange.records.ledger.credit import BudgetChanged, SetAsideChanged
-from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS
-from ordinal.exchange.records.ledger.trades import Remainder, TradeExecuted
+from ordinal.exchange.records.ledger.amounts import Amount, pack_amount, to_exact
+from ordinal.exchange.records.ledger.credit import (
+    BudgetChanged,
+    BudgetsClosed,
+    GrantBudget,
+    ParticipantChanged,
+    RecallBudget,
+)
+from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS, TRADES_PREFIX
+from ordinal.exchange.records.ledger.trades import Contract, ConvertPositions, Remainder, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import (
     AccountOpened,
     AlertReason,
@@ -39,7 +45,7 @@ STATE_PART = "state"
 REFERENCE_BUCKETS = 16_384
 """A lookup by reference reads one in this many of the transactions that have a reference."""
 
-_TRADING = (TradeExecuted,)
+_TRADING = (TradeExecuted, ConvertPositions)
 """The operations whose entries are profit or loss. All other entries count as deposits or withdrawals."""
 
 
@@ -50,13 +56,6 @@ class Account(msgspec.Struct, array_like=True, gc=False):
     last_id: int = 0
     net_deposits: dict[str, Amount] = {}
     """By asset, the part of the total that does not come from trading."""
-
-
-class AssetCredit(msgspec.Struct, array_like=True, gc=False):
-    """One asset of a credit-checked account: the amount held for each symbol partition, and the amount set aside."""
-
-    budgets: dict[str, Amount] = {}
-    set_aside: Amount = 0
 
 
 class Reversals(msgspec.Struct, array_like=True):
@@ -96,7 +95,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     last_uses: dict[int, int] = {}
     """By bucket, the id of the latest transaction that was the first use of its reference."""
     holds: dict[str, Hold] = {}
-    """The open holds that submitters placed. Those of budgets are in `credit`."""
+    """The open holds."""
     functions: dict[str, FunctionChanged] = {}
     """The latest version of each function, including removed ones."""
     values: dict[str, dict[tuple[str, str, int], Amount]] = {}
@@ -105,10 +104,14 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     """The number of alerts ever raised, by AlertReason."""
     last_alert: int = 0
     """The id of the latest transaction with alerts, or 0."""
-    credit: dict[str, dict[str, AssetCredit]] = {}
-    """By account and asset, for credit-checked participants."""
-    remainders: dict[tuple[str, str, str], Remainder] = {}
-    """By account, symbol and asset, unless all amounts are 0."""
+    budgets: dict[str, dict[str, dict[str, BudgetChanged]]] = {}
+    """By account, symbol partition and asset, for the credit-checked participants that have sent an order."""
+    credit_lines: dict[str, dict[str, Amount]] = {}
+    """By account and asset. Every participant has a table, which may be empty."""
+    contracts: dict[str, Contract] = {}
+    """By asset."""
+    remainders: dict[tuple[str, str], Amount] = {}
+    """The exact amounts by account and asset, unless they are 0."""
     lost_ids: list[tuple[int, int]] = []
     """The half-open ranges of ids that accepted losses have skipped, in ascending order."""
 
@@ -131,9 +134,19 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                 last_id += end - first
         return last_id
 
-    def find_credit(self, account: str, asset: str) -> AssetCredit | None:
-        """Return an account's budgets in an asset, or None if it has none."""
-        return self.credit[account].get(asset) if account in self.credit else None
+    def list_budgets(self, account: str, asset: str) -> list[BudgetChanged]:
+        """Return an account's budgets in an asset, one for each symbol partition that has requested any."""
+        return [budgets[asset] for budgets in self.budgets.get(account, {}).values() if asset in budgets]
+
+    def find_credit_line(self, account: str, asset: str) -> int:
+        """Return the minor units by which trades may take a balance below zero."""
+        return int(self.credit_lines.get(account, {}).get(asset, 0))
+
+    def find_unbudgeted(self, account: str, asset: str, available: int) -> int:
+        """Return the exact amount that an account's budgets leave of `available` minor units. It may be negative."""
+        # A negative budget has been spent already, which the balance shows.
+        budgeted = sum(max(0, int(budget.amount)) for budget in self.list_budgets(account, asset))
+        return to_exact(available, self.assets[asset]) + int(self.remainders.get((account, asset), 0)) - budgeted
 
     def count_alerts(self) -> dict[str, int]:
         """Return the number of alerts ever raised, by the lowercase name of every reason."""
@@ -145,6 +158,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             self.lost_ids.append((self.last_id + 1, transaction.id))
         elif type(transaction.operation) is ClockAccepted:
             self._limit_holds(transaction.time)
+        elif type(transaction.operation) is BudgetsClosed:
+            self._close_budgets(transaction.operation.account, transaction.source.removeprefix(TRADES_PREFIX))
         elif type(transaction.operation) is LimitSet and transaction.operation.name == "remembered_reversals":
             self.reversals.limit = transaction.operation.value
         if transaction.previous_use is not None:
@@ -167,6 +182,11 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             if not is_trading and entry.amount:
                 deposits = account.net_deposits
                 deposits[entry.asset] = pack_amount(int(deposits.get(entry.asset, 0)) + int(entry.amount))
+
+    def _close_budgets(self, account: str, partition: str) -> None:
+        partitions = self.budgets.get(account, {})
+        if partitions.pop(partition, None) is not None and not partitions:
+            del self.budgets[account]
 
     def _limit_holds(self, now: UtcNs) -> None:
         """Let no hold last longer than its timeout from `now`, as one would that was placed while time was ahead."""
@@ -194,14 +214,17 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                 else:
                     values.pop((effect.account, effect.asset, effect.key), None)
             case BudgetChanged():
-                credit = self.credit.setdefault(effect.account, {}).setdefault(effect.asset, AssetCredit())
-                credit.budgets[effect.partition] = effect.amount
-            case SetAsideChanged():
-                self.credit[effect.account][effect.asset].set_aside = effect.amount
-            case Remainder() if effect.owed or effect.prepaid:
-                self.remainders[effect.key] = effect
+                self.budgets.setdefault(effect.account, {}).setdefault(effect.partition, {})[effect.asset] = effect
+            case ParticipantChanged():
+                self.credit_lines[effect.account] = effect.credit_lines
+            case Contract():
+                self.contracts[effect.asset] = effect
+            case Remainder() if effect.amount:
+                self.remainders[effect.account, effect.asset] = effect.amount
             case Remainder():
-                del self.remainders[effect.key]
+                del self.remainders[effect.account, effect.asset]
+            case GrantBudget() | RecallBudget():
+                pass
             case TransactionReversed():
                 self.reversals.add(effect.transaction, transaction_id)
             case FreezeChanged() if effect.frozen:

@@ -61,6 +61,8 @@ def uncross(market: Market, instrument: TradedInstrument, executor: Executor) ->
     """Execute the collected orders and cancel those that cannot rest. Return the price, or None if nothing traded."""
     book, waiting = instrument.book, instrument.waiting
     outcome, has_two_parties = _find_outcome(instrument), False
+    while outcome is not None and market.credit and _cancel_unfunded(market, instrument, outcome.price, executor):
+        outcome = _find_outcome(instrument)
     if outcome is not None:
         price, volume, _ = outcome
         while volume:
@@ -76,6 +78,14 @@ def uncross(market: Market, instrument: TradedInstrument, executor: Executor) ->
         executor.cancel(order, CancelReason.AUCTION_REMAINDER)
     instrument.has_auction_orders = False
     return None if outcome is None else outcome.price
+
+
+def _cancel_unfunded(market: Market, instrument: TradedInstrument, price: int, executor: Executor) -> bool:
+    """Cancel the market buys that their participants cannot pay for at `price`. Return whether there were any."""
+    unfunded = [order for order in instrument.waiting.market_buys.orders() if not market.funds.reserve_at(order, price)]
+    for order in unfunded:
+        executor.cancel(order, CancelReason.INSUFFICIENT_CREDIT)
+    return bool(unfunded)
 
 
 def cancel_collected(instrument: TradedInstrument, time_in_force: int, executor: Executor) -> None:

@@ -1,79 +1,127 @@
-"""A credit-checked participant's budgets in one symbol partition (docs/members/rules.md, credit checks)."""
+"""A credit-checked participant's state in one symbol partition (docs/internals/credit.md). Amounts are exact."""
+
+from collections import OrderedDict
 
 import msgspec
 
 from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.records.ledger.amounts import charge, round_up, to_exact
-from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.ledger.amounts import Amount, pack_amount, to_exact
+from ordinal.exchange.records.trading.entities import RATE_DECIMALS
+from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder, Side
+from ordinal.times import UtcNs
+
+_WHOLE: int = 10**RATE_DECIMALS
 
 
 class Budget(msgspec.Struct, gc=False):
-    """What a participant may still spend of one asset, in minor units. Resting orders need `reserved` of `amount`.
+    """What a participant may still spend of one asset. Its live orders need `reserved`.
 
-    `scale` is None until the first grant arrives. The tables hold exact amounts by symbol, and omit zeros.
+    That can exceed `amount` for a moment, when an operator's action has lowered the funds or raised the cost.
     """
 
-    asset: str
-    scale: int | None = None
     amount: int = 0
     reserved: int = 0
-    prepaid: dict[str, int] = {}
-    """What fills were charged beyond their cost, which is less than a minor unit. The next fills use it first."""
-    open_value: dict[str, int] = {}
-    """The cost of the resting orders. `reserved` is the sum of what each instrument's would be charged."""
+    scale: int = 0
+    """The decimal places of the asset, which come with each grant."""
+    requested_at: UtcNs = 0
+    """The time of the request that the ledger has yet to answer, or 0."""
+    refused_through: int = -1
+    """The ledger has granted all free funds, for the requests up to this position."""
+    is_frozen: bool = False
+
+    @property
+    def unused(self) -> int:
+        """What new orders may use."""
+        return self.amount - self.reserved
 
 
-class LotCost(msgspec.Struct, frozen=True, gc=False):
-    """One lot of an order in `symbol` costs the exact amount `value` of the budget's asset.
+class ParkedRequest(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
+    """A valid request that waits for funds, or behind one that does. It was sequenced at `position` and `time`.
 
-    `scale` is that of the amounts below: the asset's or, while that is unknown, one at which nothing is rounded.
+    `order_position` identifies the order that it enters or replaces.
     """
 
-    budget: Budget
-    symbol: str
-    value: int
-    scale: int
-
-    def reservation(self, change: int = 0) -> int:
-        """Return the most that the instrument's resting orders can be charged, if their cost rises by `change`."""
-        cost = self.budget.open_value.get(self.symbol, 0) + change - self.budget.prepaid.get(self.symbol, 0)
-        return round_up(cost, to_exact(1, self.scale))
-
-    def reserve(self, lots: int) -> None:
-        """Add resting lots, or remove them if `lots` is negative."""
-        budget, change = self.budget, self.value * lots
-        budget.reserved += self.reservation(change) - self.reservation()
-        self._store(budget.open_value, budget.open_value.get(self.symbol, 0) + change)
-
-    def spend(self, lots: int) -> None:
-        """Charge a fill."""
-        budget, reserved = self.budget, self.reservation()
-        cost, prepaid = charge(self.value * lots, budget.prepaid.get(self.symbol, 0), to_exact(1, self.scale))
-        self._store(budget.prepaid, prepaid)
-        budget.amount -= cost
-        budget.reserved += self.reservation() - reserved
-
-    def _store(self, table: dict[str, int], exact: int) -> None:
-        if exact:
-            table[self.symbol] = exact
-        else:
-            table.pop(self.symbol, None)
+    position: int
+    time: UtcNs
+    session: str
+    request: NewOrder | ReplaceOrder
+    order_position: int
 
 
-class Budgets:
-    """One participant's budgets. A buy spends the instrument's quote asset, and a sell its base asset."""
+class CreditSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """A Credit. The reservations follow from the orders."""
 
-    __slots__ = ("by_asset",)
+    since: int
+    budgets: dict[str, tuple[Amount, int, UtcNs, int, bool]]
+    estimates: dict[int, int]
+    parked: list[ParkedRequest]
 
-    def __init__(self) -> None:
-        self.by_asset: dict[str, Budget] = {}
 
-    def lot_cost(self, instrument: TradedInstrument, side: Side, price: int) -> LotCost:
-        """Return the cost of one lot at `price` ticks."""
-        tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
-        asset, value, decimals = instrument.base_asset, lot_mantissa, lot_decimals
-        if side is Side.BUY:
-            asset, value, decimals = instrument.quote_asset, value * price * tick_mantissa, decimals + tick_decimals
-        budget = self.by_asset[asset]
-        scale = decimals if budget.scale is None else budget.scale
-        return LotCost(budget, instrument.symbol, to_exact(value, decimals), scale)
+class Credit:
+    """One participant's budgets by asset, and its parked requests. Its check was turned on at position `since`."""
+
+    __slots__ = ("budgets", "estimates", "parked", "parked_replaces", "since")
+
+    def __init__(self, since: int) -> None:
+        self.since = since
+        self.budgets: dict[str, Budget] = {}
+        self.estimates: dict[int, int] = {}
+        """The price in ticks at which each live buy order without a limit is reserved, by order position."""
+        self.parked: OrderedDict[int, ParkedRequest] = OrderedDict()
+        """By position, oldest first."""
+        self.parked_replaces: dict[str, int] = {}
+        """The order position of each parked replace, by its ClOrdID."""
+
+    def open_budget(self, asset: str) -> Budget:
+        """Return a budget, which is empty on first use."""
+        if asset not in self.budgets:
+            self.budgets[asset] = Budget()
+        return self.budgets[asset]
+
+    def park(self, parked: ParkedRequest) -> None:
+        """Add a request at the back or, if it is older than the others, at the front."""
+        is_oldest = bool(self.parked) and parked.position < next(iter(self.parked))
+        self.parked[parked.position] = parked
+        if is_oldest:
+            self.parked.move_to_end(parked.position, last=False)
+        if isinstance(parked.request, ReplaceOrder):
+            self.parked_replaces[parked.request.cl_ord_id] = parked.order_position
+
+    def unpark(self, position: int) -> ParkedRequest:
+        """Remove a parked request."""
+        parked = self.parked.pop(position)
+        if isinstance(parked.request, ReplaceOrder):
+            del self.parked_replaces[parked.request.cl_ord_id]
+        return parked
+
+    def state(self) -> CreditSnapshot:
+        """Return the state for a snapshot."""
+        budgets = {
+            asset: (pack_amount(it.amount), it.scale, it.requested_at, it.refused_through, it.is_frozen)
+            for asset, it in self.budgets.items()
+        }
+        return CreditSnapshot(self.since, budgets, self.estimates, list(self.parked.values()))
+
+    @classmethod
+    def restore(cls, state: CreditSnapshot) -> "Credit":
+        """Rebuild the result of `state`, without the reservations."""
+        credit = cls(state.since)
+        credit.budgets = {asset: Budget(int(saved[0]), 0, *saved[1:]) for asset, saved in state.budgets.items()}
+        credit.estimates = state.estimates
+        for parked in state.parked:
+            credit.park(parked)
+        return credit
+
+
+def find_spent_asset(instrument: TradedInstrument, side: Side) -> str:
+    """Return the asset that an order spends: the quote asset for a buy, and the base asset for a sell."""
+    return instrument.quote_asset if side is Side.BUY else instrument.base_asset
+
+
+def find_lot_cost(instrument: TradedInstrument, side: Side, price: int, rate: int = 0) -> int:
+    """Return what one lot at `price` ticks spends, with a fee at `rate`. A seller pays its fee from the proceeds."""
+    tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
+    if side is not Side.BUY:
+        return to_exact(lot_mantissa, lot_decimals)
+    tick_value = to_exact(tick_mantissa * lot_mantissa, tick_decimals + lot_decimals)
+    return price * tick_value * (_WHOLE + rate) // _WHOLE

@@ -40,7 +40,7 @@ from ordinal.exchange.matching.volatility import (
     start_auction,
 )
 from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, SelfTradeMode
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrdStatus, SelfTradeMode, Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
 from ordinal.times import UtcNs
@@ -85,7 +85,7 @@ class Executor:
         if attributes.order_type != LIMIT:
             is_triggered = attributes.order_type == MARKET and attributes.options and attributes.options.stop_price
             if limit is None and not is_triggered:  # a triggered stop keeps the bound at which it reserved credit
-                order.price = find_price_bound(attributes, instrument, order.participant in self._market.budgets) or 0
+                order.price = find_price_bound(attributes, instrument) or 0
             limit = order.price or None
             if attributes.order_type in STOP_TYPES:
                 self.rest(instrument, order)
@@ -103,14 +103,18 @@ class Executor:
             band_limit = restrict_to_band(instrument, opposite, limit)
         options, traded = attributes.options, 0
         minimum = order.leaves if time_in_force == FILL_OR_KILL else 0 if options is None else options.min_qty
+        is_buy_at_market = attributes.order_type == MARKET and attributes.side is Side.BUY
+        is_limited = is_buy_at_market and order.participant in self._market.credit  # its funds are its only bound
+        if minimum and is_limited:
+            band_limit = self._limit_to_funds(order, band_limit, min(minimum, order.leaves))
         if minimum and self._cancel_unless_fillable(order, opposite, band_limit, min(minimum, order.leaves)):
             return
-        if options is None and not opposite.icebergs:
+        if options is None and not opposite.icebergs and not is_limited:
             if fills := opposite.match(band_limit, order.leaves):
                 self._apply_fills(instrument, order, fills)
         else:
             cum_qty = order.cum_qty
-            if not self._match_singly(instrument, order, opposite, limit):
+            if not self._match_singly(instrument, order, opposite, limit, is_limited):
                 return
             traded = order.cum_qty - cum_qty
         if not order.leaves:
@@ -122,6 +126,8 @@ class Executor:
             self._cancel_remainder(order, CancelReason.MARKET_REMAINDER)
         elif time_in_force == IMMEDIATE_OR_CANCEL:
             self._cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
+        elif is_limited and order.price and self._market.funds.count_affordable(order, order.price) < order.leaves:
+            self._cancel_remainder(order, CancelReason.INSUFFICIENT_CREDIT)  # it would join an auction at its bound
         else:
             self.rest(instrument, order, traded)
 
@@ -177,6 +183,17 @@ class Executor:
             if attributes.options is not None and (max_floor := attributes.options.max_floor):
                 side.show(order, max_floor - traded % max_floor)
 
+    def park(self, order: Order) -> None:
+        """Make a new order live without a report, a reservation or a place in the book."""
+        order.set_overrides(b"", OrdStatus.PENDING_NEW)
+        self._market.participants[order.participant].add_live(order)
+        self._market.instruments[order.attributes.symbol].waiting.parked.append(order)
+
+    def unpark(self, order: Order) -> None:
+        """Undo `park`, so that the order's request can be handled again."""
+        order.level.side.remove(order)
+        self._market.participants[order.participant].remove_live(order)
+
     def trade_in_auction(self, instrument: TradedInstrument, buy: Order, sell: Order, price: int, lots: int) -> None:
         """Trade `lots` between two live orders, and move a completely filled one to the history.
 
@@ -188,10 +205,10 @@ class Executor:
         buy.peak, sell.peak = buy.max_floor, sell.max_floor
         fees = market.fees.charge(instrument, buy.participant, sell.participant, price, lots, is_auction=True)
         trade = self._tape.write_trade(fill, sell, instrument.units, fees, is_auction=True)
-        for order in (buy, sell):
-            if market.budgets:
-                market.reserve(order, order.leaves + lots, order.leaves)
-                market.spend(order, price, lots)
+        for order, fee in zip((buy, sell), fees, strict=True):
+            if market.credit:
+                market.funds.reserve(order, order.leaves + lots, order.leaves)
+                market.funds.spend(order, price, lots, fee)
             if not order.leaves:
                 market.participants[order.participant].retire(order, trade, market.remembered_orders)
 
@@ -202,8 +219,8 @@ class Executor:
         instrument = market.instruments[order.attributes.symbol]
         fees = market.fees.charge(instrument, order.participant, other.participant, price, lots)
         trade = self._tape.write_trade(fill, other, instrument.units, fees)
-        market.reserve(order, order.leaves + lots, order.leaves)
-        market.spend(order, price, lots)
+        market.funds.reserve(order, order.leaves + lots, order.leaves)
+        market.funds.spend(order, price, lots, fees[0])
         if not order.leaves:
             market.participants[order.participant].retire(order, trade, market.remembered_orders)
 
@@ -212,7 +229,7 @@ class Executor:
         ids, leaves = self._market.participants[order.participant], attributes.quantity - order.cum_qty + returned
         if order.position in ids.live_positions:
             order.level.side.remove(order)
-            self._market.reserve(order, order.leaves, 0)
+            self._market.funds.reserve(order, order.leaves, 0)
             ids.remove_live(order)
         else:
             ids.reopen(order.position)
@@ -229,7 +246,7 @@ class Executor:
         while self._stops < MAX_STOPS_PER_RECORD and (order := triggered.first()) is not None:
             self._stops += SCANNING_STOP_WEIGHT if _scans_orders(order, instrument) else 1
             triggered.remove(order)
-            self._market.reserve(order, order.leaves, 0)
+            self._market.funds.reserve(order, order.leaves, 0)
             self._market.participants[order.participant].remove_live(order)
             order_type = MARKET if order.attributes.order_type == STOP else LIMIT
             order.attributes = structs.replace(order.attributes, order_type=order_type)
@@ -253,8 +270,8 @@ class Executor:
         if instrument.auction is not None:
             note_replace(instrument.auction, order)
         ids.retire(order, None, self._market.remembered_orders)
-        if self._market.budgets:
-            self._market.reserve(order, order.leaves, leaves if keeps_priority else 0)
+        if self._market.credit:
+            self._market.funds.reserve(order, order.leaves, leaves if keeps_priority else 0)
         if keeps_priority and leaves:
             side.reduce(order, order.leaves - leaves)
         else:
@@ -286,11 +303,15 @@ class Executor:
 
         Unless `ends_event` is set, the caller must go on to write a record that ends the event, such as a response.
         """
+        if self._market.credit:
+            self._accept_if_parked(order)
         self._remove(order, self._tape.write_canceled(order, reason, requester, ends_event))
 
     def expire(self, orders: Sequence[Order]) -> None:
         """Expire live orders, in one event."""
         for order in orders:
+            if self._market.credit:
+                self._accept_if_parked(order)
             self._remove(order, self._tape.write_expired(order, ends_event=order is orders[-1]))
 
     def expire_good_till_date(self, now: UtcNs) -> None:
@@ -307,7 +328,17 @@ class Executor:
         ]
         self.expire(ending)
         for order in self._market.live_orders():
-            self._tape.write_restated(order)
+            if not (self._market.credit and self._market.is_parked(order)):
+                self._tape.write_restated(order)
+
+    def _accept_if_parked(self, order: Order) -> None:
+        """Acknowledge an order that ends while it waits for funds, so that its reports are the usual ones."""
+        if self._market.is_parked(order):
+            request = self._market.credit[order.participant].unpark(order.position).request
+            assert isinstance(request, NewOrder)
+            order.attributes = structs.replace(order.attributes, options=request.attributes.options)
+            self._tape.write_accepted(order, request)
+            self._market.funds.reserve(order, 0, order.leaves)  # which its end releases
 
     def _register(self, order: Order) -> None:
         """Make an incoming order live, reserve its credit and track its expiry."""
@@ -315,8 +346,8 @@ class Executor:
         market.participants[order.participant].add_live(order)
         if market.is_large:
             market.share_values(order)
-        if market.budgets:
-            market.reserve(order, 0, order.leaves)
+        if market.credit:
+            market.funds.reserve(order, 0, order.leaves)
         if order.attributes.options is not None:
             market.track_expiry(order)
 
@@ -358,6 +389,15 @@ class Executor:
         )
         return True
 
+    def _limit_to_funds(self, taker: Order, limit: int | None, lots: int) -> int | None:
+        """Return a limit in ticks, at most `limit`, within which a market buy can pay for `lots`."""
+        funds = self._market.funds
+        # Self-trade prevention can make the order reach further than the levels suggest.
+        cost = None if find_mode(taker) else funds.find_sweep_cost(taker.participant, taker.attributes, limit, lots)
+        if cost is not None and cost <= funds.find_budget(taker.participant, taker.attributes).unused:
+            return limit
+        return min(MAX_INT if limit is None else limit, funds.count_affordable(taker, 1) // lots)
+
     def _find_search_limit(self, taker: Order) -> int:
         is_used_up = self._market.quotas.is_used_up(taker.participant, Work.SEARCHES, self._tape.now)
         return SHORT_SEARCH if is_used_up else FILL_OR_KILL_ORDERS
@@ -372,8 +412,13 @@ class Executor:
             return False
         return self._market.quotas.admit(maker.participant, Work.REFILLS, REFILL_RECORDS, self._tape.now) is None
 
-    def _match_singly(self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None) -> bool:
-        """Match one resting order at a time, with refills and self-trade prevention. Return False if it cancels."""
+    def _match_singly(
+        self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None, is_limited: bool
+    ) -> bool:
+        """Match one resting order at a time, with refills and self-trade prevention. Return False if it cancels.
+
+        With `is_limited`, the order ends when its participant's budget is used up.
+        """
         self._reset_counts()
         mode = find_mode(taker)
         lowest, highest = 1, MAX_INT
@@ -388,6 +433,9 @@ class Executor:
                 break
             displayed = maker.displayed
             lots = min(taker.leaves, maker.leaves)
+            if is_limited and not (lots := min(lots, self._market.funds.count_affordable(taker, maker.price))):
+                self._cancel_remainder(taker, CancelReason.INSUFFICIENT_CREDIT)
+                return False
             if displayed < lots and self._admit_refill(maker):
                 lots = displayed
             fill = opposite.fill(maker, maker.price, lots)
@@ -427,7 +475,7 @@ class Executor:
         """Cancel or decrement the orders, the resting one first. Return whether the incoming order remains."""
         lots = min(taker.leaves, maker.leaves)
         if mode is SelfTradeMode.DECREMENT and lots < maker.leaves:
-            self._market.reserve(maker, maker.leaves, maker.leaves - lots)
+            self._market.funds.reserve(maker, maker.leaves, maker.leaves - lots)
             maker.level.side.reduce(maker, lots)
             self._report_decrement(maker, lots, is_resting=True)
         elif mode is not SelfTradeMode.CANCEL_NEWEST:
@@ -455,10 +503,10 @@ class Executor:
             if market.fees.overrides or instrument.fee_rates != NO_RATES:
                 fees = market.fees.charge(instrument, maker.participant, taker.participant, price, lots)
             trade = self._tape.write_trade(fill, taker, instrument.units, fees)
-            if market.budgets:
-                market.reserve(maker, maker_leaves + lots, maker_leaves)
-                market.spend(maker, price, lots)
-                market.spend(taker, price, lots)
+            if market.credit:
+                market.funds.reserve(maker, maker_leaves + lots, maker_leaves)
+                market.funds.spend(maker, price, lots, fees[0])
+                market.funds.spend(taker, price, lots, fees[1])
             if not maker_leaves:
                 market.participants[maker.participant].retire(maker, trade, market.remembered_orders)
             if not taker.leaves:
@@ -475,8 +523,8 @@ class Executor:
     def _remove(self, order: Order, terminal_record: bytes) -> None:
         """Move a resting order from the book to the history."""
         order.level.side.remove(order)
-        if self._market.budgets:
-            self._market.reserve(order, order.leaves, 0)
+        if self._market.credit:
+            self._market.funds.reserve(order, order.leaves, 0)
         self._market.participants[order.participant].retire(order, terminal_record, self._market.remembered_orders)
 
     def _remember(self, order: Order, terminal_record: bytes) -> None:

@@ -166,12 +166,6 @@ class TradedInstrument:
             return False
         return price > self.highest_price if order.attributes.side is Side.BUY else price < self.lowest_price
 
-    def band_limit(self, side: Side) -> int | None:
-        """Return the highest price that the band allows for a buy, the lowest for a sell, or None without a band."""
-        if self.band_center is None:
-            return None
-        return self.highest_price if side is Side.BUY else self.lowest_price
-
     def restate_last_trade(self, cause: int, price: int | None) -> None:
         """Set the prices that follow from the last trade that stands, given its cause and its price, or None."""
         self.last_trade_price = price if cause >= self.prices_start else None
@@ -193,7 +187,7 @@ class TradedInstrument:
         self.highest_price = MAX_INT
 
 
-def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument, is_credit_checked: bool) -> int | None:
+def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument) -> int | None:
     """Return the bound in ticks of a market or stop order that enters now, or None if it has none."""
     side = attributes.side
     if attributes.order_type == STOP:
@@ -201,11 +195,7 @@ def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument, 
         return _protect(attributes.options.stop_price, side, instrument)
     if instrument.phase is not TradingPhase.CONTINUOUS or attributes.time_in_force == AT_THE_CLOSE:
         return None
-    bound = _protect(instrument.sides[side][1].best(), side, instrument)
-    edge = instrument.band_limit(side) if is_credit_checked else None
-    if bound is None or edge is None:
-        return bound or edge
-    return min(bound, edge) if side is Side.BUY else max(bound, edge)
+    return _protect(instrument.sides[side][1].best(), side, instrument)
 
 
 def _protect(price: int | None, side: Side, instrument: TradedInstrument) -> int | None:

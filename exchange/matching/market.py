@@ -8,10 +8,10 @@ from operator import attrgetter
 
 import msgspec
 
-from ordinal.exchange.matching.budgets import Budgets
 from ordinal.exchange.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
 from ordinal.exchange.matching.connection_tracker import ConnectionTracker
 from ordinal.exchange.matching.fee_rates import FeeRates
+from ordinal.exchange.matching.funds import Funds
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.order_book import BookLevel, Order, OrderQueue
 from ordinal.exchange.matching.order_validation import ParticipantLimits
@@ -129,9 +129,10 @@ class Market:
         """By symbol, in creation order, including the delisted ones."""
         self.participants: dict[str, ClOrdIds] = {}
         """Each participant's orders, in creation order of the participants."""
-        self.budgets: dict[str, Budgets] = {}
-        """By participant, for those with credit checks."""
         self.fees = FeeRates()
+        self.funds = Funds(self.instruments, self.fees)
+        self.credit = self.funds.credit
+        """By participant, for those with credit checks."""
         self.kill_switches: dict[str, KillSwitchSet] = {}
         """The commands that activated them, by target, in order of activation."""
         self.limits: dict[str, ParticipantLimits] = {}
@@ -184,9 +185,6 @@ class Market:
         name = participant.name
         if name not in self.participants:
             self.participants[name] = ClOrdIds()
-            if participant.credit_check:
-                self.budgets[name] = Budgets()
-        self.fees.set_participant(participant)
         if participant.max_notional is None and participant.max_open_orders is None:
             self.limits.pop(name, None)
         else:
@@ -209,17 +207,9 @@ class Market:
         if source.ids is not None and (reject is None or reject.consumes_cl_ord_id):
             source.ids.remember(cl_ord_id, NO_ORDER, None, self.remembered_orders)
 
-    def reserve(self, order: Order, old_lots: int, new_lots: int) -> None:
-        """Adjust the participant's budget, if any, to a change of the order's quantity in the book."""
-        if budgets := self.budgets.get(order.participant):
-            cost = budgets.lot_cost(self.instruments[order.attributes.symbol], order.attributes.side, order.price)
-            cost.reserve(new_lots - old_lots)
-
-    def spend(self, order: Order, price: int, lots: int) -> None:
-        """Deduct a fill from the participant's budget, if any. The proceeds become usable only through the ledger."""
-        if budgets := self.budgets.get(order.participant):
-            cost = budgets.lot_cost(self.instruments[order.attributes.symbol], order.attributes.side, price)
-            cost.spend(lots)
+    def is_parked(self, order: Order) -> bool:
+        """Return whether a live order waits for funds, and so has had no report yet."""
+        return order.level.side is self.instruments[order.attributes.symbol].waiting.parked
 
     def share_values(self, order: Order) -> None:
         """Make a live order refer to the equal values of other orders instead of its own copies."""

@@ -10,7 +10,7 @@ from msgspec import structs
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.matching.auctions import indicate
-from ordinal.exchange.matching.budgets import Budgets
+from ordinal.exchange.matching.budgets import Credit
 from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, list_cl_ord_ids, resolve_order
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.connections import ConnectionStateHandler
@@ -27,7 +27,7 @@ from ordinal.exchange.matching.shared_values import LARGE_ORDERS
 from ordinal.exchange.matching.snapshot import restore_market, snapshot_market
 from ordinal.exchange.matching.tape_writer import Activity, TapeWriter
 from ordinal.exchange.records.codec import encode, try_decode
-from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT
+from ordinal.exchange.records.ledger.credit import CREDIT
 from ordinal.exchange.records.platform import epochs, projection, venue_time
 from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import (
@@ -39,6 +39,7 @@ from ordinal.exchange.records.trading import (
     scripts,
     trade_tape,
 )
+from ordinal.exchange.records.trading.entities import Participant
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, KillSwitchSet, decode_operator_command
 from ordinal.exchange.records.trading.order_entry import (
@@ -66,6 +67,7 @@ from ordinal.exchange.records.trading.reference_data import (
     InstrumentDelisted,
     InstrumentSet,
     LimitSet,
+    ParticipantSet,
     decode_reference_data,
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
@@ -74,7 +76,7 @@ from ordinal.times import UtcNs
 VERSION = 10
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
-_IGNORED_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, BUDGETS, market_data.STREAM, "streams")
+_IGNORED_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, market_data.STREAM, "streams")
 _ORDER_STREAMS = "orders/"
 _STREAMS_WITH_DEADLINES = (reference_data.STREAM, venue_time.STREAM)
 """Like operator commands, their records can change the day end, the schedule or an auction's time limit."""
@@ -94,14 +96,14 @@ class Matcher:
         self._market = market = Market()
         self._tape = tape = TapeWriter(partition, market.instruments, market.trades.window)
         self._executor = executor = Executor(market, tape)
-        self._credit = CreditHandler(market, tape)
+        self._credit = CreditHandler(market, tape, executor)
         self._orders = OrderHandler(market, tape, executor, self._credit)
         self._mass_requests = MassRequestHandler(market, tape, executor)
         self._connections = ConnectionStateHandler(market, tape, executor)
         self._amendments = AmendmentHandler(partition, market, tape, executor)
         self._phases = PhaseHandler(market, tape, executor)
         self._operator = OperatorHandler(market, tape, executor, self._phases)
-        self._listings = ListingHandler(market, tape, executor)
+        self._listings = ListingHandler(market, tape, executor, self._credit)
         self._scripts = ScriptHandler(market, tape, executor, self._orders, self._mass_requests, self._amendments)
         # A cache keyed by stream name. It is derived data, so snapshots omit it.
         self._sources: dict[str, OrderSource] = {}
@@ -122,9 +124,9 @@ class Matcher:
         return list(self._market.kill_switches.values())
 
     @property
-    def budgets(self) -> Mapping[str, Budgets]:
+    def credit(self) -> Mapping[str, Credit]:
         """The budgets of credit-checked participants, for inspection."""
-        return self._market.budgets
+        return self._market.credit
 
     def export_cl_ord_ids(self, symbol: str) -> Iterator[ClOrdIdsMoved]:
         """Yield the ClOrdIDs that must follow a delisted instrument, as one record of any size per participant."""
@@ -214,12 +216,16 @@ class Matcher:
         self._market.is_large = self.count_resting_orders() >= LARGE_ORDERS
         self._phases.apply_deadlines()
         self._connections.on_tick(now)
+        for participant, credit in self._market.credit.items():
+            if credit.parked:
+                self._orders.release(participant, credit)
         for instrument in self._market.instruments.values():
             if instrument.has_stops:
                 self._executor.run_stops(instrument)
         for instrument in self._market.instruments.values():
             if instrument.auction is not None:
                 indicate(instrument, self._tape)
+        self._credit.on_tick()
 
     def _on_venue_record(self, stream: str, payload: bytes, now: UtcNs) -> None:
         """Dispatch reference data, budget instructions, operator commands, epochs and gateway heartbeats."""
@@ -234,11 +240,14 @@ class Matcher:
             elif isinstance(record, CalendarSet):
                 self._phases.on_schedule(record.schedule)
             self._market.apply_reference_data(record, now)
-            self._credit.on_reference_data(record)
+            if isinstance(record, ParticipantSet):
+                self._on_participant(record.participant)
         elif stream == moved_orders.STREAM:
             self._listings.on_moved_orders(payload)
         elif stream == CREDIT:
-            self._credit.on_instruction(payload)
+            self._apply_due_deadlines()
+            if participant := self._credit.on_instruction(payload):
+                self._orders.release(participant, self._market.credit[participant])
         elif operator_commands.is_command_stream(stream):
             command = decode_operator_command(payload)
             if isinstance(command, AmendTrade):
@@ -248,7 +257,7 @@ class Matcher:
             else:
                 self._tape.write_input_rejected(stream)
         elif stream == scripts.STREAM:
-            self._on_script_step(payload, now)
+            self._on_script_step(payload)
         elif stream == venue_time.STREAM:
             if step := venue_time.measure_step_back_ns(payload, now):
                 self._market.day.set_back(now)
@@ -265,14 +274,23 @@ class Matcher:
         elif stream.startswith(_ORDER_STREAMS):  # the name lacks a participant or session
             self._tape.write_input_rejected(stream)
 
-    def _on_script_step(self, payload: bytes, now: UtcNs) -> None:
+    def _on_script_step(self, payload: bytes) -> None:
         step = try_decode(scripts.decode_script_step, payload)
         if step is None:
             self._tape.write_input_rejected(scripts.STREAM)
             return
-        if now >= self._market.next_deadline:
-            self._phases.apply_deadlines()
+        self._apply_due_deadlines()
         self._scripts.on_step(step)
+
+    def _on_participant(self, participant: Participant) -> None:
+        if participant.name in self._market.credit:
+            self._phases.apply_deadlines()  # parked orders may execute now
+        if ended := self._credit.on_participant(participant):
+            self._orders.release(participant.name, ended)
+
+    def _apply_due_deadlines(self) -> None:
+        if self._tape.now >= self._market.next_deadline:
+            self._phases.apply_deadlines()
 
     def _find_source(self, stream: str) -> OrderSource | None:
         source = self._market.find_source(stream)

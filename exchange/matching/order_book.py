@@ -398,13 +398,14 @@ class OrderQueue(BookSide):
 
 
 class WaitingOrders:
-    """The queues of orders that wait for a trigger, an auction or a sandbox's script."""
+    """The queues of orders that wait for a trigger, an auction, funds or a sandbox's script."""
 
     __slots__ = (
         "at_the_close",
         "buy_stops",
         "market_buys",
         "market_sells",
+        "parked",
         "queues",
         "scripted",
         "sell_stops",
@@ -421,6 +422,8 @@ class WaitingOrders:
         self.at_the_close = OrderQueue(1)
         """At-the-close orders before the closing auction."""
         self.scripted = OrderQueue(1)
+        self.parked = OrderQueue(1)
+        """New orders that wait for funds. They are live only so that every kind of cancel finds them."""
         self.queues = (
             self.buy_stops,
             self.sell_stops,
@@ -429,6 +432,7 @@ class WaitingOrders:
             self.market_sells,
             self.at_the_close,
             self.scripted,
+            self.parked,
         )
         """Snapshots identify a queue by its index here."""
 

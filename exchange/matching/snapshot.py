@@ -6,7 +6,7 @@ from functools import partial
 import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.matching.budgets import Budget, Budgets
+from ordinal.exchange.matching.budgets import Credit, CreditSnapshot
 from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
 from ordinal.exchange.matching.connection_tracker import ConnectionTracker
 from ordinal.exchange.matching.fee_rates import FeeRates
@@ -19,7 +19,6 @@ from ordinal.exchange.matching.shared_values import create_sharer
 from ordinal.exchange.matching.trade_history import TradeHistorySnapshot
 from ordinal.exchange.matching.trading_day import TradingDay
 from ordinal.exchange.records.codec import DECODE_ERRORS
-from ordinal.exchange.records.ledger.amounts import Amount, pack_amount
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Route
@@ -98,8 +97,8 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     trades: TradeHistorySnapshot
     max_open_orders: int
     quotas: Quotas
-    budgets: dict[str, list[tuple[str, int | None, Amount, dict[str, Amount]]]]
-    """The asset, scale, amount and prepayments of each budget, by participant. Reservations follow from the orders."""
+    credit: dict[str, CreditSnapshot]
+    changed_budgets: list[tuple[str, str]]
     adopted_ids: dict[str, int]
     """The number of adopted ClOrdIDs in the younger generation, for each participant that has any."""
     fees: FeeRates
@@ -135,7 +134,7 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     market.max_open_orders, market.quotas = state.max_open_orders, state.quotas
     market.kill_switches = {switch.target: switch for switch in state.kill_switches}
     market.schedule = state.schedule
-    market.limits, market.fees = state.limits, state.fees
+    market.limits, market.fees.overrides = state.limits, state.fees.overrides
     for account, participant in state.account_owners.items():
         market.accounts.add(account, participant)
     for participant, (older, younger) in state.participants.items():
@@ -145,14 +144,11 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
         ids.younger.adopted = state.adopted_ids.get(participant, 0)
         ids.older.amended, ids.younger.amended = state.amended_orders.get(participant, ({}, {}))
     market.trades.restore(state.trades, parts)
-    for participant, saved in state.budgets.items():
-        budgets = market.budgets[participant] = Budgets()
-        for asset, scale, amount, prepaid in saved:
-            budget = budgets.by_asset[asset] = Budget(asset, scale, int(amount))
-            budget.prepaid = {symbol: int(exact) for symbol, exact in prepaid.items()}
+    market.credit.update((participant, Credit.restore(saved)) for participant, saved in state.credit.items())
     share_name: _ShareName = create_sharer()
     for instrument in state.instruments:
         _restore_instrument(market, instrument, share_name)
+    market.funds.changed = dict.fromkeys(state.changed_budgets)
 
 
 def _encode_state(market: Market) -> bytes:
@@ -177,17 +173,10 @@ def _encode_state(market: Market) -> bytes:
             for name, ids in market.participants.items()
             if ids.older.amended or ids.younger.amended
         },
-        budgets={
-            participant: [_snapshot_budget(each) for each in budgets.by_asset.values()]
-            for participant, budgets in market.budgets.items()
-        },
+        credit={participant: credit.state() for participant, credit in market.credit.items()},
+        changed_budgets=list(market.funds.changed),
     )
     return msgspec.msgpack.encode(state)
-
-
-def _snapshot_budget(budget: Budget) -> tuple[str, int | None, Amount, dict[str, Amount]]:
-    prepaid = {symbol: pack_amount(exact) for symbol, exact in budget.prepaid.items()}
-    return budget.asset, budget.scale, pack_amount(budget.amount), prepaid
 
 
 def _snapshot_order(order: Order) -> OrderSnapshot:
@@ -272,6 +261,7 @@ def _restore_order(market: Market, saved: OrderSnapshot, share_name: _ShareName)
     order.price, order.leaves, order.notional = saved.price, saved.leaves, int(saved.notional)
     market.share_values(order)
     market.participants[order.participant].add_live(order)
-    market.reserve(order, 0, order.leaves)
-    market.track_expiry(order)
+    if participant not in market.credit or order.position not in market.credit[participant].parked:
+        market.funds.reserve(order, 0, order.leaves)
+        market.track_expiry(order)
     return order

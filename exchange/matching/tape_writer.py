@@ -15,7 +15,7 @@ from ordinal.exchange.matching.instrument import AuctionPrice, TradedInstrument
 from ordinal.exchange.matching.market import OrderSource
 from ordinal.exchange.matching.order_book import MakerFill, Order, OrderQueue
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.credit import BUDGETS, BudgetReport
+from ordinal.exchange.records.ledger.credit import BudgetReport
 from ordinal.exchange.records.positions import Destination
 from ordinal.exchange.records.trading import trade_tape
 from ordinal.exchange.records.trading.entities import Instrument, Units
@@ -39,10 +39,12 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 from ordinal.exchange.records.trading.trade_tape import (
     AuctionIndicated,
+    BudgetReported,
     CancelReason,
     CancelRejected,
     CommandRejected,
     ConnectionStateReported,
+    ContractSettled,
     Display,
     InputRejected,
     InstrumentStateChanged,
@@ -106,7 +108,6 @@ class TapeWriter:
     def __init__(self, partition: str, instruments: Mapping[str, TradedInstrument], window: TradeWindow) -> None:
         self._remember_trade = window.add
         self._destination = (partition, trade_tape.STREAM)
-        self._to_budgets = (partition, BUDGETS)
         self._instruments = instruments
         self._buffer = bytearray()
         self._last: TapeRecord | None = None
@@ -386,9 +387,12 @@ class TapeWriter:
         self._append(InputRejected(*self._header(), stream, detail))
 
     def write_budget_report(self, report: BudgetReport) -> None:
-        """Write to the `budgets` stream. The report takes no ordinal, because it is not on the tape."""
-        self._outputs.append((self._to_budgets, encode(report)))
-        self._last = None
+        """Write a BudgetReported. It takes no ordinal."""
+        self._append(BudgetReported(*self._header(), report), 0)
+
+    def write_settled(self, symbol: str, price: tuple[int, int]) -> None:
+        """Write a ContractSettled."""
+        self._append(ContractSettled(*self._header(), symbol, price))
 
     def _append(self, record: TapeRecord, reports: int = 1) -> bytes:
         # `encode` returns bytes with up to 50% spare capacity, which the ClOrdID history would keep.

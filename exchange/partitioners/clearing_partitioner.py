@@ -1,4 +1,4 @@
-"""The clearing partitioner: forwards a symbol partition's listings, trades and budget reports to the ledger.
+"""The clearing partitioner: forwards a partition's listings, trades, settlements and budget reports to the ledger.
 
 It converts ticks and lots to exact decimals. Rounding is left to the transactor, which knows the scale of each asset.
 """
@@ -10,12 +10,11 @@ import msgspec
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode, encode_prefix, try_decode
 from ordinal.exchange.records.ledger.amounts import pack_amount
-from ordinal.exchange.records.ledger.credit import BUDGETS, decode_budget_report
 from ordinal.exchange.records.ledger.names import trades_stream
 from ordinal.exchange.records.ledger.trades import (
     InstrumentListed,
     MarketRecord,
-    ParticipantListed,
+    SettleContract,
     TradeBusted,
     TradeCorrected,
     TradeExecuted,
@@ -27,8 +26,10 @@ from ordinal.exchange.records.positions import Outputs
 from ordinal.exchange.records.trading import reference_data, trade_tape
 from ordinal.exchange.records.trading.entities import Instrument
 from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet, decode_reference_data
+from ordinal.exchange.records.trading.reference_data import InstrumentSet, decode_reference_data
 from ordinal.exchange.records.trading.trade_tape import (
+    BudgetReported,
+    ContractSettled,
     ListingChanged,
     OrderAccepted,
     OrderCanceled,
@@ -42,7 +43,7 @@ from ordinal.times import UtcNs
 VERSION = 6
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
 
-_INPUT_STREAMS = (trade_tape.STREAM, reference_data.STREAM, BUDGETS)
+_INPUT_STREAMS = (trade_tape.STREAM, reference_data.STREAM)
 _NOT_TRADES = encode_prefix(OrderAccepted), encode_prefix(OrderCanceled), encode_prefix(OrderReplaced)
 """The prefixes of the records that make up most of the tape."""
 _BUY = Side.BUY  # looking up an enum member is slow
@@ -81,8 +82,6 @@ class ClearingPartitioner:
             output = self._convert_tape_record(position, payload)
         elif stream == reference_data.STREAM:
             output = self._on_reference_data(payload)
-        elif stream == BUDGETS:
-            output = try_decode(decode_budget_report, payload) or TradeNotCleared(position)
         if output is None:
             return ()
         encoded = encode(output)
@@ -117,6 +116,10 @@ class ClearingPartitioner:
             lots = trade.quantity or trade.old_quantity
         elif isinstance(trade, ListingChanged):  # its `refdata` record can precede trades under the old listing
             return self._list(trade)
+        elif isinstance(trade, BudgetReported):
+            return trade.report
+        elif isinstance(trade, ContractSettled):
+            return SettleContract(trade.symbol, *trade.price)
         else:
             return None
         instrument = self._instruments.get(trade.symbol)
@@ -148,8 +151,6 @@ class ClearingPartitioner:
 
     def _on_reference_data(self, payload: bytes) -> MarketRecord | None:
         record = decode_reference_data(payload)
-        if isinstance(record, ParticipantSet):
-            return ParticipantListed(record.participant.name)
         if not isinstance(record, InstrumentSet) or record.instrument.symbol in self._instruments:
             return None
         return self._list(record.instrument)

@@ -35,6 +35,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.trade_tape import (
     AuctionIndicated,
+    ContractSettled,
     InstrumentStateChanged,
     ListingChanged,
     MassResponse,
@@ -116,7 +117,7 @@ def _matches_instrument(symbol: str, record: Payload) -> bool:
             return record.attributes.symbol == symbol
         case Trade() | OrderRejected() | StatusUnknown() | MassResponse() | InstrumentStateChanged() | ListingChanged():
             return record.symbol == symbol
-        case OrderDisplayed() | AuctionIndicated() | TradeAmended():
+        case OrderDisplayed() | AuctionIndicated() | TradeAmended() | ContractSettled():
             return record.symbol == symbol
         case ChangeRequest() | StatusRequest() | InvalidOrder() | MassRequest():
             return record.symbol == symbol

@@ -10,7 +10,6 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.credit import BudgetInstruction
 from ordinal.exchange.records.ledger.operations import Submission
 from ordinal.exchange.records.ledger.transactions import AnyOperation, Effect, Transaction
 from ordinal.exchange.records.platform.bindings import Binding
@@ -35,7 +34,7 @@ _PlatformRecord = (
 )
 _TradingRecord = OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartbeat | UserFeedPayload | MarketDataRecord
 _OperatorRecord = PlanRecord | RequestRecord | OperatorCommand | ClOrdIdsMoved | ScriptStep
-_ClearingRecord = Submission | AnyOperation | Transaction | Effect | BudgetInstruction
+_ClearingRecord = Submission | AnyOperation | Transaction | Effect
 
 AnyRecord = _PlatformRecord | Projected | NotProjected | _TradingRecord | _OperatorRecord | _ClearingRecord
 

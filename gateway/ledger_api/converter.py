@@ -77,8 +77,7 @@ def _convert_operation(operation: api.Operation, scales: Scales) -> records.Oper
     if fields.get("amount") is not None:
         if fields["asset"] is None:
             raise ApiError("invalid_request", "asset: missing; give the hold's asset with the amount")
-        minimum = 0 if isinstance(operation, api.SetAside) else 1
-        fields["amount"] = parse_amount(fields["amount"], fields["asset"], scales, minimum)
+        fields["amount"] = parse_amount(fields["amount"], fields["asset"], scales)
     if "arguments" in fields:
         fields["arguments"] = tuple(map(_parse_argument, fields["arguments"]))
     if "operations" in fields:
@@ -90,8 +89,8 @@ def _convert_operation(operation: api.Operation, scales: Scales) -> records.Oper
     return _RECORDS[type(operation).__name__](**fields)
 
 
-def parse_amount(text: str, asset: str, scales: Scales, minimum: int = 1) -> Amount:
-    """Convert decimal text to at least `minimum` minor units. Raise ApiError instead of rounding."""
+def parse_amount(text: str, asset: str, scales: Scales) -> Amount:
+    """Convert decimal text to a positive number of minor units. Raise ApiError instead of rounding."""
     scale = scales.get(asset)
     if scale is None:
         similar = next((name for name in scales if name.lower() == asset.lower()), None)
@@ -106,8 +105,8 @@ def parse_amount(text: str, asset: str, scales: Scales, minimum: int = 1) -> Amo
         if len(fraction) > scale:
             raise ApiError("invalid_amount", f"amount {text} has too many decimal places; {asset} has {scale}")
     units = int(whole + fraction)
-    if not minimum <= units <= MAX_AMOUNT:
-        allowed = b" to ".join(decimal_text(bound, scale) for bound in (minimum, MAX_AMOUNT)).decode()
+    if not 1 <= units <= MAX_AMOUNT:
+        allowed = b" to ".join(decimal_text(bound, scale) for bound in (1, MAX_AMOUNT)).decode()
         raise ApiError("invalid_amount", f"amount {text} is out of range; allowed: {allowed}")
     return pack_amount(units)
 

@@ -161,20 +161,8 @@ class Chain(_Tagged, frozen=True):
     operations: Annotated[tuple[ChainableOperation, ...], Meta(min_length=1, max_length=MAX_CHAIN_LENGTH)]
 
 
-class SetAside(_Tagged, frozen=True):
-    """Keeps an amount out of a credit-checked participant's budgets, for withdrawals or fees.
-
-    It replaces the previous amount, and each withdrawal reduces it. Funds that no open order needs become available
-    shortly after the transaction.
-    """
-
-    account: Name
-    amount: Annotated[str, _document_pattern(AMOUNT_PATTERN, "Decimal text, exact at the asset's scale. May be 0.")]
-    asset: Name
-
-
 AdminOperation = DefineAsset | RegisterFunction | RemoveFunction | FreezeAccount | UnfreezeAccount
-Operation = ChainableOperation | Chain | SetAside | AdminOperation
+Operation = ChainableOperation | Chain | AdminOperation
 
 
 class Submission(Request, frozen=True):

@@ -7,13 +7,15 @@ from enum import Enum
 
 import msgspec
 
+from ordinal.exchange.ledger.service.queries import Balance
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.amounts import EXACT_DECIMALS, Amount
-from ordinal.exchange.records.ledger.credit import BudgetChanged
+from ordinal.exchange.records.ledger.credit import CreditRecord, ParticipantChanged
 from ordinal.exchange.records.ledger.operations import CallFunction, Chain, RegisterFunction, Reversal
-from ordinal.exchange.records.ledger.trades import Remainder, TradeExecuted
+from ordinal.exchange.records.ledger.trades import Contract, Remainder, SettleContract, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Entry, Hold, Status, Transaction, TransactionReversed, ValueSet
 from ordinal.exchange.records.trading.entities import Token
+from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 from ordinal.gateway.ledger_api import responses
 from ordinal.gateway.ledger_api.operations import format_type
 from ordinal.times import MICROSECOND_NS, UtcNs
@@ -51,6 +53,18 @@ class Presenter:
     def format_amount(self, amount: Amount, asset: str) -> str:
         """Format minor units as decimal text. A rejected operation may name an unknown asset, which has no decimals."""
         return decimal_text(int(amount), self._scales.get(asset, 0)).decode()
+
+    def present_balances(self, balances: Mapping[str, Balance]) -> dict[str, responses.Balance]:
+        """Convert an account's balances by asset."""
+        return {
+            asset: responses.Balance(
+                *(
+                    self.format_amount(amount, asset)
+                    for amount in (it.total, it.held, it.reserved, it.available, it.credit_line, it.net_deposits)
+                )
+            )
+            for asset, it in balances.items()
+        }
 
     def present_hold(self, hold: Hold) -> responses.Hold:
         """Convert an open hold."""
@@ -125,12 +139,23 @@ class Presenter:
                 fields["transact_time"] = msgspec.to_builtins(_to_datetime(record.transact_time))
                 for key in ("price", "quantity"):
                     fields[key] = decimal_text(int(fields[key]), fields.pop(f"{key}_decimals")).decode()
-            case Remainder():
-                fields["owed"] = _format_exact(record.owed)
-                fields["prepaid"] = {partition: _format_exact(each) for partition, each in record.prepaid.items()}
-            case BudgetChanged():
-                del fields["scale"]
-                fields |= {key: self.format_amount(fields[key], record.asset) for key in ("amount", "change")}
+                decimals = fields.pop("fee_decimals")
+                for key in ("buyer_fee", "seller_fee"):
+                    if fee := int(fields.pop(key)):
+                        fields[key] = decimal_text(fee, decimals).decode()
+            case SettleContract():
+                fields["price"] = decimal_text(int(record.price), fields.pop("price_decimals")).decode()
+            case Contract(settlement=SettleContract() as settlement):
+                fields["settlement"] = self._describe(settlement)
+            case ParticipantSet() | InstrumentSet():
+                entity = record.participant.name if isinstance(record, ParticipantSet) else record.instrument.symbol
+                fields = {"name": entity, "who": record.who, "why": record.why}
+            case ParticipantChanged():
+                fields["credit_lines"] = {it: self.format_amount(line, it) for it, line in record.credit_lines.items()}
+            case Remainder() | CreditRecord():
+                fields |= {
+                    key: _format_exact(fields[key]) for key in ("amount", "reserved") if fields.get(key) is not None
+                }
             case _ if fields.get("amount") is not None:
                 fields["amount"] = self.format_amount(fields["amount"], fields["asset"])
         return {"type": format_type(type(record).__name__), **{key: _to_json(value) for key, value in fields.items()}}

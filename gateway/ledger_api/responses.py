@@ -56,10 +56,17 @@ class Page(Response, Generic[_Item], frozen=True):
 
 
 class Balance(Response, frozen=True):
-    """The balance in one asset. `total` includes `held`. `net_deposits` is the part that does not come from trading."""
+    """The balance in one asset. `available` is `total` minus the amounts `held` and `reserved`.
+
+    `reserved` is what the open orders of a credit-checked participant need, as of the last clock tick. Its orders may
+    take `available` below zero by `credit_line`. `net_deposits` is the part of `total` that does not come from trading.
+    """
 
     total: str
     held: str
+    reserved: str
+    available: str
+    credit_line: str
     net_deposits: str
 
 
@@ -74,12 +81,10 @@ class Balances(Response, frozen=True):
 class Budgets(Response, frozen=True):
     """An account's credit budgets in one asset, by symbol partition. They include what open orders have reserved.
 
-    `available` can be withdrawn now. `set_aside` is the amount to be kept out of budgets.
+    The venue moves them as orders and withdrawals need them.
     """
 
     asset: str
-    available: str
-    set_aside: str
     partitions: dict[str, str]
 
 

@@ -124,25 +124,17 @@ async def submit_batch(context: Context, parameters: _Submit, body: Batch) -> li
 async def get_balances(context: Context, parameters: _Account) -> responses.Balances:
     """Return an account's balances."""
     check_account(context.token, parameters.account)
-    format_amount, deposits = context.presenter.format_amount, context.queries.net_deposits(parameters.account)
-    balances = {
-        asset: responses.Balance(*(format_amount(each, asset) for each in (total, held, deposits.get(asset, 0))))
-        for asset, (total, held) in context.queries.balances(parameters.account).items()
-    }
+    balances = context.presenter.present_balances(context.queries.balances(parameters.account))
     return responses.Balances(parameters.account, balances, parameters.account in context.queries.frozen)
 
 
 async def list_budgets(context: Context, parameters: _Account) -> list[responses.Budgets]:
     """List an account's credit budgets. Only a credit-checked participant has any."""
     check_account(context.token, parameters.account)
-    format_amount, balances = context.presenter.format_amount, context.queries.balances(parameters.account)
-    budgets = []
-    for asset, credit in context.queries.budgets(parameters.account).items():
-        total, held = balances.get(asset, (0, 0))
-        available, set_aside = format_amount(total - held, asset), format_amount(credit.set_aside, asset)
-        partitions = {name: format_amount(amount, asset) for name, amount in sorted(credit.budgets.items())}
-        budgets.append(responses.Budgets(asset, available, set_aside, partitions))
-    return budgets
+    return [
+        responses.Budgets(asset, {name: context.presenter.format_amount(it, asset) for name, it in partitions.items()})
+        for asset, partitions in context.queries.budgets(parameters.account).items()
+    ]
 
 
 async def list_history(context: Context, parameters: _History) -> Page[Transaction]:

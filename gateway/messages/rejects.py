@@ -408,18 +408,17 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "the participant has its maximum number of open orders in this partition",
         "Cancel an order, or ask the operator to raise `max_open_orders`.",
     ),
-    RejectReason.PRICE_BOUND_REQUIRED: RejectMapping(
-        11,
-        None,
-        "a credit-checked market or stop order has no price bound; send a limit price",
-        "Send the worst acceptable price in Price(44): 40=2 and 59=3, 40=2 for an auction, or 40=4 for a stop order.",
+    RejectReason.CREDIT_UNAVAILABLE: RejectMapping(
+        OTHER,
+        OTHER,
+        "the funds for the request could not be checked",
+        "Send the request again shortly with a new ClOrdID. If this persists, ask the operator to check the ledger.",
     ),
     RejectReason.INSUFFICIENT_CREDIT: RejectMapping(
         3,
         OTHER,
-        "the order exceeds the unused budget of the instrument's partition",
-        "If the account has the funds, send the request again shortly with a new ClOrdID. Otherwise deposit funds or "
-        "cancel orders.",
+        "the order exceeds the participant's free funds",
+        "Send a smaller order, cancel other orders, or deposit funds.",
     ),
     RejectReason.TRADE_TOO_OLD: RejectMapping(
         None,

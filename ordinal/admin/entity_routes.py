@@ -23,7 +23,17 @@ from ordinal.admin.halts import lock_halts, replay_sequenced
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.plan import Plan, Wanted, list_absent
 from ordinal.admin.writer import WILL_COMPLETE
-from ordinal.client.admin_messages import PREFIX, Apply, Command, Keys, Result, SetLeaderboard, SetPassword, TokenResult
+from ordinal.client.admin_messages import (
+    PREFIX,
+    Apply,
+    Command,
+    Keys,
+    Result,
+    SetLeaderboard,
+    SetPassword,
+    Settle,
+    TokenResult,
+)
 from ordinal.config.demo_credentials import check_demo_credentials, find_guarded_host
 from ordinal.config.entity_checks import Entities, list_names
 from ordinal.errors import CheckFailedError, CommandError, UnknownNameError
@@ -176,7 +186,7 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
 
 
 async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -> Result:
-    """Add a participant, or replace its limits."""
+    """Add a participant, or replace its limits, fees and credit settings."""
     participant, why = _read_entity(Participant, "name", parameters.name, body)
     async with _claim(context) as peer:
         exists = participant.name in context.writer.log.state.participants
@@ -248,6 +258,19 @@ async def delist_instrument(context: Context, parameters: BySymbol, body: Comman
     async with _claim(context) as peer:
         find_partition(context.writer.log.state, symbol)
         return await _change(context, peer, Wanted(delisted=(symbol,)), body.why, f"{symbol} delisted")
+
+
+async def settle_instrument(context: Context, parameters: BySymbol, body: Settle) -> Result:
+    """Cancel the orders of a cash-settled instrument, convert its positions to cash at `price`, and delist it for good.
+
+    The ledger converts the positions shortly after the response. Repeating the request changes nothing.
+    """
+    symbol = parameters.symbol
+    async with _claim(context) as peer:
+        if symbol not in context.writer.log.state.delisted:
+            find_partition(context.writer.log.state, symbol)
+        wanted = Wanted(settled={symbol: body.price})
+        return await _change(context, peer, wanted, body.why, f"{symbol} settled at {body.price}")
 
 
 async def remove_session(context: Context, parameters: ByCompId, body: Command) -> Result:
@@ -400,15 +423,18 @@ async def _prune(context: Context, peer: OperatorPeer, wanted: Wanted) -> Wanted
     halted = await lock_halts(peer, set(absent.values()))
     return replace(
         wanted,
-        delisted=tuple(symbol for symbol in absent if symbol in halted),
+        delisted=tuple(
+            symbol for symbol in absent if symbol in halted and not state.last_settings[symbol].cash_settled
+        ),
         removed_sessions=tuple(name for name in state.sessions if name not in comp_ids),
     )
 
 
 def _explain_unpruned(absent: Iterable[str], plan: Plan) -> list[str]:
     pruned = {change.key for change in plan.changes}
+    only_halted = "only a halted one is delisted, and a contract must be settled"
     return [
-        f"{key} stays: {'only a halted one is delisted' if key.startswith('instrument') else 'it cannot be removed'}"
+        f"{key} stays: {only_halted if key.startswith('instrument') else 'it cannot be removed'}"
         for key in absent
         if key not in pruned
     ]
@@ -433,6 +459,7 @@ ENTITY_ROUTES = (
     _route_upsert(f"{PREFIX}/sessions/{{comp_id}}", put_session, "administrator", Session, "password"),
     _route_upsert(f"{PREFIX}/tokens/{{name}}", put_token, "administrator", Token),
     Route("POST", f"{PREFIX}/instruments/{{symbol}}/delist", delist_instrument, "market_operator"),
+    Route("POST", f"{PREFIX}/instruments/{{symbol}}/settle", settle_instrument, "market_operator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/password", change_password, "administrator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/remove", remove_session, "administrator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/disable", disable_session, "market_operator"),

@@ -6,6 +6,7 @@ Both are functions of their arguments and of the time zone database (decision 12
 import json
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, fields
+from decimal import Decimal
 from typing import NamedTuple, TypeVar
 
 import msgspec
@@ -61,6 +62,8 @@ class Wanted:
     limits: Mapping[str, int] = field(default_factory=dict)
     """The limits that decoders receive as records."""
     delisted: tuple[str, ...] = ()
+    settled: Mapping[str, str] = field(default_factory=dict)
+    """The settlement price of each contract that ends."""
     removed_sessions: tuple[str, ...] = ()
     revoked_tokens: tuple[str, ...] = ()
 
@@ -148,6 +151,8 @@ class _Planner:
             self._set_token(token)
         for symbol in wanted.delisted:
             self._delist(symbol)
+        for symbol, price in wanted.settled.items():
+            self._settle(symbol, price)
         if wanted.removed_sessions:
             self._remove_sessions()
         for name in wanted.revoked_tokens:
@@ -201,7 +206,13 @@ class _Planner:
             return
         self._keep(f"{key}.base", old.base_asset, new.base_asset, ", so add an instrument with a new symbol")
         self._keep(f"{key}.quote", old.quote_asset, new.quote_asset, ", so add an instrument with a new symbol")
+        self._keep(
+            f"{key}.cash_settled", old.cash_settled, new.cash_settled, ", so add an instrument with a new symbol"
+        )
         listing, changes = self._state.instruments.get(new.symbol), _describe(key, old, new)
+        if listing is None and old.cash_settled:
+            self._problems.append(Problem(key, "was settled; add a contract with a new symbol", is_conflict=True))
+            return
         if listing is None:
             self._add(structs.replace(record, halted=True), [Change(key, "listed again, halted"), *changes])
             return
@@ -212,18 +223,36 @@ class _Planner:
 
     def _delist(self, symbol: str) -> None:
         self._problems += check_one_of("instrument", symbol, self._state.instruments)
-        if (listing := self._state.instruments.get(symbol)) is not None:
+        listing = self._state.instruments.get(symbol)
+        if listing is not None and listing.instrument.cash_settled:
+            message = "is cash-settled, so its positions need a price; end it with `instrument settle`"
+            self._problems.append(Problem(f"instrument[{symbol}]", message, is_conflict=True))
+        elif listing is not None:
             changes = [Change(f"instrument[{symbol}]", "delisted")]
             self._add(InstrumentDelisted(symbol), changes)
             self._plan.interruptions.append(Interruption(symbol, listing.instrument.partition, changes))
+
+    def _settle(self, symbol: str, price: str) -> None:
+        key, delisted = f"instrument[{symbol}]", self._state.delisted.get(symbol)
+        if not self._state.last_settings[symbol].cash_settled:
+            self._problems.append(
+                Problem(key, "is not cash_settled; end it with `instrument delist`", is_conflict=True)
+            )
+        elif delisted is None:
+            self._add(InstrumentDelisted(symbol, settlement_price=price), [Change(key, f"settled at {price}")])
+        elif Decimal(str(delisted.settlement_price)) != Decimal(price):
+            message = f"was settled at {delisted.settlement_price}, which is final; correct it with ledger transfers"
+            self._problems.append(Problem(key, message, is_conflict=True))
 
     def _set_participant(self, new: Participant) -> None:
         key, record = f"participant[{new.name}]", self._state.participants.get(new.name)
         old = None if record is None else record.participant
         if old is not None:
             self._keep(f"{key}.user_partition", old.user_partition, new.user_partition)
-            remedy = ", so add a participant with a new name"
-            self._keep(f"{key}.credit_check", old.credit_check, new.credit_check, remedy)
+            # They were deposited once, so a later change of other settings need not repeat them.
+            new = new if new.opening_balances else structs.replace(new, opening_balances=old.opening_balances)
+            remedy = "; use `ordinal ledger deposit`"
+            self._keep(f"{key}.opening_balances", old.opening_balances, new.opening_balances, remedy)
         self._add(ParticipantSet(new), _describe(key, old, new))
 
     def _set_account(self, new: Account) -> None:
@@ -376,7 +405,13 @@ def find_missing_records(
 def find_missing_ledger_records(venue: VenueState, held: VenueState) -> list[LedgerRefdata]:
     """Return the records that bring `held`, the fold of the clearing partition, in line with the whole `venue`."""
     assets = (DefineAsset(name, record.asset.scale) for name, record in venue.assets.items() if name not in held.assets)
-    return [*_find_missing_limits(venue, held, _LEDGER_LIMITS), *assets]
+    contracts = (
+        InstrumentSet(instrument)
+        for symbol, instrument in venue.last_settings.items()
+        if instrument.cash_settled and symbol not in held.instruments
+    )
+    participants = _find_different(venue.participants, held.participants)
+    return [*_find_missing_limits(venue, held, _LEDGER_LIMITS), *assets, *contracts, *participants]
 
 
 def _find_missing_limits(venue: VenueState, held: VenueState, names: frozenset[str]) -> Iterator[LimitSet]:

@@ -3,7 +3,7 @@
 import tomllib
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Any, Literal, TypeVar
 
 import msgspec
 import typer
@@ -30,10 +30,11 @@ from ordinal.client.admin_messages import (
     Tokens,
     Valuation,
 )
+from ordinal.config.entity_checks import list_names
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import PURPOSES
 from ordinal.config.process_plan import default_data_dir
-from ordinal.errors import UsageError
+from ordinal.errors import UnknownNameError, UsageError
 from ordinal.exchange.records.tables import InvalidKeysError, Table, read_table
 from ordinal.exchange.records.trading.entities import (
     DEFAULT_SYMBOL_PARTITION,
@@ -58,14 +59,17 @@ Scope = Annotated[
 ]
 ScopeName = Annotated[str, typer.Argument(metavar="NAME", help="The session or participant.", show_default=False)]
 
+_Assignments = Annotated[
+    list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="A key in config syntax. Repeatable.")
+]
 _Limit = Annotated[int, typer.Option(min=1, max=10_000, help="The most to list.")]
 _Table = TypeVar("_Table", bound=Table)
 _EITHER_SPELLING = {"token_normalize_func": lambda word: word.replace("_", "-")}
 """Status and the HTTP API spell the phases with underscores."""
 
 admin_app = typer.Typer(no_args_is_help=True)
-_instrument = typer.Typer(name="instrument", help="List, add, halt, resume and delist instruments.")
-_participant = typer.Typer(name="participant", help="List and add participants.")
+_instrument = typer.Typer(name="instrument", help="List, add, halt, resume, delist and settle instruments.")
+_participant = typer.Typer(name="participant", help="List, add and change participants.")
 _token = typer.Typer(name="token", help="List, add and revoke the tokens of the APIs and the console.")
 _session = typer.Typer(
     name="session", help="List, add, remove, disable, enable and reset FIX sessions; change passwords."
@@ -99,6 +103,11 @@ async def add_instrument(
     base: Annotated[str | None, typer.Option(help="The asset that the seller delivers: BTC for BTC/USD.")] = None,
     name: Annotated[str | None, typer.Option(help="The instrument's full name.")] = None,
     quote: Annotated[str | None, typer.Option(help="The asset that the buyer pays: USD for BTC/USD.")] = None,
+    maker_fee: Annotated[
+        str | None, typer.Option(help="Percent of a resting order's fill; negative: a rebate.")
+    ] = None,
+    taker_fee: Annotated[str | None, typer.Option(help="Percent of an incoming order's fill.")] = None,
+    cash_settled: Annotated[bool, typer.Option("--cash-settled", help="A contract that ends with `settle`.")] = False,
     why: Why = "",
 ) -> Result:
     """Add an instrument in the scheduled phase. A delisted instrument is listed again, halted."""
@@ -106,7 +115,7 @@ async def add_instrument(
         "symbol": symbol, "partition": partition, "tick": tick, "lot": lot, "largest_order": largest_order,
         "price_band": price_band, "base": base, "quote": quote, "price_protection": price_protection,
         "reference_price": reference_price, "volatility_auction_s": volatility_auction_s, "min_notional": min_notional,
-        "name": name,
+        "name": name, "maker_fee": maker_fee, "taker_fee": taker_fee, "cash_settled": cash_settled,
     }  # fmt: skip
     return await admin.set_instrument(_read_table(Instrument, f"instrument[{symbol}]", table), why, only_new=True)
 
@@ -130,6 +139,17 @@ async def resume_instrument(admin: AdminClient, symbol: Symbol, why: Why = "") -
 async def delist_instrument(admin: AdminClient, symbol: Symbol, why: Why = "") -> Result:
     """Delist a halted instrument and cancel its orders. Only `instrument add` lists it again."""
     return await admin.delist(symbol, why)
+
+
+@api_command(_instrument, "settle", 'RAIN --price 1 --why "it rained"')
+async def settle_instrument(
+    admin: AdminClient,
+    symbol: Symbol,
+    price: Annotated[str, typer.Option(help="The final value of one unit, in the quote asset. May be 0.")],
+    why: Why = "",
+) -> Result:
+    """End a cash-settled instrument: cancel its orders, convert every position to cash, and delist it for good."""
+    return await admin.settle(symbol, price, why)
 
 
 @api_command(admin_app, "phase", "reopening-auction ALFA --for 60", context_settings=_EITHER_SPELLING)
@@ -162,14 +182,30 @@ async def add_participant(
     credit_check: Annotated[bool, typer.Option("--credit-check", help="Limit its orders to its ledger funds.")] = False,
     max_notional: Annotated[str | None, typer.Option(help="Largest value of an order, in its quote asset.")] = None,
     max_open_orders: Annotated[int | None, typer.Option(help="Most open orders in each symbol partition.")] = None,
+    options: _Assignments = None,
     why: Why = "",
 ) -> Result:
     """Add a participant. Add its sessions afterwards."""
     table = {
         "name": name, "user_partition": user_partition, "credit_check": credit_check, "max_notional": max_notional,
         "max_open_orders": max_open_orders,
-    }  # fmt: skip
+    } | _parse_assignments(options or ())  # fmt: skip
     return await admin.set_participant(_read_table(Participant, f"participant[{name}]", table), why, only_new=True)
+
+
+@api_command(_participant, "change", "DUNE --set credit_check=true --set credit_lines.ALFA=100")
+async def change_participant(
+    admin: AdminClient,
+    name: Annotated[str, typer.Argument(metavar="NAME", help="Such as DUNE.")],
+    options: _Assignments,
+    why: Why = "",
+) -> Result:
+    """Change some of a participant's keys, and keep the others. A later `ordinal apply` sets them as in its file."""
+    participants = {each.name: each for each in (await admin.dump_config()).participant}
+    if name not in participants:
+        raise UnknownNameError(f"no participant {name}; allowed: {list_names(participants)}")
+    table = _parse_assignments(options or (), msgspec.to_builtins(participants[name])) | {"name": name}
+    return await admin.set_participant(_read_table(Participant, f"participant[{name}]", table), why)
 
 
 @api_command(_session, "add", "DUNE-1 --participant DUNE --set cancel_on_disconnect=true")
@@ -181,26 +217,25 @@ async def add_session(
         str, typer.Option(help="Partition that rejects its unknown symbols.")
     ] = DEFAULT_SYMBOL_PARTITION,
     purpose: Annotated[str, typer.Option(help=f"{' or '.join(PURPOSES)}.")] = "order_entry",
-    options: Annotated[
-        list[str] | None,
-        typer.Option("--set", metavar="KEY=VALUE", help="A session key in config syntax. Repeatable."),
-    ] = None,
+    options: _Assignments = None,
     why: Why = "",
 ) -> Result:
     """Add a FIX session. Prompts for the password or reads it from a pipe, and stores only its argon2 hash."""
-    table = _session_options(options or ()) | {
+    table = _parse_assignments(options or ()) | {
         "comp_id": comp_id, "participant": participant, "purpose": purpose, "home_partition": home_partition,
     }  # fmt: skip
     session = _read_table(Session, f"session[{comp_id}]", table)
     return await admin.set_session(session, read_password("session add", f"Password for {comp_id}"), why, only_new=True)
 
 
-def _session_options(assignments: Iterable[str]) -> dict[str, object]:
-    """Parse the `--set` values, each of which is a line of TOML."""
-    options: dict[str, object] = {}
+def _parse_assignments(assignments: Iterable[str], table: Mapping[str, Any] | None = None) -> dict[str, Any]:
+    """Return `table` with the `--set` values, which are lines of TOML. `KEY.NAME=VALUE` sets one entry of a map."""
+    options = dict(table or {})
     for assignment in assignments:
         try:
-            options |= tomllib.loads(assignment)
+            for key, value in tomllib.loads(assignment).items():
+                is_entry = "." in assignment.partition("=")[0] and isinstance(options.get(key), dict)
+                options[key] = options[key] | value if is_entry else value
         except tomllib.TOMLDecodeError as error:
             message = f"--set: {assignment} is not valid TOML; expected KEY=VALUE, with strings in quotes"
             raise UsageError(message) from error

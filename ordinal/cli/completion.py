@@ -10,7 +10,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError
-from ordinal.exchange.records.ledger.credit import BUDGETS, CREDIT, RISK
+from ordinal.exchange.records.ledger.credit import CREDIT
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.trading import clock, operator_commands, reference_data, trade_tape
@@ -58,11 +58,11 @@ def _streams(venue: Venue, data_dir: Path, partition: str) -> list[str]:
             reference_data.STREAM,
             operator_commands.STREAM,
             operator_commands.emergency_stream(OPERATOR),
-            *((CREDIT, BUDGETS) if venue.supports_credit else ()),
+            *((CREDIT,) if venue.supports_credit else ()),
             *orders,
         ]
     if partition == CLEARING:
-        return [TRANSACTIONS, RISK, clock.STREAM, reference_data.STREAM, *map(trades_stream, venue.symbol_partitions)]
+        return [TRANSACTIONS, clock.STREAM, reference_data.STREAM, *map(trades_stream, venue.symbol_partitions)]
     members = [participant.name for participant in entities.participants if participant.user_partition == partition]
     return [user_stream(source, participant) for source in venue.symbol_partitions for participant in members]
 

@@ -100,8 +100,6 @@ def _submit(
         output.print_outcomes(outcomes)
     if any(outcome.status != "ok" for outcome in outcomes):
         raise typer.Exit(1)
-    if isinstance(request, api.SetAside) and wait == "readable":
-        target.await_funds(request)
 
 
 def _show(
@@ -191,15 +189,6 @@ def _deposit(account: Account, amount: Amount, asset: Asset) -> api.Operation:
 def _withdraw(account: Account, amount: Amount, asset: Asset) -> api.Operation:
     """Take funds out of an account."""
     return api.Withdrawal(account, amount, asset)
-
-
-@_command("set-aside", _submit, "DUNE 300 USD")
-def _set_aside(account: Account, amount: Amount, asset: Asset) -> api.Operation:
-    """Free funds from a credit-checked participant's budgets, for withdrawals or fees.
-
-    AMOUNT replaces the previous amount and may be 0. Each withdrawal reduces it.
-    """
-    return api.SetAside(account, amount, asset)
 
 
 @_command("transfer", _submit, "ACME BOLT 10.50 USD")
@@ -307,7 +296,7 @@ def _balance(account: Account) -> _Query[responses.Balances]:
 @_command("budgets", _show, "DUNE")
 def _budgets(account: Account) -> _Query[list[responses.Budgets]]:
     """Show a credit-checked participant's budget in each symbol partition."""
-    empty = "no budgets; only a participant with credit_check has them"
+    empty = "no budgets; a participant with credit_check gets them with its first orders"
     return _Query(lambda ledger: ledger.list_budgets(account), partial(output.print_rows, empty=empty))
 
 
@@ -352,7 +341,7 @@ def _assets() -> _Query[list[responses.Asset]]:
 
 @_command("holds", _show, "ACME")
 def _holds(account: AnyAccount = "", cursor: Cursor = "", limit: Limit = 100) -> _Query[Page[responses.Hold]]:
-    """List the open holds. Credit budgets also hold funds; see the command budgets."""
+    """List the open holds."""
     return _Query(lambda ledger: ledger.list_holds(account, cursor, limit), lambda page: output.print_rows(page.items))
 
 

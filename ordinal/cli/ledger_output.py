@@ -10,7 +10,20 @@ from msgspec.structs import asdict
 from ordinal.exchange.record_text import printable
 from ordinal.gateway.ledger_api.responses import Balances, Entry, Outcome, Page, Status, Transaction
 
-_NUMBERS = {"id", "amount", "total", "held", "available", "set_aside", "scale", "version", "key", "value", "code"}
+_NUMBERS = {
+    "id",
+    "amount",
+    "total",
+    "held",
+    "available",
+    "reserved",
+    "credit_line",
+    "scale",
+    "version",
+    "key",
+    "value",
+    "code",
+}
 _NUMBERS |= {"net_deposits", "quantity", "price", "rank", "equity", "pnl", "unpriced"}
 
 

@@ -1,12 +1,10 @@
 """Connects the `ordinal ledger` commands to a running venue's service or to a stopped venue's log."""
 
-import asyncio
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from datetime import date
-from decimal import Decimal
 from pathlib import Path
 from typing import TypeVar
 
@@ -24,7 +22,7 @@ from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.reference.published_calendar import read_calendar
 from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
-from ordinal.gateway.ledger_api.operations import SetAside, Submission, Wait
+from ordinal.gateway.ledger_api.operations import Submission, Wait
 from ordinal.gateway.ledger_api.responses import Outcome
 from ordinal.gateway.ledger_api.routes import Context, answer_call, convert_ledger_errors
 from ordinal.gateway.ledger_api.statements import write_statement
@@ -37,8 +35,6 @@ from ordinal.history.venue_log import (
 )
 
 _Result = TypeVar("_Result")
-_RECALL_TIMEOUT_S = 3
-_RECALL_POLL_S = 0.05
 
 
 class LedgerTarget:
@@ -73,23 +69,6 @@ class LedgerTarget:
 
         with _translate_errors():
             return uvloop.run(run())
-
-    def await_funds(self, request: SetAside) -> None:
-        """Wait briefly for funds that were set aside, and warn if they are not all available."""
-
-        async def poll(ledger: LedgerClient) -> None:
-            deadline = time.monotonic() + _RECALL_TIMEOUT_S
-            while True:
-                [funds] = (each for each in await ledger.list_budgets(request.account) if each.asset == request.asset)
-                if Decimal(funds.available) >= Decimal(funds.set_aside):
-                    return
-                if time.monotonic() >= deadline:
-                    remedy = "if open orders need the rest, cancel them and set it aside again"
-                    print(f"only {funds.available} {funds.asset} is available so far; {remedy}", file=sys.stderr)
-                    return
-                await asyncio.sleep(_RECALL_POLL_S)
-
-        self.query(poll)
 
     def print_statement(self, day: date | None, account: str | None) -> None:
         """Write the statement of `day`, or of the current trading day, to stdout. Warn if it is not final."""

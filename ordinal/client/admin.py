@@ -40,6 +40,7 @@ from ordinal.client.admin_messages import (
     SetLeaderboard,
     SetPassword,
     SetPhase,
+    Settle,
     TokenResult,
     Tokens,
     Valuation,
@@ -103,6 +104,10 @@ class AdminClient:
     async def delist(self, symbol: str, why: str = "") -> Result:
         """Delist a halted instrument, and cancel its orders."""
         return await self._post("/instruments/{symbol}/delist", Command(why=why), symbol=symbol)
+
+    async def settle(self, symbol: str, price: str, why: str = "") -> Result:
+        """Cancel a cash-settled instrument's orders, convert its positions to cash at `price`, and delist it."""
+        return await self._post("/instruments/{symbol}/settle", Settle(price=price, why=why), symbol=symbol)
 
     async def control_session(
         self, comp_id: str, action: Literal["remove", "disable", "enable", "reset"], why: str = ""

@@ -5,7 +5,16 @@ from typing import Annotated, Any, Literal, NamedTuple
 from msgspec import Meta, Struct, field
 
 from ordinal.exchange.records.tables import matching
-from ordinal.exchange.records.trading.entities import Account, Asset, Calendar, Instrument, Participant, Session, Token
+from ordinal.exchange.records.trading.entities import (
+    Account,
+    Asset,
+    Calendar,
+    DecimalText,
+    Instrument,
+    Participant,
+    Session,
+    Token,
+)
 from ordinal.exchange.records.trading.operator_commands import MAX_AUCTION_S
 from ordinal.gateway.http.schemas import Request
 
@@ -49,6 +58,12 @@ class CorrectTrade(Command, frozen=True, kw_only=True):
     price: str | None = None
     quantity: str | None = None
     confirm: bool = False
+
+
+class Settle(Command, frozen=True, kw_only=True):
+    """The final price of a contract, as decimal text. It may be 0, and need not be a multiple of the tick size."""
+
+    price: DecimalText
 
 
 class SetPassword(Command, frozen=True, kw_only=True):

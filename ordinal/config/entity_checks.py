@@ -294,12 +294,29 @@ def resolve_scales(state: VenueState, given: Entities, facts: VenueFacts) -> dic
     }
 
 
+def _check_contracts(state: VenueState, given: Entities, facts: VenueFacts) -> Iterator[Problem]:
+    """Check that the asset of a cash-settled instrument is new, and that no other instrument trades it."""
+    instruments = ChainMap({each.symbol: each for each in given.instruments}, state.last_settings)
+    for instrument in given.instruments:
+        symbol, key = instrument.symbol, f"instrument[{instrument.symbol}]"
+        is_new_contract = instrument.cash_settled and symbol not in state.last_settings
+        if is_new_contract and (symbol in state.assets or symbol in facts.booked_scales):
+            message = f"the asset {symbol} exists already, and a contract needs its own; choose a new symbol"
+            yield Problem(f"{key}.cash_settled", message, is_conflict=True)
+        for name, asset in (("base", instrument.base_asset), ("quote", instrument.quote_asset)):
+            if asset != symbol and asset in instruments and instruments[asset].cash_settled:
+                yield Problem(f"{key}.{name}", f'"{asset}" is a cash-settled contract; allowed: any other asset')
+
+
 def _check_assets(state: VenueState, given: Entities, facts: VenueFacts) -> Iterator[Problem]:
     """Check that the ledger can book the quantities of every instrument exactly."""
     if not facts.has_ledger:
         if given.assets:
             yield Problem("asset", _NEEDS_LEDGER)
+        for instrument in (each for each in given.instruments if each.cash_settled):
+            yield Problem(f"instrument[{instrument.symbol}].cash_settled", _NEEDS_LEDGER)
         return
+    yield from _check_contracts(state, given, facts)
     scales = resolve_scales(state, given, facts)
     for instrument in given.instruments:
         key, base, quote = f"instrument[{instrument.symbol}]", instrument.base_asset, instrument.quote_asset

@@ -16,9 +16,9 @@ from ordinal.exchange.ledger.service.errors import (
 )
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_view
-from ordinal.exchange.ledger.state import Account, AssetCredit, LedgerState, hash_reference
+from ordinal.exchange.ledger.state import Account, LedgerState, hash_reference
 from ordinal.exchange.pacer import Pacer
-from ordinal.exchange.records.ledger.amounts import Amount
+from ordinal.exchange.records.ledger.amounts import round_up, to_exact
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import FunctionChanged, Hold, Transaction, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
@@ -121,10 +121,19 @@ class BackwardCursor:
 
 
 class Balance(NamedTuple):
-    """A balance in minor units. `held` is the part of `total` that is reserved."""
+    """A balance in minor units. Of `total`, holds need `held`, and a credit-checked member's orders `reserved`."""
 
     total: int
     held: int
+    reserved: int = 0
+    credit_line: int = 0
+    net_deposits: int = 0
+    """The part of `total` that does not come from trading."""
+
+    @property
+    def available(self) -> int:
+        """What can be withdrawn. It is negative while a credit line is in use."""
+        return self.total - self.held - self.reserved
 
 
 class QueryPage(NamedTuple, Generic[_Item, _Cursor]):
@@ -172,18 +181,23 @@ class LedgerQueries:
         return self._state.frozen
 
     def balances(self, account: str) -> dict[str, Balance]:
-        """Return an account's balance in each asset in which it has had an entry, ordered by asset."""
-        balances = sorted(self._require_account(account).balances.items())
-        return {asset: Balance(int(total), int(held)) for asset, (total, held) in balances}
+        """Return an account's balance in each asset in which it has had an entry or has a credit line, by asset."""
+        state, stored, balances = self._state, self._require_account(account), {}
+        for asset in sorted(stored.balances.keys() | state.credit_lines.get(account, {}).keys()):
+            total, held = stored.balances.get(asset, (0, 0))
+            exact = sum(max(0, min(int(it.reserved), int(it.amount))) for it in state.list_budgets(account, asset))
+            reserved, line = round_up(exact, to_exact(1, state.assets[asset])), state.find_credit_line(account, asset)
+            balances[asset] = Balance(int(total), int(held), reserved, line, int(stored.net_deposits.get(asset, 0)))
+        return balances
 
-    def net_deposits(self, account: str) -> Mapping[str, Amount]:
-        """Return, by asset, the part of an account's total that does not come from trading. Omitted assets have 0."""
-        return self._require_account(account).net_deposits
-
-    def budgets(self, account: str) -> dict[str, AssetCredit]:
-        """Return an account's credit budgets, ordered by asset. Only a credit-checked participant has any."""
+    def budgets(self, account: str) -> dict[str, dict[str, int]]:
+        """Return an account's credit budgets in minor units, ordered by asset and then by symbol partition."""
         self._require_account(account)
-        return dict(sorted(self._state.credit.get(account, {}).items()))
+        budgets: dict[str, dict[str, int]] = {}
+        for partition, by_asset in sorted(self._state.budgets.get(account, {}).items()):
+            for asset, budget in by_asset.items():
+                budgets.setdefault(asset, {})[partition] = int(budget.amount) // to_exact(1, self._state.assets[asset])
+        return dict(sorted(budgets.items()))
 
     def accounts(self, after: str = "", limit: int = 100, search: str = "") -> QueryPage[str, str]:
         """Return the account names that contain `search` in upper or lower case, in ascending order."""

@@ -1,117 +1,74 @@
-"""The holds that back credit budgets (docs/internals/credit.md).
+"""The ledger's account of each credit budget (docs/internals/credit.md). Each function adds to a builder.
 
-Each function adds to a builder or raises RejectedError. Only a matcher's trades and returns reduce a budget's hold.
+A budget falls in the ledger only after it has fallen in the matcher, unless the funds behind it are gone already.
 """
 
-from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
-from ordinal.exchange.records.ledger.amounts import MAX_AMOUNT, pack_amount
-from ordinal.exchange.records.ledger.credit import (
-    AllocateBudget,
-    BudgetChanged,
-    BudgetOpened,
-    BudgetReport,
-    BudgetReturned,
-    CreditRecord,
-    SetAside,
-    SetAsideChanged,
-)
-from ordinal.exchange.records.ledger.transactions import Status
+from msgspec.structs import replace
+
+from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
+from ordinal.exchange.records.ledger.amounts import pack_amount, to_exact
+from ordinal.exchange.records.ledger.credit import BudgetChanged, BudgetRequested, BudgetReturned, GrantBudget
 
 
-def allocate_budget(builder: TransactionBuilder, operation: AllocateBudget) -> None:
-    """Hold as much of the amount as the account can spare, which may be less than when the risk decoder asked."""
-    account, asset = operation.account, operation.asset
-    budget = _require_budget(builder, operation, operation.partition)
-    total, held = builder.balance(account, asset)
-    spare = total - held - _find_set_aside(builder, account, asset)
-    change = max(0, min(int(operation.amount), spare, MAX_AMOUNT - budget))  # trades can exceed the range
-    _change_budget(builder, operation, operation.partition, budget, change)
-
-
-def book_budget_report(builder: TransactionBuilder, partition: str, report: BudgetReport) -> None:
-    """Book a report of the matcher of `partition`. A BudgetExceeded is only passed on to the risk decoder."""
-    if isinstance(report, BudgetOpened):
-        builder.require_account(report.account)
-        _change_budget(builder, report, partition, _find_budget(builder, report.account, report.asset, partition) or 0)
-        return
-    budget = _require_budget(builder, report, partition)
-    if isinstance(report, BudgetReturned):
-        if int(report.amount) > budget:
-            raise RejectedError(Status.EXCEEDS_HOLD, f"{partition} returned more than the budget of {report.account}")
-        _change_budget(builder, report, partition, budget, -int(report.amount))
-
-
-def has_budget(builder: TransactionBuilder, partition: str, account: str, asset: str) -> bool:
-    """Return whether an account has a budget, which may be empty."""
-    return _find_budget(builder, account, asset, partition) is not None
-
-
-def spend_budget(builder: TransactionBuilder, partition: str, account: str, asset: str, amount: int) -> int:
-    """Deduct one side of a trade from the account's budget. Return the change in the amount held."""
-    budget = _find_budget(builder, account, asset, partition) or 0
-    change = -min(amount, budget)
-    if not change:
-        return 0
-    amounts = pack_amount(budget + change), pack_amount(change)
-    builder.effects.append(BudgetChanged(account, asset, partition, *amounts, builder.scale(asset)))
-    return change
-
-
-def set_aside(builder: TransactionBuilder, operation: SetAside) -> None:
-    """Set the amount that stays out of budgets. It may exceed the balance."""
-    account, asset, amount = operation.account, operation.asset, int(operation.amount)
-    if not 0 <= amount <= MAX_AMOUNT:
-        raise RejectedError(Status.INVALID_AMOUNT, f"amount is {amount} minor units; allowed: 0 to 2**127 - 1")
-    builder.require_account(account)
+def book_request(builder: TransactionBuilder, partition: str, request: BudgetRequested) -> None:
+    """Open the budget on first use. The transactor responds in a later transaction."""
+    account, asset = request.account, request.asset
+    builder.open_if_missing(account)
     builder.require_asset(asset)
-    if builder.state.find_credit(account, asset) is None:
-        text = f"account {account!a} has no credit budgets in {asset}; its funds need not be set aside"
-        raise RejectedError(Status.UNKNOWN_BUDGET, text)
-    builder.effects.append(SetAsideChanged(account, asset, pack_amount(amount)))
+    budget = find_budget(builder, partition, account, asset) or BudgetChanged(account, asset, partition, 0)
+    builder.effects.append(replace(budget, request=request.request))
 
 
-def reduce_set_aside(builder: TransactionBuilder, account: str, asset: str, withdrawn: int) -> None:
-    """Deduct a withdrawal from the amount set aside, so that the risk decoder does not recall it a second time."""
-    if amount := _find_set_aside(builder, account, asset):
-        builder.effects.append(SetAsideChanged(account, asset, pack_amount(max(0, amount - withdrawn))))
+def book_return(builder: TransactionBuilder, partition: str, report: BudgetReturned) -> None:
+    """Release what a matcher has given up, and note what its orders reserve."""
+    if budget := find_budget(builder, partition, report.account, report.asset):
+        amount = pack_amount(int(budget.amount) - int(report.amount))
+        builder.effects.append(replace(budget, amount=amount, reserved=report.reserved))
 
 
-def _change_budget(
-    builder: TransactionBuilder, record: CreditRecord, partition: str, budget: int, change: int = 0
+def spend_budget(
+    builder: TransactionBuilder, partition: str, account: str, asset: str, cost: int, is_maker: bool
 ) -> None:
-    account, asset = record.account, record.asset
-    amounts = pack_amount(budget + change), pack_amount(change)
-    builder.effects.append(BudgetChanged(account, asset, partition, *amounts, builder.scale(asset)))
-    # The risk decoder learns balances only from entries. It needs one to see funds deposited before the budget opened.
-    if asset in builder.state.accounts[account].balances:
-        builder.add_entry(account, asset, 0, change)
+    """Deduct the exact cost of a fill from the account's budget, if it has one, as the matcher has done."""
+    if budget := find_budget(builder, partition, account, asset):
+        # Until the matcher's next report, the balance would otherwise show a resting order as both paid and reserved.
+        reserved = max(0, int(budget.reserved) - cost) if is_maker else int(budget.reserved)
+        amount = int(budget.amount) - cost
+        builder.effects.append(replace(budget, amount=pack_amount(amount), reserved=pack_amount(reserved)))
 
 
-def _require_budget(builder: TransactionBuilder, record: CreditRecord, partition: str) -> int:
-    budget = _find_budget(builder, record.account, record.asset, partition)
-    if budget is None:
-        text = f"account {record.account!a} has no budget of {record.asset!a} in {partition!a}"
-        raise RejectedError(Status.UNKNOWN_BUDGET, text)
-    return budget
+def grant_budget(builder: TransactionBuilder, budget: BudgetChanged, request: int, amount: int, is_short: bool) -> None:
+    """Add an exact amount to a budget, and instruct its matcher to do the same."""
+    account, asset, state = budget.account, budget.asset, builder.state
+    builder.effects += (
+        replace(budget, amount=pack_amount(int(budget.amount) + amount)),
+        GrantBudget(
+            account, asset, budget.partition, request, pack_amount(amount), state.assets[asset], is_short,
+            account in state.frozen,
+        ),
+    )  # fmt: skip
 
 
-def _find_budget(builder: TransactionBuilder, account: str, asset: str, partition: str) -> int | None:
-    credit = builder.state.find_credit(account, asset)
-    if credit is None or partition not in credit.budgets:
-        return None
-    return _pending_amount(builder, BudgetChanged, account, asset, int(credit.budgets[partition]))
+def find_spare(builder: TransactionBuilder, account: str, asset: str) -> int:
+    """Return the exact amount of an account's funds and credit line that is in no budget. It may be negative."""
+    state = builder.state
+    if account in state.frozen:
+        return -sum(max(0, int(budget.amount)) for budget in state.list_budgets(account, asset))
+    total, held = builder.balance(account, asset)
+    return state.find_unbudgeted(account, asset, total - held + state.find_credit_line(account, asset))
 
 
-def _find_set_aside(builder: TransactionBuilder, account: str, asset: str) -> int:
-    credit = builder.state.find_credit(account, asset)
-    return 0 if credit is None else _pending_amount(builder, SetAsideChanged, account, asset, int(credit.set_aside))
+def choose_grant(builder: TransactionBuilder, budget: BudgetChanged, wanted: int | None) -> tuple[int, bool]:
+    """Return the exact amount to grant for a request, and whether that is less than it wants."""
+    # Raising a negative budget to 0 takes no funds, because the balance has paid for it already.
+    most = max(0, find_spare(builder, budget.account, budget.asset)) + max(0, -int(budget.amount))
+    if wanted is None or wanted > most:
+        return most, True
+    # With half of the rest, the next orders need not wait, and another partition's first one needs no recall.
+    unit = to_exact(1, builder.scale(budget.asset))
+    return wanted + (most - wanted) // (2 * unit) * unit, False
 
 
-def _pending_amount(
-    builder: TransactionBuilder, schema: type[BudgetChanged | SetAsideChanged], account: str, asset: str, stored: int
-) -> int:
-    """Return an amount after the effects of this transaction, which involves at most one symbol partition."""
-    for effect in reversed(builder.effects):
-        if isinstance(effect, schema) and (effect.account, effect.asset) == (account, asset):
-            return int(effect.amount)
-    return stored
+def find_budget(builder: TransactionBuilder, partition: str, account: str, asset: str) -> BudgetChanged | None:
+    """Return a budget as it was before this transaction, or None if the partition has not requested it."""
+    return builder.state.budgets.get(account, {}).get(partition, {}).get(asset)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from ordinal.exchange.ledger.state import Account
 from ordinal.exchange.ledger.transactor.ledger import Ledger
 from ordinal.exchange.records.codec import MAX_INT, decimal_text
-from ordinal.exchange.records.ledger.amounts import MAX_AMOUNT, Amount, pack_amount
+from ordinal.exchange.records.ledger.amounts import MAX_AMOUNT, Amount, pack_amount, round_up, to_exact
 from ordinal.exchange.records.ledger.names import EXTERNAL, NAME_PATTERN, RESERVED_ACCOUNTS, is_valid_name
 from ordinal.exchange.records.ledger.transactions import (
     MAX_ENTRIES,
@@ -36,6 +36,8 @@ class RejectedError(Exception):
         self.status = status
         self.text = text
         self.failed_index: int | None = None
+        self.lacking: tuple[str, str] | None = None
+        """The account and asset whose credit budgets may hold the missing funds."""
 
 
 class Savepoint(NamedTuple):
@@ -70,6 +72,11 @@ class TransactionBuilder:
     def has_account(self, account: str) -> bool:
         """Return whether an account exists."""
         return account in self.state.accounts or AccountOpened(account) in self.effects
+
+    def open_if_missing(self, account: str) -> None:
+        """Open an account of the market, whatever the limit on accounts."""
+        if not self.has_account(account):
+            self.effects.append(AccountOpened(account))
 
     def require_account(self, account: str) -> None:
         """Raise RejectedError unless an account exists."""
@@ -132,17 +139,46 @@ class TransactionBuilder:
     def check(self, since: Savepoint = START) -> None:
         """Raise RejectedError if the entries after a savepoint are unbalanced, overdraw, overflow or are too many."""
         self.check_balanced(since)
+        if self.state.contracts:
+            self.check_no_contract(since)
+        if self.state.budgets:
+            self._check_budgets(since)
         if self._has_overdraft or self._is_wide:
             for account, asset, shortfall in self.find_overdrafts(since):
-                text = f"the available balance of {account} is {self.format_amount(shortfall, asset)} too low"
-                if self.state.find_credit(account, asset):
-                    text += "; to free funds from credit budgets, set them aside first"
-                raise RejectedError(Status.INSUFFICIENT_FUNDS, text)
+                raise self._reject_overdraft(account, asset, shortfall)
             for entry in self.find_overflows(since):
                 text = f"the {entry.asset} balance of {entry.account} would leave the 128-bit range"
                 raise RejectedError(Status.OVERFLOW, text)
         if len(self.entries) > MAX_ENTRIES:
             raise RejectedError(Status.LIMIT_EXCEEDED, f"the transaction has over {MAX_ENTRIES} entries; split it")
+
+    def check_no_contract(self, since: Savepoint) -> None:
+        """Raise RejectedError if an entry after a savepoint moves a contract, whose positions must sum to zero."""
+        for entry in self.entries[since.entries :]:
+            if entry.asset in self.state.contracts:
+                raise RejectedError(
+                    Status.CONTRACT_ASSET, f"{entry.asset} is a cash-settled contract; trade it instead"
+                )
+
+    def _check_budgets(self, since: Savepoint) -> None:
+        """Raise RejectedError if the entries after a savepoint take funds that are in credit budgets."""
+        earlier = self._balances_at(since)
+        for account, asset in self._list_changed(since):
+            if self.state.list_budgets(account, asset):
+                total, held = self._balances[account, asset]
+                before = earlier.get((account, asset)) or self._stored_balance(account, asset)
+                left = self.state.find_unbudgeted(account, asset, total - held)
+                if left < 0 and total - held < before[0] - before[1]:
+                    raise self._reject_overdraft(account, asset, round_up(-left, to_exact(1, self.scale(asset))))
+
+    def _reject_overdraft(self, account: str, asset: str, shortfall: int) -> RejectedError:
+        text = f"the available balance of {account} is {self.format_amount(shortfall, asset)} too low"
+        if any(int(budget.amount) > 0 for budget in self.state.list_budgets(account, asset)):
+            text += "; cancel open orders to free the funds that they reserve"
+        reject = RejectedError(Status.INSUFFICIENT_FUNDS, text)
+        if account in self.state.budgets:
+            reject.lacking = account, asset
+        return reject
 
     def check_balanced(self, since: Savepoint = START) -> None:
         """Raise RejectedError unless the entries after a savepoint sum to zero in every asset."""

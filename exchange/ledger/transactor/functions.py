@@ -90,6 +90,7 @@ def charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
     try:
         _run(builder, TRADE_FEE, (maker, taker, FEES), (trade.quote, trade.base), arguments, trade.symbol)
         builder.check_balanced(savepoint)
+        builder.check_no_contract(savepoint)
         for entry in builder.find_overflows(savepoint):
             raise RejectedError(Status.OVERFLOW, f"the fee would take {entry.account} out of the 128-bit range")
     except RejectedError as reject:

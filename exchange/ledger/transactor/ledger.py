@@ -1,5 +1,6 @@
 """The transactor's whole state: the tables that it shares with the view, and those that only it needs."""
 
+from collections import deque
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from heapq import heappop, heappush
@@ -29,6 +30,7 @@ from ordinal.times import UtcNs
 _PART = "booked-trades"
 
 _RULES_PART = "rules"
+_WAITING_PART = "waiting"
 _TRADE_SCHEMAS = frozenset((TradeExecuted, TradeBusted, TradeCorrected))
 """A lookup here is faster than `isinstance`, which every transfer would pay for."""
 
@@ -159,6 +161,41 @@ class BookedTrades:
         return window
 
 
+FundsKey = tuple[str, str]
+"""An account and an asset."""
+
+
+class Demand(msgspec.Struct, array_like=True, gc=False):
+    """A need for funds that may be in credit budgets. `source` is a symbol partition, or a submission's stream."""
+
+    source: str
+    since: UtcNs
+    request: int = 0
+    amount: Amount | None = None
+    """These two are the fields of a partition's BudgetRequested."""
+    recall: int = 0
+    awaited: list[str] = []
+    """The partitions that have yet to respond to the recall."""
+
+    @property
+    def wanted(self) -> int | None:
+        """The exact amount that a partition needs, or None for all that there is."""
+        return None if self.amount is None else max(0, int(self.amount))
+
+
+class QueuedSubmission(msgspec.Struct, array_like=True, gc=False):
+    """A record of an operations stream that has yet to execute. `recalled` has the funds for which it has waited."""
+
+    stream_position: int
+    time: UtcNs
+    payload: bytes
+    is_quarantined: bool
+    recalled: list[FundsKey] = []
+
+
+_decode_waiting = msgspec.msgpack.Decoder(tuple[dict[FundsKey, list[Demand]], dict[str, list[QueuedSubmission]]]).decode
+
+
 class Ledger:
     """Everything that decides the outcome of the next operation."""
 
@@ -169,6 +206,9 @@ class Ledger:
         self.trades = BookedTrades()
         self.registry = FunctionRegistry()
         self.expiries = ExpiryQueue(self.state.holds)
+        self.demands: dict[FundsKey, list[Demand]] = {}
+        self.queued: dict[str, deque[QueuedSubmission]] = {}
+        """By stream, a submission that waits for a recall, followed by those that came after it."""
 
     def set_limit(self, name: str, value: int) -> None:
         """Set a field of LedgerLimits, or the matcher's limit `remembered_trades`."""
@@ -197,6 +237,7 @@ class Ledger:
         """Yield the parts of a snapshot."""
         yield self.state.snapshot()
         yield Part(_RULES_PART, False, lambda: msgspec.msgpack.encode(self.limits))
+        yield Part(_WAITING_PART, False, self._encode_waiting)
         yield from self.window.snapshot()
         yield from self.trades.snapshot()
         yield from self.registry.snapshot(self.state.functions)
@@ -205,7 +246,12 @@ class Ledger:
         """Restore a new ledger from a snapshot. Raises ValueError if it has another format."""
         self.state = restore_state(parts)
         self.limits = msgspec.msgpack.decode(parts.get(_RULES_PART, b""), type=LedgerLimits)
+        self.demands, queued = _decode_waiting(parts.get(_WAITING_PART, b""))
+        self.queued = {stream: deque(submissions) for stream, submissions in queued.items()}
         self.window.restore(parts)
         self.trades.restore(parts)
         self.registry.restore(self.state.functions, parts)
         self.expiries = ExpiryQueue(self.state.holds)
+
+    def _encode_waiting(self) -> bytes:
+        return encode((self.demands, {stream: list(submissions) for stream, submissions in self.queued.items()}))

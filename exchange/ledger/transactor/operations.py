@@ -1,10 +1,10 @@
 """Executes submitted operations and reference data. Each function adds to a builder or raises RejectedError."""
 
+from collections.abc import Mapping
 from dataclasses import fields
 from typing import assert_never
 
 from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.ledger.transactor.budgets import reduce_set_aside, set_aside
 from ordinal.exchange.ledger.transactor.builder import (
     START,
     RejectedError,
@@ -17,8 +17,9 @@ from ordinal.exchange.ledger.transactor.builder import (
     read_amount,
 )
 from ordinal.exchange.ledger.transactor.functions import call_function, register_function, remove_function
-from ordinal.exchange.records.ledger.amounts import pack_amount
-from ordinal.exchange.records.ledger.credit import SetAside
+from ordinal.exchange.ledger.transactor.trades import report_overdraft
+from ordinal.exchange.records.ledger.amounts import pack_amount, to_exact
+from ordinal.exchange.records.ledger.credit import ParticipantChanged
 from ordinal.exchange.records.ledger.names import ASSET_PATTERN, EXTERNAL, SYSTEM_ACCOUNTS
 from ordinal.exchange.records.ledger.operations import (
     CallFunction,
@@ -39,6 +40,7 @@ from ordinal.exchange.records.ledger.operations import (
     UnfreezeAccount,
     Withdrawal,
 )
+from ordinal.exchange.records.ledger.trades import Contract
 from ordinal.exchange.records.ledger.transactions import (
     AccountOpened,
     AssetDefined,
@@ -49,7 +51,8 @@ from ordinal.exchange.records.ledger.transactions import (
     TransactionReversed,
 )
 from ordinal.exchange.records.positions import skip_lost
-from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES
+from ordinal.exchange.records.trading.entities import Instrument, Participant, parse_decimal
+from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES, InstrumentSet, ParticipantSet
 from ordinal.times import SECOND_NS
 
 _LIMIT_NAMES = (*(field.name for field in fields(LedgerLimits)), REMEMBERED_TRADES)
@@ -94,8 +97,6 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
         case DefineAsset():
             check_name("asset", operation.asset, ASSET_PATTERN)
             _define_asset(builder, operation)
-        case SetAside():
-            set_aside(builder, operation)
         case _:
             assert_never(operation)
     if builder.state.frozen:
@@ -104,13 +105,45 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
 
 
 def execute_refdata(builder: TransactionBuilder, record: LedgerRefdata) -> None:
-    """Define an asset of the venue, or set a limit."""
+    """Define an asset, a contract or a participant of the venue, or set a limit."""
     if isinstance(record, DefineAsset):
         _define_asset(builder, record)
+    elif isinstance(record, ParticipantSet):
+        _set_participant(builder, record.participant)
+    elif isinstance(record, InstrumentSet):
+        _define_contract(builder, record.instrument)
     elif record.name in _LIMIT_NAMES:
         builder.ledger.set_limit(record.name, record.value)
     else:
         raise RejectedError(Status.INVALID_NAME, f"{record.name!a:.128} is not a limit of the ledger")
+
+
+def _set_participant(builder: TransactionBuilder, participant: Participant) -> None:
+    """Open and fund a new participant's account, and set its credit lines."""
+    account, old_lines = participant.name, builder.state.credit_lines.get(participant.name)
+    lines = _convert_amounts(builder, participant.credit_lines)
+    builder.open_if_missing(account)
+    builder.effects.append(ParticipantChanged(account, {asset: pack_amount(line) for asset, line in lines.items()}))
+    if old_lines is None:
+        for asset, amount in _convert_amounts(builder, participant.opening_balances).items():
+            _move(builder, EXTERNAL, account, asset, amount)
+    for asset, old_line in (old_lines or {}).items():
+        (total, held), line = builder.balance(account, asset), lines.get(asset, 0)
+        if line < int(old_line) and total - held < -line:
+            builder.alerts.append(report_overdraft(account, asset, total - held, builder.scale(asset), line))
+
+
+def _convert_amounts(builder: TransactionBuilder, texts: Mapping[str, str]) -> dict[str, int]:
+    """Convert decimal text by asset to minor units, without the zeros."""
+    exact = {asset: to_exact(*parse_decimal(text)) for asset, text in texts.items()}
+    return {asset: amount // to_exact(1, builder.scale(asset)) for asset, amount in exact.items() if amount}
+
+
+def _define_contract(builder: TransactionBuilder, instrument: Instrument) -> None:
+    builder.require_asset(instrument.base_asset)
+    builder.require_asset(instrument.quote_asset)
+    if instrument.cash_settled and instrument.base_asset not in builder.state.contracts:
+        builder.effects.append(Contract(instrument.base_asset, instrument.quote_asset))
 
 
 def _move(builder: TransactionBuilder, source: str, target: str, asset: str, amount: int) -> None:
@@ -124,8 +157,6 @@ def _move_external(builder: TransactionBuilder, operation: Deposit | Withdrawal)
     check_not_reserved(account)
     source, target = (EXTERNAL, account) if isinstance(operation, Deposit) else (account, EXTERNAL)
     _move(builder, source, target, operation.asset, amount)
-    if isinstance(operation, Withdrawal):
-        reduce_set_aside(builder, account, operation.asset, amount)
 
 
 def _open_account(builder: TransactionBuilder, account: str) -> None:

@@ -25,6 +25,8 @@ def build_plain_transfer(state: LedgerState, transfer: Transfer) -> tuple[Entry,
         return ()
     if transfer.source in state.frozen or transfer.target in state.frozen:
         return ()
+    if transfer.source in state.budgets or asset in state.contracts:
+        return ()
     if not (
         type(amount) is int and type(source_total) is int and type(source_held) is int and type(target_total) is int
     ):
@@ -40,15 +42,17 @@ def build_plain_transfer(state: LedgerState, transfer: Transfer) -> tuple[Entry,
 def build_plain_trade(state: LedgerState, trade: TradeExecuted) -> tuple[tuple[Entry, ...], Details] | None:
     """Return the entries and alerts of a trade without fees, or None unless it is plain.
 
-    A plain trade exchanges whole minor units between existing 64-bit balances that have no budget and no remainder.
+    A plain trade exchanges whole minor units between existing 64-bit balances that have no credit and no remainder.
     """
-    symbol, base, quote, price, lots = trade.symbol, trade.base, trade.quote, trade.price, trade.quantity
+    base, quote, price, lots = trade.base, trade.quote, trade.price, trade.quantity
     if type(price) is not int or type(lots) is not int or base == quote or trade.buyer_fee or trade.seller_fee:
         return None
+    if base in state.contracts and state.contracts[base].settlement is not None:
+        return None
     for account in (trade.buyer, trade.seller):
-        if account in state.credit or account in RESERVED_ACCOUNTS:
+        if account in state.budgets or state.credit_lines.get(account) or account in RESERVED_ACCOUNTS:
             return None
-        if (account, symbol, base) in state.remainders or (account, symbol, quote) in state.remainders:
+        if (account, base) in state.remainders or (account, quote) in state.remainders:
             return None
     delivery = _exchange_asset(state, trade, base, lots, trade.quantity_decimals)
     payment = _exchange_asset(state, trade, quote, -price * lots, trade.price_decimals + trade.quantity_decimals)

@@ -1,32 +1,46 @@
 """The transactor: turns each input record of the clearing partition into one transaction."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections import deque
+from collections.abc import Callable, Container, Iterator, Mapping
 from typing import TypeVar
 
 from msgspec.structs import replace
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.ledger.state import hash_reference
-from ordinal.exchange.ledger.transactor.budgets import allocate_budget
+from ordinal.exchange.ledger.transactor.allocator import Allocator, is_overdue
 from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
 from ordinal.exchange.ledger.transactor.deduplication import FirstUse
 from ordinal.exchange.ledger.transactor.functions import TRADE_FEE
-from ordinal.exchange.ledger.transactor.ledger import Ledger
+from ordinal.exchange.ledger.transactor.ledger import Demand, FundsKey, Ledger, QueuedSubmission
 from ordinal.exchange.ledger.transactor.operations import (
     close_hold,
     execute_operation,
     execute_refdata,
 )
 from ordinal.exchange.ledger.transactor.plain import build_plain_trade, build_plain_transfer
+from ordinal.exchange.ledger.transactor.settlement import (
+    POSITIONS_PER_TRANSACTION,
+    TRANSACTIONS_PER_STEP,
+    convert_positions,
+    list_holders,
+)
 from ordinal.exchange.ledger.transactor.trades import book_market_record
 from ordinal.exchange.records.codec import encode, try_decode
-from ordinal.exchange.records.ledger.credit import RISK, decode_allocation
+from ordinal.exchange.records.ledger.credit import BudgetReport
 from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS, TRANSACTOR
-from ordinal.exchange.records.ledger.operations import Transfer, decode_ledger_refdata, decode_submission
-from ordinal.exchange.records.ledger.trades import TradeExecuted, decode_market_record
+from ordinal.exchange.records.ledger.operations import (
+    FreezeAccount,
+    Operation,
+    Transfer,
+    decode_ledger_refdata,
+    decode_submission,
+)
+from ordinal.exchange.records.ledger.trades import Contract, ConvertPositions, TradeExecuted, decode_market_record
 from ordinal.exchange.records.ledger.transactions import (
     MAX_TRANSACTION_BYTES,
     NO_DETAILS,
+    OWN_SOURCE,
     Alert,
     AlertReason,
     AnyOperation,
@@ -40,6 +54,7 @@ from ordinal.exchange.records.ledger.transactions import (
 from ordinal.exchange.records.platform import epochs, venue_time
 from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import clock, reference_data
+from ordinal.exchange.records.trading.reference_data import ParticipantSet
 from ordinal.times import UtcNs
 
 VERSION = 6
@@ -49,7 +64,7 @@ _Record = TypeVar("_Record")
 _Outcome = tuple[Status, Details]
 _OK = Status.OK  # looking up an enum member is slow
 
-_NAMED_INPUTS = (RISK, clock.STREAM, reference_data.STREAM, epochs.LOSS_STREAM, venue_time.STREAM)
+_NAMED_INPUTS = (clock.STREAM, reference_data.STREAM, epochs.LOSS_STREAM, venue_time.STREAM)
 _UNIX_USERS = "user:"
 _MALFORMED = Status.MALFORMED, "the record is malformed, or does not belong in its stream"
 _QUARANTINED = Status.QUARANTINED, "the operator quarantined the record, which had no effect"
@@ -65,9 +80,13 @@ class Transactor:
     def __init__(self, partition: str) -> None:
         self.ledger = Ledger()
         self._destination = (partition, TRANSACTIONS)
+        self._allocator = Allocator(self.ledger, self._emit_own, self._resume)
+        self._outputs: list[tuple[Destination, bytes]] = []
+        self._position = 0
+        """The output and the partition position of the current input record."""
 
     def reads(self, stream: str) -> bool:
-        """Return whether a stream holds operations, trades, allocations, reference data, losses or time."""
+        """Return whether a stream holds operations, trades, reference data, losses or time."""
         return stream.startswith((OPERATIONS_PREFIX, TRADES_PREFIX)) or stream in _NAMED_INPUTS
 
     def apply(
@@ -79,33 +98,17 @@ class Transactor:
         sequencing_time: UtcNs,
         payload: bytes,
     ) -> Outputs:
-        """Execute a record and return its transaction, or the expiries that a clock tick causes."""
+        """Execute a record and return its transaction, followed by those that it allows or makes necessary."""
+        self._outputs, self._position = [], position
         if stream.startswith(OPERATIONS_PREFIX):
-            return self._on_submission(stream, stream_position, sequencing_time, payload)
-        if stream == clock.STREAM:
-            return list(self._expire_holds(stream_position, sequencing_time))
-        if stream.startswith(TRADES_PREFIX):
-            return self._on_market_record(stream, stream_position, sequencing_time, payload)
-        builder = TransactionBuilder(self.ledger, sequencing_time)
-        record: AnyOperation | None = None
-        try:
-            if stream == RISK:
-                record = _decode(decode_allocation, payload)
-                allocate_budget(builder, record)
-            elif stream == epochs.LOSS_STREAM:
-                record = _decode(epochs.decode_records_lost, payload)
-            elif stream == venue_time.STREAM:
-                record = _decode(venue_time.decode_clock_accepted, payload)
-            else:
-                record = _decode(decode_ledger_refdata, payload)
-                execute_refdata(builder, record)
-            outcome = _OK, builder.details()
-        except RejectedError as reject:
-            outcome = _reject(builder, stream, reject)
-        output = self._emit(builder, stream, stream_position, record, outcome)
-        if stream == venue_time.STREAM:
-            self.ledger.expiries.rebuild()
-        return (output,)
+            self._on_submission(stream, stream_position, sequencing_time, payload)
+        elif stream.startswith(TRADES_PREFIX):
+            self._on_market_record(stream, stream_position, sequencing_time, payload)
+        elif stream == clock.STREAM:
+            self._on_tick(stream_position, sequencing_time)
+        else:
+            self._on_venue_record(stream, stream_position, sequencing_time, payload)
+        return self._outputs
 
     def reject_quarantined(
         self,
@@ -120,11 +123,12 @@ class Transactor:
 
         Like any reject, this uses a transaction id and the reference, so a retry cannot crash the transactor again.
         """
+        self._outputs, self._position = [], position
         if stream.startswith(OPERATIONS_PREFIX):
-            return self._on_submission(stream, stream_position, sequencing_time, payload, is_quarantined=True)
-        if stream == clock.STREAM:
-            return ()
-        return self._reject_unread(stream, stream_position, sequencing_time, _QUARANTINED)
+            self._on_submission(stream, stream_position, sequencing_time, payload, is_quarantined=True)
+        elif stream != clock.STREAM:
+            self._reject_unread(stream, stream_position, sequencing_time, _QUARANTINED)
+        return self._outputs
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""
@@ -136,10 +140,50 @@ class Transactor:
 
     def _on_submission(
         self, stream: str, stream_position: int, now: UtcNs, payload: bytes, is_quarantined: bool = False
-    ) -> Outputs:
+    ) -> None:
+        """Execute a submission, or queue it if it or an earlier one of its stream waits for a recall of budgets."""
+        queued = self.ledger.queued
+        if stream in queued:
+            queued[stream].append(QueuedSubmission(stream_position, now, payload, is_quarantined))
+            self._allocator.expire()  # so that the queue stays bounded even without clock ticks
+            self._allocator.serve(now)
+        elif lacking := self._execute(stream, stream_position, now, payload, is_quarantined, ()):
+            queued[stream] = deque([QueuedSubmission(stream_position, now, payload, is_quarantined, [lacking])])
+            self._allocator.add(lacking, Demand(stream, now))
+            self._allocator.serve(now)
+
+    def _resume(self, stream: str, now: UtcNs) -> None:
+        """Execute the queued submissions of a stream, until one needs another recall."""
+        queue = self.ledger.queued[stream]
+        while queue:
+            first = queue[0]
+            recalled = None if is_overdue(first.time, now) else first.recalled
+            if lacking := self._execute(
+                stream, first.stream_position, now, first.payload, first.is_quarantined, recalled
+            ):
+                first.recalled.append(lacking)
+                self._allocator.add(lacking, Demand(stream, first.time))
+                return
+            queue.popleft()
+        del self.ledger.queued[stream]
+
+    def _execute(
+        self,
+        stream: str,
+        stream_position: int,
+        now: UtcNs,
+        payload: bytes,
+        is_quarantined: bool,
+        recalled: Container[FundsKey] | None,
+    ) -> FundsKey | None:
+        """Output a submission's transaction or, without any effect, return the funds that must be recalled first.
+
+        `recalled` has those that were recalled for it already. None means that it may not wait any longer.
+        """
         ledger, submission = self.ledger, try_decode(decode_submission, payload)
         if submission is None:
-            return self._reject_unread(stream, stream_position, now, _MALFORMED)
+            self._reject_unread(stream, stream_position, now, _MALFORMED)
+            return None
         owner = _UNIX_USERS if submission.submitter.startswith(_UNIX_USERS) else submission.submitter
         operation, key = submission.operation, encode((owner, submission.reference))
         first, state = ledger.window.find_reference(key, operation), ledger.state
@@ -158,7 +202,8 @@ class Transactor:
                 state.last_uses[bucket] = transaction.id
             state.apply_entries(transaction.id, entries)
             ledger.window.advance(state.count, ledger.limits.deduplication_window)
-            return ((self._destination, encode(transaction)),)
+            self._outputs.append((self._destination, encode(transaction)))
+            return None
         if first is not None:
             status, details = _report_repeat(first)
         elif is_quarantined:
@@ -169,25 +214,36 @@ class Transactor:
                 execute_operation(builder, operation)
                 status, entries, details = _OK, tuple(builder.entries), builder.details()
             except RejectedError as reject:
+                if reject.lacking is not None and recalled is not None and reject.lacking not in recalled:
+                    return reject.lacking
                 status, details = _reject(builder, stream, reject)
         transaction = Transaction(
             state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
             operation, status, entries, replace(details, memo=submission.memo), previous_use,
         )  # fmt: skip
-        output = encode(transaction)
+        self._commit_submission(transaction, key if first is None and submission.reference else None)
+        return None
+
+    def _commit_submission(self, transaction: Transaction, new_key: bytes | None) -> None:
+        """Apply and output a submission's transaction, and remember its reference under `new_key`."""
+        ledger, operation, output = self.ledger, transaction.operation, encode(transaction)
         if len(output) > MAX_TRANSACTION_BYTES:
-            details = Details(functions=details.functions, text=_TOO_LARGE, memo=submission.memo)
+            details = Details(functions=transaction.details.functions, text=_TOO_LARGE, memo=transaction.details.memo)
             transaction = replace(transaction, status=Status.LIMIT_EXCEEDED, entries=(), details=details)
             output = encode(transaction)
-        if first is None and submission.reference:
-            ledger.window.add_reference(key, operation, transaction.id, transaction.status)
+        if new_key is not None:
+            assert isinstance(operation, Operation)
+            ledger.window.add_reference(new_key, operation, transaction.id, transaction.status)
         ledger.apply(transaction)
-        return ((self._destination, output),)
+        self._outputs.append((self._destination, output))
+        if isinstance(operation, FreezeAccount):
+            self._revoke_uncovered(operation.account, transaction.time)
 
-    def _on_market_record(self, stream: str, stream_position: int, now: UtcNs, payload: bytes) -> Outputs:
+    def _on_market_record(self, stream: str, stream_position: int, now: UtcNs, payload: bytes) -> None:
         ledger, record = self.ledger, try_decode(decode_market_record, payload)
         if record is None:
-            return self._reject_unread(stream, stream_position, now, _MALFORMED)
+            self._reject_unread(stream, stream_position, now, _MALFORMED)
+            return
         if (
             type(record) is TradeExecuted
             and TRADE_FEE not in ledger.registry
@@ -197,28 +253,77 @@ class Transactor:
                 ledger.state.last_id + 1, now, stream, stream_position, "", "", record, _OK, *plain
             )
             ledger.apply(transaction)
-            return ((self._destination, encode(transaction)),)
-        builder = TransactionBuilder(ledger, now)
+            self._outputs.append((self._destination, encode(transaction)))
+            return
+        builder, partition = TransactionBuilder(ledger, now), stream.removeprefix(TRADES_PREFIX)
         try:
-            book_market_record(builder, stream.removeprefix(TRADES_PREFIX), record)
+            book_market_record(builder, partition, record)
+        except RejectedError as reject:
+            self._emit(builder, stream, stream_position, record, _reject(builder, stream, reject))
+            return
+        self._emit(builder, stream, stream_position, record, (_OK, builder.details()))
+        if isinstance(record, BudgetReport):
+            self._allocator.on_report(partition, record, now)
+            self._allocator.serve(now)
+        elif any(isinstance(effect, Contract) for effect in builder.effects):
+            self._convert_positions(now)
+
+    def _on_tick(self, tick: int, now: UtcNs) -> None:
+        for _ in range(self.ledger.limits.hold_expiries_per_tick):
+            if (hold := self.ledger.expiries.pop_due(now)) is None:
+                break
+            builder = TransactionBuilder(self.ledger, now)
+            close_hold(builder, hold, Status.HOLD_EXPIRED)
+            self._emit(builder, clock.STREAM, tick, ExpireHold(hold.name), (_OK, builder.details()))
+        self._convert_positions(now)
+        self._allocator.expire()
+        self._allocator.serve(now)
+
+    def _on_venue_record(self, stream: str, stream_position: int, now: UtcNs, payload: bytes) -> None:
+        builder = TransactionBuilder(self.ledger, now)
+        record: AnyOperation | None = None
+        try:
+            if stream == epochs.LOSS_STREAM:
+                record = _decode(epochs.decode_records_lost, payload)
+            elif stream == venue_time.STREAM:
+                record = _decode(venue_time.decode_clock_accepted, payload)
+            else:
+                record = _decode(decode_ledger_refdata, payload)
+                execute_refdata(builder, record)
             outcome = _OK, builder.details()
         except RejectedError as reject:
             outcome = _reject(builder, stream, reject)
-        return (self._emit(builder, stream, stream_position, record, outcome),)
+        self._emit(builder, stream, stream_position, record, outcome)
+        if stream == venue_time.STREAM:
+            self.ledger.expiries.rebuild()
+        elif isinstance(record, ParticipantSet):  # a credit line may be lower
+            self._revoke_uncovered(record.participant.name, now)
 
-    def _reject_unread(self, stream: str, stream_position: int, now: UtcNs, reason: tuple[Status, str]) -> Outputs:
+    def _convert_positions(self, now: UtcNs) -> None:
+        """Take the next step in converting the positions of settled contracts."""
+        state, transactions = self.ledger.state, TRANSACTIONS_PER_STEP
+        for contract in [each for each in state.contracts.values() if each.has_positions]:
+            holders = list_holders(state, contract.asset, transactions * POSITIONS_PER_TRANSACTION + 1)
+            is_last = False
+            while transactions and not is_last:
+                batch, holders = holders[:POSITIONS_PER_TRANSACTION], holders[POSITIONS_PER_TRANSACTION:]
+                builder, is_last, transactions = TransactionBuilder(self.ledger, now), not holders, transactions - 1
+                convert_positions(builder, contract, batch, is_last)
+                self._emit_own(builder, ConvertPositions(contract.asset))
+            if not transactions:
+                return
+
+    def _revoke_uncovered(self, account: str, now: UtcNs) -> None:
+        partitions = self.ledger.state.budgets.get(account, {}).values()
+        self._allocator.revoke_uncovered({(account, asset): None for each in partitions for asset in each}, now)
+
+    def _reject_unread(self, stream: str, stream_position: int, now: UtcNs, reason: tuple[Status, str]) -> None:
         """Reject a record that was not decoded."""
         builder = TransactionBuilder(self.ledger, now)
-        return (self._emit(builder, stream, stream_position, None, _reject(builder, stream, RejectedError(*reason))),)
+        self._emit(builder, stream, stream_position, None, _reject(builder, stream, RejectedError(*reason)))
 
-    def _expire_holds(self, tick: int, now: UtcNs) -> Iterator[tuple[Destination, bytes]]:
-        for _ in range(self.ledger.limits.hold_expiries_per_tick):
-            hold = self.ledger.expiries.pop_due(now)
-            if hold is None:
-                return
-            builder = TransactionBuilder(self.ledger, now)
-            close_hold(builder, hold, Status.HOLD_EXPIRED)
-            yield self._emit(builder, clock.STREAM, tick, ExpireHold(hold.name), (_OK, builder.details()))
+    def _emit_own(self, builder: TransactionBuilder, operation: AnyOperation) -> None:
+        self._emit(builder, OWN_SOURCE, self._position, operation, (_OK, builder.details()))
 
     def _emit(
         self,
@@ -227,8 +332,8 @@ class Transactor:
         stream_position: int,
         operation: AnyOperation | None,
         outcome: _Outcome,
-    ) -> tuple[Destination, bytes]:
-        """Apply and encode a transaction that has no submitter."""
+    ) -> None:
+        """Apply and output a transaction that has no submitter."""
         builder.check_balanced()  # only a defect can fail this, and then the replica must stop
         status, details = outcome
         transaction = Transaction(
@@ -244,7 +349,10 @@ class Transactor:
             details=details,
         )
         self.ledger.apply(transaction)
-        return self._destination, encode(transaction)
+        self._outputs.append((self._destination, encode(transaction)))
+        if budgets := self.ledger.state.budgets:  # unlike a submission, it may have taken funds that were in a budget
+            changed = {(entry.account, entry.asset): None for entry in builder.entries if entry.account in budgets}
+            self._allocator.revoke_uncovered(changed, builder.time)
 
 
 def _decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record:

@@ -1,93 +1,210 @@
-"""Checks orders against budgets, and handles the instructions of the `credit` stream (docs/internals/credit.md)."""
+"""Checks orders against budgets, parks those that must wait, and deals with the ledger (docs/internals/credit.md)."""
 
-from ordinal.exchange.matching.budgets import Budget
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from operator import attrgetter
+
+from ordinal.exchange.matching.budgets import Budget, Credit, ParkedRequest, find_spent_asset
+from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.funds import estimate_price
 from ordinal.exchange.matching.instrument import TradedInstrument, find_price_bound
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.matching.order_types import AT_THE_CLOSE, FILL_OR_KILL, MARKET
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import decimal_text, try_decode
-from ordinal.exchange.records.ledger.amounts import MAX_AMOUNT, pack_amount
+from ordinal.exchange.records.ledger.amounts import pack_amount, round_up, to_exact
 from ordinal.exchange.records.ledger.credit import (
     CREDIT,
-    BudgetExceeded,
-    BudgetOpened,
+    BudgetRequested,
     BudgetReturned,
+    BudgetsClosed,
     GrantBudget,
     RecallBudget,
     decode_budget_instruction,
 )
-from ordinal.exchange.records.trading.order_entry import OrderAttributes
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet, RefdataRecord
+from ordinal.exchange.records.trading.entities import Participant
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+from ordinal.exchange.records.trading.trade_tape import CancelReason
+from ordinal.times import SECOND_NS, UtcNs
+
+MAX_WAIT_S = 5
+"""How long a request may stay parked. It exceeds the time for which the ledger waits for the other partitions."""
+
+MAX_PARKED = 2_000
+"""The most requests of one participant that may be parked."""
+
+MUST_WAIT = Reject(RejectReason.CREDIT_UNAVAILABLE, f"{MAX_PARKED} requests are waiting for funds already")
+"""The result of `check` for a request that the caller must park. It is a reject only if there is no room."""
+
+WAITED_TOO_LONG = Reject(RejectReason.CREDIT_UNAVAILABLE, f"the ledger did not respond within {MAX_WAIT_S} s")
 
 
 class CreditHandler:
-    """Opens, grants, recalls and checks budgets. The Executor reserves and spends them."""
+    """Requests, receives and returns budgets. The Executor reserves and spends them."""
 
-    def __init__(self, market: Market, tape: TapeWriter) -> None:
+    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
         self._market = market
+        self._funds = market.funds
         self._tape = tape
+        self._executor = executor
 
-    def on_reference_data(self, record: RefdataRecord | None) -> None:
-        """Open the budgets that a new instrument or participant needs. The market has already applied the record."""
-        market = self._market
-        if isinstance(record, InstrumentSet):
-            for participant in market.budgets:
-                self._open(participant, market.instruments[record.instrument.symbol])
-        elif isinstance(record, ParticipantSet) and record.participant.name in market.budgets:
-            for instrument in market.instruments.values():
-                self._open(record.participant.name, instrument)
+    def check(
+        self, participant: str, attributes: OrderAttributes, position: int, replaced: Order | None = None
+    ) -> Reject | None:
+        """Return None if a checked participant's otherwise valid request can execute, MUST_WAIT, or the reject.
 
-    def on_instruction(self, payload: bytes) -> None:
-        """Apply a grant, or respond to a recall. Reject one that names no budget or would change a scale."""
-        record = try_decode(decode_budget_instruction, payload)
-        budget = None
-        if record is not None and record.account in self._market.budgets:
-            budget = self._market.budgets[record.account].by_asset.get(record.asset)
-        if budget is not None and isinstance(record, GrantBudget) and budget.scale in (None, record.scale):
-            budget.scale = record.scale
-            budget.amount += int(record.amount)
-        elif budget is not None and isinstance(record, RecallBudget):
-            unused = budget.amount - budget.reserved
-            returned = min(unused, int(record.amount))
-            if record.share:
-                returned += (unused - returned) // 2
-            budget.amount -= returned
-            self._tape.write_budget_report(BudgetReturned(record.account, record.asset, pack_amount(returned)))
-        else:
-            self._tape.write_input_rejected(CREDIT)
-
-    def check(self, participant: str, attributes: OrderAttributes, replaced: Order | None = None) -> Reject | None:
-        """Return why a credit-checked participant cannot afford an otherwise valid order, or None.
-
-        `replaced` is the resting order that would get these attributes. A shortfall is reported to the risk decoder.
+        `position` is that of the request, and `replaced` the live order that would get these attributes.
         """
-        budgets, instrument = self._market.budgets[participant], self._market.instruments[attributes.symbol]
-        price = attributes.price
-        if price is None:
-            if replaced is not None and replaced.keeps_priority(attributes):
-                return None  # it keeps its price bound, and its quantity does not rise
-            price = find_price_bound(attributes, instrument, True)
-        if price is None:
-            return Reject(RejectReason.PRICE_BOUND_REQUIRED)
-        cost = budgets.lot_cost(instrument, attributes.side, price)
-        budget, lots, freed = cost.budget, attributes.quantity, 0
-        if replaced is not None:
-            lots -= replaced.cum_qty
-            freed = budgets.lot_cost(instrument, attributes.side, replaced.price).value * replaced.leaves
-        reserved = budget.reserved + cost.reservation(-freed) - cost.reservation()
-        required = cost.reservation(cost.value * lots - freed) - cost.reservation(-freed)
-        available = budget.amount - reserved
-        if required <= available:
-            return None
-        if budget.scale is not None and reserved + required <= MAX_AMOUNT:
-            self._tape.write_budget_report(BudgetExceeded(participant, budget.asset, pack_amount(reserved + required)))
-        texts = (f"{decimal_text(amount, cost.scale).decode()} {budget.asset}" for amount in (required, available))
-        return Reject(RejectReason.INSUFFICIENT_CREDIT, "required {}, available {}".format(*texts))
+        if replaced is not None and replaced.keeps_priority(attributes):
+            return None  # it needs no more funds and takes no new place in the book
+        lots = attributes.quantity - (0 if replaced is None else replaced.cum_qty)
+        least, wanted = self._find_costs(participant, attributes, lots)
+        budget, parked = self._funds.find_budget(participant, attributes), self._funds.credit[participant].parked
+        available = budget.unused + (0 if replaced is None else self._funds.find_reservation(replaced))
+        asset = find_spent_asset(self._market.instruments[attributes.symbol], attributes.side)
+        if (wanted is None or wanted > available) and position > budget.refused_through:
+            self._request(participant, asset, None if wanted is None else wanted - available)
+            return MUST_WAIT
+        if parked and position > next(iter(parked)):
+            return MUST_WAIT  # so that a participant's orders execute in the order in which it sent them
+        return None if least <= available else _build_reject(budget, asset, least, available)
 
-    def _open(self, participant: str, instrument: TradedInstrument) -> None:
-        budgets = self._market.budgets[participant].by_asset
-        for asset in (instrument.base_asset, instrument.quote_asset):
-            if asset not in budgets:
-                budgets[asset] = Budget(asset)
-                self._tape.write_budget_report(BudgetOpened(participant, asset))
+    def _find_costs(self, participant: str, attributes: OrderAttributes, lots: int) -> tuple[int, int | None]:
+        """Return the funds without which an order is rejected, and those that it could use: None if any amount."""
+        funds, instrument = self._funds, self._market.instruments[attributes.symbol]
+        price = attributes.price or find_price_bound(attributes, instrument)
+        if attributes.side is Side.BUY and _sweeps_book(attributes, instrument):
+            min_qty = 0 if attributes.options is None else attributes.options.min_qty
+            least_lots = lots if attributes.time_in_force == FILL_OR_KILL else max(1, min_qty)
+            least = funds.find_sweep_cost(participant, attributes, price, least_lots) or 0
+            return least, funds.find_sweep_cost(participant, attributes, price, lots)
+        if attributes.side is Side.BUY and not (price := price or estimate_price(attributes, instrument)):
+            return funds.find_cost(participant, attributes, 1, lots), None
+        cost = funds.find_cost(participant, attributes, price or 0, lots)
+        return cost, cost
+
+    def park(self, participant: str, parked: ParkedRequest, order: Order | None = None) -> bool:
+        """Park a request, with the order of a new one. Return False if too many are parked."""
+        credit = self._funds.credit[participant]
+        if len(credit.parked) >= MAX_PARKED:
+            return False
+        credit.park(parked)
+        if order is not None:
+            self._executor.park(order)
+        return True
+
+    def on_participant(self, participant: Participant) -> Credit | None:
+        """Apply a participant's fee rates, and turn its check on or off. Return its state if that has just ended."""
+        name, credit, ended = participant.name, self._funds.credit, None
+        is_affected = participant.credit_check or name in credit
+        with self.changing_costs(self._market.participants[name].live_positions.values() if is_affected else ()):
+            self._market.fees.set_participant(participant)
+            if participant.credit_check and name not in credit:
+                credit[name] = Credit(self._tape.cause)
+            elif not participant.credit_check and name in credit:
+                ended = credit.pop(name)
+                for asset in ended.budgets:
+                    self._funds.changed.pop((name, asset), None)
+                self._tape.write_budget_report(BudgetsClosed(name))
+        return ended
+
+    @contextmanager
+    def changing_costs(self, orders: Iterable[Order]) -> Iterator[None]:
+        """Reserve live orders again after the block has changed their cost, and request any funds that they lack."""
+        funds = self._funds
+        affected = sorted((each for each in orders if not self._market.is_parked(each)), key=attrgetter("position"))
+        for order in affected:
+            funds.reserve(order, order.leaves, 0)
+        yield
+        for order in affected:
+            funds.reserve(order, 0, order.leaves)
+        for participant, asset in funds.changed if affected else ():
+            self._request_deficit(participant, asset)
+
+    def on_instruction(self, payload: bytes) -> str | None:
+        """Apply a grant or respond to a recall. Return the participant if its parked requests may now proceed."""
+        record = try_decode(decode_budget_instruction, payload)
+        if record is None:
+            self._tape.write_input_rejected(CREDIT)
+            return None
+        credit = self._funds.credit.get(record.account)
+        budget = None if credit is None else credit.budgets.get(record.asset)
+        if isinstance(record, RecallBudget):
+            self._return_unused(record, budget or Budget())
+        # The ledger has already dropped a grant for a request from before the check was last turned off.
+        elif credit is not None and budget is not None and record.request >= credit.since:
+            self._apply_grant(record, budget)
+            return record.account
+        return None
+
+    def on_tick(self) -> None:
+        """Report the reservations that have changed, so that the ledger can show them in the balances."""
+        for participant, asset in self._funds.changed:
+            reserved = pack_amount(self._funds.credit[participant].budgets[asset].reserved)
+            self._tape.write_budget_report(BudgetReturned(participant, asset, 0, reserved, 0))
+            self._request_deficit(participant, asset)
+        self._funds.changed.clear()
+
+    def _return_unused(self, recall: RecallBudget, budget: Budget) -> None:
+        if returned := max(0, budget.unused):
+            budget.amount -= returned
+            budget.refused_through = -1  # the budget is no longer all that is free
+        amounts = pack_amount(returned), pack_amount(budget.reserved)
+        self._tape.write_budget_report(BudgetReturned(recall.account, recall.asset, *amounts, recall.recall))
+
+    def _apply_grant(self, grant: GrantBudget, budget: Budget) -> None:
+        budget.amount += int(grant.amount)
+        budget.scale, budget.is_frozen = grant.scale, grant.is_frozen
+        if int(grant.amount) >= 0:
+            budget.requested_at = 0
+        if not grant.is_short:
+            self._request_deficit(grant.account, grant.asset)
+            return
+        budget.refused_through = grant.request
+        if budget.unused < 0:
+            self._cancel_uncovered(grant.account, grant.asset, budget)
+
+    def _cancel_uncovered(self, participant: str, asset: str, budget: Budget) -> None:
+        """Cancel the newest orders that spend from a budget, until it covers the others."""
+        market = self._market
+        for _, order in sorted(market.participants[participant].live_positions.items(), reverse=True):
+            if budget.unused >= 0:
+                return
+            spent = find_spent_asset(market.instruments[order.attributes.symbol], order.attributes.side)
+            if spent == asset and not market.is_parked(order):
+                self._executor.cancel(order, CancelReason.INSUFFICIENT_CREDIT, ends_event=True)
+
+    def _request_deficit(self, participant: str, asset: str) -> None:
+        budget = self._funds.credit[participant].budgets[asset]
+        if budget.unused < 0 and budget.reserved:
+            self._request(participant, asset, -budget.unused)
+
+    def _request(self, participant: str, asset: str, amount: int | None) -> None:
+        """Request funds, unless the response to an earlier request is still expected."""
+        budget, tape = self._funds.credit[participant].budgets[asset], self._tape
+        if not budget.requested_at or is_overdue(budget.requested_at, tape.now):
+            budget.requested_at = tape.now
+            stored = None if amount is None else pack_amount(amount)
+            tape.write_budget_report(BudgetRequested(participant, asset, tape.cause, stored))
+
+
+def is_overdue(since: UtcNs, now: UtcNs) -> bool:
+    """Return whether a wait has lasted too long, or began before venue time was set back."""
+    return not 0 <= now - since < MAX_WAIT_S * SECOND_NS
+
+
+def _sweeps_book(attributes: OrderAttributes, instrument: TradedInstrument) -> bool:
+    is_continuous = instrument.phase is TradingPhase.CONTINUOUS
+    return attributes.order_type == MARKET and is_continuous and attributes.time_in_force != AT_THE_CLOSE
+
+
+def _build_reject(budget: Budget, asset: str, required: int, available: int) -> Reject:
+    if budget.is_frozen:
+        return Reject(RejectReason.INSUFFICIENT_CREDIT, "the operator has frozen the ledger account")
+    unit = to_exact(1, budget.scale)
+    amounts = round_up(required, unit), max(0, available) // unit
+    texts = (f"{decimal_text(amount, budget.scale).decode()} {asset}" for amount in amounts)
+    return Reject(RejectReason.INSUFFICIENT_CREDIT, "required {}, available {}".format(*texts))

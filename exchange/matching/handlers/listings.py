@@ -2,12 +2,13 @@
 
 from ordinal.exchange.matching.cl_ord_ids import MOVED_ORDER
 from ordinal.exchange.matching.executor import Executor
+from ordinal.exchange.matching.handlers.credit import CreditHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.trading import moved_orders
-from ordinal.exchange.records.trading.entities import Instrument
+from ordinal.exchange.records.trading.entities import Instrument, parse_decimal
 from ordinal.exchange.records.trading.order_entry import NO_ORDER
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, InstrumentSet
@@ -22,10 +23,11 @@ class ListingHandler:
     each order and trade before the change of its units. The exception is a first listing that does not start halted.
     """
 
-    def __init__(self, market: Market, tape: TapeWriter, executor: Executor) -> None:
+    def __init__(self, market: Market, tape: TapeWriter, executor: Executor, credit: CreditHandler) -> None:
         self._market = market
         self._tape = tape
         self._executor = executor
+        self._credit = credit
 
     def on_set(self, record: InstrumentSet) -> None:
         """List an instrument, or change a listed one."""
@@ -46,6 +48,8 @@ class ListingHandler:
         self._cancel_orders(instrument, CancelReason.INSTRUMENT_MOVED if record.moved_to else CancelReason.DELISTED)
         instrument.enter_phase(TradingPhase.DELISTED)
         self._tape.write_phase(instrument)
+        if record.settlement_price is not None:
+            self._tape.write_settled(record.symbol, parse_decimal(record.settlement_price))
 
     def on_moved_orders(self, payload: bytes) -> None:
         """Remember the ClOrdIDs of a ClOrdIdsMoved, or reject a malformed one."""
@@ -77,7 +81,9 @@ class ListingHandler:
                 self._tape.write_phase(instrument)
             self._cancel_orders(instrument, CancelReason.INSTRUMENT_CHANGED)
             instrument.clear_prices(self._tape.cause)
-        instrument.apply_listing(listing, self._tape.cause)
+        is_affected = self._market.credit and instrument.fee_rates != listing.fee_rates
+        with self._credit.changing_costs(instrument.orders() if is_affected else ()):
+            instrument.apply_listing(listing, self._tape.cause)
         self._tape.write_listing(instrument, listing)
 
     def _cancel_orders(self, instrument: TradedInstrument, reason: CancelReason) -> None:

@@ -7,9 +7,10 @@ from typing import NamedTuple
 
 from msgspec import structs
 
+from ordinal.exchange.matching.budgets import Credit, ParkedRequest
 from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, is_moved_order, resolve_order
 from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.handlers.credit import CreditHandler
+from ordinal.exchange.matching.handlers.credit import MUST_WAIT, WAITED_TOO_LONG, CreditHandler, is_overdue
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.order_book import Order
@@ -83,7 +84,7 @@ class OrderHandler:
     """Validates the requests that enter, change or ask about one order.
 
     `delay_ns` is the time from the gateway's receipt of a request to its sequencing. `stale` is whether it
-    is a resent request that is too old to execute.
+    is a resent request that is too old to execute. `parked` is given when a request that has waited is handled again.
     """
 
     def __init__(self, market: Market, tape: TapeWriter, executor: Executor, credit: CreditHandler) -> None:
@@ -92,8 +93,15 @@ class OrderHandler:
         self._executor = executor
         self._credit = credit
 
-    def on_new_order(self, source: OrderSource, request: NewOrder, delay_ns: int, stale: bool = False) -> None:
-        """Accept and execute a new order, or reject it."""
+    def on_new_order(
+        self,
+        source: OrderSource,
+        request: NewOrder,
+        delay_ns: int,
+        stale: bool = False,
+        parked: ParkedRequest | None = None,
+    ) -> None:
+        """Accept and execute a new order, park it until it has funds, or reject it."""
         attributes = request.attributes
         instrument = self._market.instruments.get(attributes.symbol)
         if attributes.order_type not in LIMIT_TYPES:
@@ -102,15 +110,22 @@ class OrderHandler:
                 price = instrument.sides[attributes.side][1].best()
             attributes = structs.replace(attributes, price=price)
         is_plain = instrument is not None and _is_plain(attributes, instrument)
-        reject = self._validate_request(source, request.cl_ord_id, delay_ns, stale)
-        reject = reject or self._validate_order(source, request, attributes, instrument, is_plain)
-        if reject is not None:
+        reject = None if parked else self._validate_request(source, request.cl_ord_id, delay_ns, stale)
+        reject = reject or self._validate_order(source, request, attributes, instrument, is_plain, parked is None)
+        position = self._tape.cause if parked is None else parked.position
+        if reject is None and source.participant in self._market.credit:
+            reject = self._credit.check(source.participant, attributes, position)
+        if reject is not None and reject is not MUST_WAIT:
             self._reject_order(source, request, reject)
             return
         assert instrument is not None
-        order = Order(
-            source.participant, source.session, request.route, self._tape.cause, request.cl_ord_id, attributes
-        )
+        order = Order(source.participant, source.session, request.route, position, request.cl_ord_id, attributes)
+        if reject is MUST_WAIT:
+            if not self._credit.park(
+                source.participant, parked or self._build_parked(source, request, position), order
+            ):
+                self._reject_order(source, request, reject)
+            return
         if is_plain:
             self._executor.enter_plain(instrument, order, request)
         else:
@@ -122,6 +137,8 @@ class OrderHandler:
     def on_cancel(self, source: OrderSource, request: CancelOrder) -> None:
         """Cancel an order, or reject the request. A cancel is never late or stale."""
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
+        if target is None and (target := self._resolve_parked_replace(source, request)):
+            request = structs.replace(request, order_position=target.order.position)
         reject = self._validate_request(source, request.cl_ord_id, is_cancel=True) or _validate_target(request, target)
         if reject is not None:
             self._reject_change(source, request, target, reject)
@@ -131,30 +148,46 @@ class OrderHandler:
         source.ids.remember(request.cl_ord_id, order.position, None, self._market.remembered_orders)
         self._executor.cancel(order, CancelReason.REQUESTED, _accept_change(source, request, order), ends_event=True)
 
-    def on_replace(self, source: OrderSource, request: ReplaceOrder, delay_ns: int, stale: bool = False) -> None:
-        """Replace an order, or reject the request."""
+    def on_replace(
+        self,
+        source: OrderSource,
+        request: ReplaceOrder,
+        delay_ns: int,
+        stale: bool = False,
+        parked: ParkedRequest | None = None,
+    ) -> None:
+        """Replace an order, park the request until it has funds, or reject it."""
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
-        if target is not None:
-            request = _drop_repeats(request, target.order.attributes)
-        reject = (
-            self._validate_request(source, request.cl_ord_id, delay_ns, stale)
-            or self._validate_replace(request, target)
-            or _validate_target(request, target, request.account)
-        )
+        reject = self._validate_request(source, request.cl_ord_id, delay_ns, stale, is_charged=parked is not None)
+        if reject is None and parked is None and source.participant in self._market.credit:
+            target = target or self._resolve_parked_replace(source, request)
+            reject = self._check_earlier_requests(source, request, target)
+        reject = reject or self._try_replace(source, request, target, parked.position if parked else self._tape.cause)
+        if reject is MUST_WAIT:
+            assert target is not None
+            if self._credit.park(
+                source.participant, parked or self._build_parked(source, request, target.order.position)
+            ):
+                return
         if reject is not None:
             self._reject_change(source, request, target, reject)
-            return
-        assert target is not None
-        order, instrument = target.order, self._market.instruments[request.symbol]
-        attributes = _merge_attributes(order, request)
-        is_plain = _is_plain(attributes, instrument)
-        reject = self._validate_change(order, attributes, request, instrument, is_plain)
-        if reject is None:
-            self._executor.replace(order, attributes, _accept_change(source, request, order), is_plain)
-            if instrument.has_stops:
-                self._executor.run_stops(instrument)
-        else:
-            self._reject_change(source, request, target, reject)
+
+    def release(self, participant: str, credit: Credit) -> None:
+        """Handle a participant's parked requests again, oldest first, until one still has to wait."""
+        ids = self._market.participants[participant]
+        while credit.parked:
+            parked = credit.unpark(next(iter(credit.parked)))
+            source, request = OrderSource(participant, parked.session, ids), parked.request
+            if isinstance(request, NewOrder):
+                self._executor.unpark(ids.live_positions[parked.position])
+            if is_overdue(parked.time, self._tape.now):  # the market may have moved, so even funds come too late
+                self.reject(source, request, WAITED_TOO_LONG)
+            elif isinstance(request, NewOrder):
+                self.on_new_order(source, request, 0, parked=parked)
+            else:
+                self.on_replace(source, request, 0, parked=parked)
+            if parked.position in credit.parked:
+                return
 
     def on_invalid(self, source: OrderSource, request: InvalidOrder | InvalidRequest, stale: bool = False) -> None:
         """Reject a request with the gateway's reason, unless a reason of higher precedence applies."""
@@ -172,7 +205,7 @@ class OrderHandler:
             self._reject_change(source, request, target, reject)
 
     def reject(self, source: OrderSource, request: NewOrder | ChangeRequest, reject: Reject) -> None:
-        """Reject a request at a sandbox's wish, unless its participant or ClOrdID gives another reason."""
+        """Reject a request without executing it, unless its participant or ClOrdID gives another reason."""
         reject = self._validate_request(source, request.cl_ord_id, is_cancel=True) or reject
         if isinstance(request, NewOrder):
             self._reject_order(source, request, reject)
@@ -213,15 +246,64 @@ class OrderHandler:
         else:
             self.on_invalid(source, request, stale)
 
+    def _try_replace(
+        self, source: OrderSource, request: ReplaceOrder, target: ResolvedOrder | None, position: int
+    ) -> Reject | None:
+        """Execute a replace that was sequenced at `position`, or return why not."""
+        if target is not None:
+            request = _drop_repeats(request, target.order.attributes)
+        if reject := self._validate_replace(request, target) or _validate_target(request, target, request.account):
+            return reject
+        assert target is not None
+        order, instrument = target.order, self._market.instruments[request.symbol]
+        attributes = _merge_attributes(order, request)
+        is_plain = _is_plain(attributes, instrument)
+        reject = self._validate_change(order, attributes, request, instrument, is_plain)
+        if reject is None and order.participant in self._market.credit:
+            reject = self._credit.check(order.participant, attributes, position, order)
+        if reject is None:
+            self._executor.replace(order, attributes, _accept_change(source, request, order), is_plain)
+            if instrument.has_stops:
+                self._executor.run_stops(instrument)
+        return reject
+
+    def _build_parked(
+        self, source: OrderSource, request: NewOrder | ReplaceOrder, order_position: int
+    ) -> ParkedRequest:
+        return ParkedRequest(self._tape.cause, self._tape.now, source.session, request, order_position)
+
+    def _resolve_parked_replace(self, source: OrderSource, request: CancelOrder | ReplaceOrder) -> ResolvedOrder | None:
+        """Find the order of a request whose OrigClOrdID(41) is that of a replace that is still parked."""
+        credit = self._market.credit.get(source.participant)
+        if credit is None or request.order_position is not None or request.orig_cl_ord_id not in credit.parked_replaces:
+            return None
+        return resolve_order(source.ids, "", credit.parked_replaces[request.orig_cl_ord_id])
+
+    def _check_earlier_requests(
+        self, source: OrderSource, request: ReplaceOrder, target: ResolvedOrder | None
+    ) -> Reject | None:
+        """Return MUST_WAIT if a replace can be validated only after a parked request about the same order."""
+        credit = self._market.credit[source.participant]
+        if request.cl_ord_id in credit.parked_replaces:
+            return Reject(RejectReason.DUPLICATE_CL_ORD_ID)
+        position = None if target is None else target.order.position
+        return MUST_WAIT if position in credit.parked or position in credit.parked_replaces.values() else None
+
     def _validate_request(
-        self, source: OrderSource, cl_ord_id: str, delay_ns: int = 0, stale: bool = False, is_cancel: bool = False
+        self,
+        source: OrderSource,
+        cl_ord_id: str,
+        delay_ns: int = 0,
+        stale: bool = False,
+        is_cancel: bool = False,
+        is_charged: bool = False,
     ) -> Reject | None:
         if source.ids is None:
             return Reject(RejectReason.UNKNOWN_PARTICIPANT)
         if source.ids.is_used(cl_ord_id):
             return Reject(RejectReason.DUPLICATE_CL_ORD_ID)
-        quotas = self._market.quotas
-        if not is_cancel and (reject := quotas.admit(source.participant, _ORDERS, ORDER_RECORDS, self._tape.now)):
+        quotas, is_free = self._market.quotas, is_cancel or is_charged
+        if not is_free and (reject := quotas.admit(source.participant, _ORDERS, ORDER_RECORDS, self._tape.now)):
             return reject
         limit = self._market.stall_timeout_ns
         if delay_ns > limit:
@@ -243,6 +325,7 @@ class OrderHandler:
         attributes: OrderAttributes,
         instrument: TradedInstrument | None,
         is_plain: bool,
+        is_new: bool,
     ) -> Reject | None:
         if instrument is None:
             return Reject(RejectReason.UNKNOWN_SYMBOL)
@@ -270,11 +353,9 @@ class OrderHandler:
             max_open_orders = limits.max_open_orders or max_open_orders
         assert source.ids is not None
         open_orders = len(source.ids.live)
-        if open_orders >= max_open_orders and can_stay_open(attributes, instrument):
+        if open_orders >= max_open_orders and is_new and can_stay_open(attributes, instrument):
             return Reject(RejectReason.TOO_MANY_OPEN_ORDERS, f"open {open_orders}, limit {max_open_orders}")
-        return (
-            self._credit.check(source.participant, attributes) if source.participant in self._market.budgets else None
-        )
+        return None
 
     def _check_options(
         self, attributes: OrderAttributes, named: OrderOptions | None, is_replace: bool = False
@@ -312,12 +393,9 @@ class OrderHandler:
             is_reduced = order.cum_qty < attributes.quantity < order.attributes.quantity
             if is_reduced or not order.keeps_priority(attributes):
                 return reject
-        market, participant = self._market, order.participant
-        limits = market.limits.get(participant)
+        limits = self._market.limits.get(order.participant)
         reject = None if limits is None else check_max_notional(limits, attributes, instrument)
-        if reject is not None and not order.keeps_priority(attributes):
-            return reject
-        return self._credit.check(participant, attributes, order) if participant in market.budgets else None
+        return reject if reject is not None and not order.keeps_priority(attributes) else None
 
     def _validate_replace(self, request: ReplaceOrder, target: ResolvedOrder | None) -> Reject | None:
         instrument = self._market.instruments.get(request.symbol)

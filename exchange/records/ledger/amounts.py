@@ -42,12 +42,3 @@ def to_exact(value: int, decimals: int) -> int:
 def round_up(exact: int, unit: int) -> int:
     """Convert an exact amount to minor units, rounding up. `unit` is one minor unit as an exact amount."""
     return -(-exact // unit)
-
-
-def charge(exact: int, prepaid: int, unit: int) -> tuple[int, int]:
-    """Return the minor units that a fill takes from a credit budget, and the exact amount that is prepaid afterwards.
-
-    The matcher and the transactor both use this, so that a budget and its hold fall by the same amount.
-    """
-    cost = round_up(exact - prepaid, unit)
-    return cost, prepaid + cost * unit - exact

@@ -1,28 +1,20 @@
 """Records of pre-trade credit (docs/internals/credit.md).
 
-A budget is the amount of one asset that a participant may spend in one symbol partition. Amounts are in minor units.
+A budget is the amount of one asset that a participant may spend in one symbol partition. Its amounts are exact
+(ordinal.exchange.records.ledger.amounts), so the matcher never rounds.
 """
 
 from collections.abc import Callable
-from typing import Annotated
 
 import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.amounts import InputAmount, Scale
+from ordinal.exchange.records.ledger.amounts import Amount, Scale, WideAmount
 from ordinal.exchange.records.ledger.names import Text
 
 CREDIT = "credit"
-"""The stream of a symbol partition in which the risk decoder instructs the matcher."""
-
-BUDGETS = "budgets"
-"""The stream of a symbol partition in which the matcher reports. The clearing partitioner forwards it."""
-
-RISK = "risk"
-"""The stream of the clearing partition in which the risk decoder instructs the transactor."""
-
-_Unsigned = Annotated[int, msgspec.Meta(ge=0)] | Annotated[str, msgspec.Meta(pattern=r"\A[1-9][0-9]{0,39}\Z")]
+"""The stream of a symbol partition in which the risk decoder relays the ledger's instructions to the matcher."""
 
 
 class CreditRecord(Payload, frozen=True):
@@ -32,72 +24,77 @@ class CreditRecord(Payload, frozen=True):
     asset: Text
 
 
-class GrantBudget(CreditRecord, frozen=True, tag=Kind.GRANT_BUDGET.value):
-    """Adds an amount that the ledger already holds to the matcher's budget, and gives the asset's scale."""
+class BudgetRequested(CreditRecord, frozen=True, tag=Kind.BUDGET_REQUESTED.value):
+    """The matcher needs `amount` more or, if that is None, all free funds. `request` is the position of its cause."""
 
-    amount: _Unsigned
-    scale: Scale
-
-
-class RecallBudget(CreditRecord, frozen=True, tag=Kind.RECALL_BUDGET.value):
-    """Asks the matcher to return up to `amount` of its unused budget and, with `share`, half of what remains."""
-
-    amount: _Unsigned
-    share: bool
-
-
-class BudgetOpened(CreditRecord, frozen=True, tag=Kind.BUDGET_OPENED.value):
-    """The matcher has created an empty budget, because one of its instruments uses the asset."""
+    request: int
+    amount: WideAmount | None
 
 
 class BudgetReturned(CreditRecord, frozen=True, tag=Kind.BUDGET_RETURNED.value):
-    """The response to a RecallBudget: the matcher will not spend `amount`, which may be 0."""
+    """The matcher gives up `amount`, which may be 0, and its open orders need `reserved` of the rest.
 
-    amount: _Unsigned
+    `recall` is that of the RecallBudget to which this responds, or 0 if it only reports a change of `reserved`.
+    """
+
+    amount: WideAmount
+    reserved: WideAmount
+    recall: int
 
 
-class BudgetExceeded(CreditRecord, frozen=True, tag=Kind.BUDGET_EXCEEDED.value):
-    """The matcher rejected a request. A budget of `amount` would cover it and the open orders."""
+class BudgetsClosed(Payload, frozen=True, tag=Kind.BUDGETS_CLOSED.value):
+    """The matcher no longer checks a participant, and has dropped its budgets."""
 
-    amount: _Unsigned
+    account: Text
 
 
-class AllocateBudget(CreditRecord, frozen=True, tag=Kind.ALLOCATE_BUDGET.value):
-    """Adds up to `amount` to the hold of a partition's budget, from funds that are available and not set aside."""
+class GrantBudget(CreditRecord, frozen=True, tag=Kind.GRANT_BUDGET.value):
+    """An effect: adds `amount` to the budget in `partition`, in response to the BudgetRequested `request`.
 
-    amount: _Unsigned
+    `is_short` means that the account has no more free funds anywhere. A negative amount is not a response: it takes
+    back funds that the account no longer has. `scale` is that of the asset, for the text of a reject.
+    """
+
     partition: Text
+    request: int
+    amount: WideAmount
+    scale: Scale
+    is_short: bool = False
+    is_frozen: bool = False
 
 
-class SetAside(CreditRecord, frozen=True, tag=Kind.SET_ASIDE.value):
-    """Keeps `amount` out of budgets, in place of the previous amount. Each withdrawal reduces it."""
+class RecallBudget(CreditRecord, frozen=True, tag=Kind.RECALL_BUDGET.value):
+    """An effect: asks the matcher of `partition` for its unused budget. `recall` is the id of this transaction."""
 
-    amount: InputAmount
+    partition: Text
+    recall: int
+
+
+class AdjustBudgets(CreditRecord, frozen=True, tag=Kind.ADJUST_BUDGETS.value):
+    """The operation of a transaction in which the transactor grants or recalls budgets."""
 
 
 class BudgetChanged(CreditRecord, frozen=True, tag=Kind.BUDGET_CHANGED.value):
-    """An effect: `amount` is now held for a partition's budget. `change` is the difference, which may be 0."""
+    """An effect: the ledger's account of a budget, with its latest request and the last that it knows of `reserved`."""
 
     partition: str
-    amount: _Unsigned
-    change: InputAmount
-    scale: Scale
+    request: int
+    amount: Amount = 0
+    reserved: Amount = 0
 
 
-class SetAsideChanged(CreditRecord, frozen=True, tag=Kind.SET_ASIDE_CHANGED.value):
-    """The effect of a SetAside or a withdrawal: `amount` is now kept out of budgets."""
+class ParticipantChanged(Payload, frozen=True, tag=Kind.PARTICIPANT_CHANGED.value):
+    """An effect: an account belongs to a participant, whose balances may fall below zero by `credit_lines`.
 
-    amount: _Unsigned
+    The lines are in minor units, by asset.
+    """
+
+    account: str
+    credit_lines: dict[str, Amount] = {}
 
 
 BudgetInstruction = GrantBudget | RecallBudget
-BudgetReport = BudgetOpened | BudgetReturned | BudgetExceeded
+BudgetReport = BudgetRequested | BudgetReturned | BudgetsClosed
 
 decode_budget_instruction: Callable[[bytes], BudgetInstruction] = msgspec.msgpack.Decoder(BudgetInstruction).decode
 """Decode a record of the `credit` stream. Raises one of DECODE_ERRORS if it is malformed."""
-
-decode_budget_report: Callable[[bytes], BudgetReport] = msgspec.msgpack.Decoder(BudgetReport).decode
-"""Decode a record of the `budgets` stream. Raises one of DECODE_ERRORS if it is malformed."""
-
-decode_allocation: Callable[[bytes], AllocateBudget] = msgspec.msgpack.Decoder(AllocateBudget).decode
-"""Decode a record of the `risk` stream. Raises one of DECODE_ERRORS if it is malformed."""

@@ -16,9 +16,12 @@ FEES = "@fees"
 ROUNDING = "@rounding"
 """Takes the difference between what one side of a trade pays and the other receives, after rounding."""
 
+SETTLEMENT = "@settlement"
+"""The other side of each converted position while a contract is settled. It is opened on first use, and ends at 0."""
+
 SYSTEM_ACCOUNTS = (EXTERNAL, FEES, ROUNDING)
 
-RESERVED_ACCOUNTS = (EXTERNAL, ROUNDING)
+RESERVED_ACCOUNTS = (EXTERNAL, ROUNDING, SETTLEMENT)
 """The accounts that may be negative, and that no submitter may therefore name."""
 
 MAX_TEXT_LENGTH = 128

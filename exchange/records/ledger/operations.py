@@ -11,9 +11,8 @@ import msgspec
 from ordinal.exchange.records.codec import MAX_INT, Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.ledger.amounts import InputAmount, Scale
-from ordinal.exchange.records.ledger.credit import SetAside
 from ordinal.exchange.records.ledger.names import Text
-from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.reference_data import InstrumentSet, LimitSet, ParticipantSet
 from ordinal.times import DAY_S
 
 MAX_BINARY_BYTES = 60 * 1024
@@ -161,7 +160,7 @@ class Chain(Payload, frozen=True, tag=Kind.CHAIN.value):
 
 
 _AdminOperation = DefineAsset | RegisterFunction | RemoveFunction | FreezeAccount | UnfreezeAccount
-Operation = ChainableOperation | Chain | _AdminOperation | SetAside
+Operation = ChainableOperation | Chain | _AdminOperation
 
 
 class Submission(Payload, frozen=True, tag=Kind.SUBMISSION.value):
@@ -178,8 +177,11 @@ class Submission(Payload, frozen=True, tag=Kind.SUBMISSION.value):
     memo: Annotated[str, msgspec.Meta(max_length=MAX_MEMO_LENGTH)] = ""
 
 
-LedgerRefdata = DefineAsset | LimitSet
-"""The records of the `refdata` stream. A LimitSet names a field of LedgerLimits, or `remembered_trades`."""
+LedgerRefdata = DefineAsset | LimitSet | ParticipantSet | InstrumentSet
+"""The records of the `refdata` stream. Only cash-settled instruments are among them.
+
+A LimitSet names a field of LedgerLimits, or `remembered_trades`.
+"""
 
 decode_submission: Callable[[bytes], Submission] = msgspec.msgpack.Decoder(Submission).decode
 """Decode and validate a submission. Raises one of DECODE_ERRORS if it is malformed."""

@@ -21,12 +21,6 @@ class InstrumentListed(Payload, frozen=True, tag=Kind.INSTRUMENT_LISTED.value):
     quantity_decimals: Scale
 
 
-class ParticipantListed(Payload, frozen=True, tag=Kind.PARTICIPANT_LISTED.value):
-    """Opens the account with the participant's name, unless it exists."""
-
-    participant: Text
-
-
 class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
     """The participant `buyer` bought from `seller`. Missing accounts and assets are created.
 
@@ -79,27 +73,45 @@ class TradeNotCleared(Payload, frozen=True, tag=Kind.TRADE_NOT_CLEARED.value):
     position: int
 
 
-class Remainder(Payload, frozen=True, tag=Kind.REMAINDER.value):
-    """An effect: what rounding now leaves of an account's trades in one asset of an instrument, in exact amounts.
+class SettleContract(Payload, frozen=True, tag=Kind.SETTLE_CONTRACT.value):
+    """Converts every position in the contract `asset` to cash, at `price / 10**price_decimals` of its quote asset."""
 
-    `owed` is the exact sum of the trades minus the sum of their entries. `prepaid` is, by symbol partition, what the
-    account's credit budget has been charged beyond the exact cost of its fills.
+    asset: Text
+    price: InputAmount
+    price_decimals: Scale
+
+
+class ConvertPositions(Payload, frozen=True, tag=Kind.CONVERT_POSITIONS.value):
+    """The operation of a transaction that converts some of the positions in a settled contract to cash."""
+
+    asset: str
+
+
+class Contract(Payload, frozen=True, tag=Kind.CONTRACT.value):
+    """An effect: `asset` is a cash-settled contract, which only trades and its settlement may move.
+
+    `settlement` is None while it trades. `has_positions` is whether any remain to be converted after that.
+    """
+
+    asset: str
+    quote: str
+    settlement: SettleContract | None = None
+    has_positions: bool = False
+
+
+class Remainder(Payload, frozen=True, tag=Kind.REMAINDER.value):
+    """An effect: the exact sum of an account's trades in an asset exceeds the sum of their entries by `amount`.
+
+    This is an exact amount, and less than one minor unit.
     """
 
     account: str
-    symbol: str
     asset: str
-    owed: Amount = 0
-    prepaid: dict[str, Amount] = {}
-
-    @property
-    def key(self) -> tuple[str, str, str]:
-        """The account, the symbol and the asset."""
-        return self.account, self.symbol, self.asset
+    amount: Amount = 0
 
 
 MarketRecord = (
-    InstrumentListed | ParticipantListed | TradeExecuted | TradeBusted | TradeCorrected | TradeNotCleared | BudgetReport
+    InstrumentListed | TradeExecuted | TradeBusted | TradeCorrected | TradeNotCleared | SettleContract | BudgetReport
 )
 
 decode_market_record: Callable[[bytes], MarketRecord] = msgspec.msgpack.Decoder(MarketRecord).decode

@@ -1,6 +1,7 @@
 """The `transactions` stream: the output of the transactor.
 
-Every input record except a clock tick yields exactly one Transaction. A tick yields one for each hold that it expires.
+Every input record except a clock tick yields exactly one Transaction, in the order of its stream. The transactor adds
+its own for expired holds, credit budgets and the positions in a settled contract.
 """
 
 from collections.abc import Callable
@@ -12,14 +13,27 @@ import msgspec
 from ordinal.exchange.records.codec import Options, Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.ledger.amounts import Amount
-from ordinal.exchange.records.ledger.credit import AllocateBudget, BudgetChanged, SetAsideChanged
+from ordinal.exchange.records.ledger.credit import AdjustBudgets, BudgetChanged, BudgetInstruction, ParticipantChanged
 from ordinal.exchange.records.ledger.names import ROUNDING, TRADES_PREFIX
 from ordinal.exchange.records.ledger.operations import LedgerRefdata, Leg, Operation, Reversal
-from ordinal.exchange.records.ledger.trades import MarketRecord, Remainder, TradeCorrected, TradeExecuted
+from ordinal.exchange.records.ledger.trades import (
+    Contract,
+    ConvertPositions,
+    MarketRecord,
+    Remainder,
+    TradeCorrected,
+    TradeExecuted,
+)
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.times import UtcNs
+
+OWN_SOURCE = "transactor"
+"""The `source` of the transactions that adjust budgets or convert positions, which have no input record.
+
+Their `source_position` is the partition position of the record after which they were made.
+"""
 
 ENTRIES_BEFORE_FEES = 4
 MAX_ENTRIES = 256
@@ -50,15 +64,15 @@ class Status(IntEnum):
     INVALID_AMOUNT = 11
     """The amount is not between 1 and 2**127 - 1 minor units."""
     RESERVED = 12
-    """The operation names `@external` or `@rounding`, or calls `trade_fee`."""
+    """The operation names `@external`, `@rounding` or `@settlement`, or calls `trade_fee`."""
     SAME_ACCOUNT = 13
     UNKNOWN_ACCOUNT = 14
     UNKNOWN_ASSET = 15
     ACCOUNT_EXISTS = 16
     ASSET_EXISTS = 17
     """The asset is already defined with another scale."""
-    UNKNOWN_BUDGET = 18
-    """The account is not a credit-checked participant, or no instrument uses the asset."""
+    CONTRACT_ASSET = 18
+    """The asset is a cash-settled contract, which only trades move."""
 
     HOLD_EXISTS = 20
     """An open or recently closed hold has this name."""
@@ -100,7 +114,7 @@ class AlertReason(IntEnum):
     """Why a trade needs the operator's attention."""
 
     OVERDRAFT = 1
-    """The trade reduced an available balance to less than zero."""
+    """A balance is below zero, or below its credit line, after a trade, a settlement or a change of the line."""
     OUT_OF_RANGE = 2
     """An amount or a balance is outside the 128-bit range. It is still exact."""
     FEE_FAILED = 4
@@ -206,7 +220,9 @@ Effect = (
     | FunctionChanged
     | ValueSet
     | BudgetChanged
-    | SetAsideChanged
+    | BudgetInstruction
+    | ParticipantChanged
+    | Contract
     | Remainder
 )
 """A change of state other than a balance."""
@@ -252,7 +268,16 @@ class Details(Options, frozen=True):
 
 NO_DETAILS = Details()
 
-AnyOperation = Operation | LedgerRefdata | MarketRecord | ExpireHold | AllocateBudget | RecordsLost | ClockAccepted
+AnyOperation = (
+    Operation
+    | LedgerRefdata
+    | MarketRecord
+    | ExpireHold
+    | AdjustBudgets
+    | ConvertPositions
+    | RecordsLost
+    | ClockAccepted
+)
 """Everything that can cause a transaction. Submitters can send only an Operation."""
 
 
@@ -296,7 +321,7 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
 
     def reversal(self) -> Reversal:
         """Return the operation that reverses this transaction. It has no legs for a trade, which needs a bust."""
-        entries = () if isinstance(self.operation, TradeExecuted) else self.entries
+        entries = () if isinstance(self.operation, TradeExecuted | ConvertPositions) else self.entries
         return Reversal(self.id, tuple(Leg(each.account, each.asset, each.amount) for each in entries if each.amount))
 
 

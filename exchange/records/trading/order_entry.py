@@ -59,7 +59,7 @@ BOOK_SIDES: Mapping[int, int] = {int(side): int(Side.BUY if side is Side.BUY els
 class OrdStatus(IntEnum):
     """FIX OrdStatus(39). Each value is the FIX character read as a hexadecimal digit.
 
-    The last five occur only in a sandbox.
+    The last five occur only in a sandbox, except that an order that waits for funds is PENDING_NEW.
     """
 
     NEW = 0

@@ -18,6 +18,7 @@ from ordinal.exchange.records.trading.entities import (
     Account,
     Asset,
     Calendar,
+    DecimalText,
     Instrument,
     Participant,
     Session,
@@ -74,16 +75,21 @@ class InstrumentDelisted(Payload, frozen=True, tag=Kind.INSTRUMENT_DELISTED.valu
     """Ends trading in a listed instrument in this partition, and cancels its orders.
 
     `moved_to` is the partition that will list the instrument next, or None if this is not part of a move.
+    With `settlement_price`, the ledger converts the positions in a cash-settled instrument, which ends for good.
     """
 
     symbol: _Text
     who: str = CONFIG
     why: str = ""
     moved_to: _Text | None = None
+    settlement_price: DecimalText | None = None
 
 
 class ParticipantSet(Payload, frozen=True, tag=Kind.PARTICIPANT_SET.value):
-    """Lets a participant trade, or replaces its limits. It keeps its first `user_partition` and `credit_check`."""
+    """Lets a participant trade, or replaces its settings. It keeps its first `user_partition`.
+
+    The ledger deposits the `opening_balances` of its first record.
+    """
 
     participant: Participant
     who: str = CONFIG

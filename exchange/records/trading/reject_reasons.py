@@ -101,10 +101,10 @@ class RejectReason(IntEnum):
     """The order's value exceeds the participant's maximum notional."""
     TOO_MANY_OPEN_ORDERS = 89
     """The participant has its maximum number of open orders in this partition."""
-    PRICE_BOUND_REQUIRED = 32
-    """A credit-checked participant sent a market or stop order, and no price band or protection bounds its price."""
+    CREDIT_UNAVAILABLE = 32
+    """The request waited for funds, and the ledger did not respond in time or too many requests were waiting."""
     INSUFFICIENT_CREDIT = 33
-    """The order needs more than the unused part of the participant's budget in this partition."""
+    """The order needs more than the participant's free funds and credit line."""
     TRADE_TOO_OLD = 120
     """The trade to bust or correct precedes the matcher's window of trades."""
     UNKNOWN_TRADE = 121

@@ -14,6 +14,7 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.ledger.credit import BudgetReport
 from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Identifiers, Units
 from ordinal.exchange.records.trading.fees import Fee as Fee
 from ordinal.exchange.records.trading.operator_commands import KillScope
@@ -64,6 +65,8 @@ class CancelReason(IntEnum):
     """The order would have caused a volatility auction, which it may not."""
     THROUGH_BAND = 13
     """A resting bid above the price band or offer below it met an order, and no volatility auction could start."""
+    INSUFFICIENT_CREDIT = 33
+    """A credit-checked participant's funds cover no more of a market order, or no longer cover an open order."""
     THROTTLED = 51
     """The order needed a long search of the book, and its participant had used up its quota for searches."""
     INSTRUMENT_CHANGED = 60
@@ -430,6 +433,19 @@ class ListingChanged(TapeRecord, frozen=True, tag=Kind.LISTING_CHANGED.value):
     identifiers: Identifiers = NO_IDENTIFIERS
 
 
+class ContractSettled(TapeRecord, frozen=True, tag=Kind.CONTRACT_SETTLED.value):
+    """A cash-settled instrument was delisted, and its positions are worth `price`, as (mantissa, decimals)."""
+
+    symbol: str
+    price: tuple[int, int]
+
+
+class BudgetReported(TapeRecord, frozen=True, tag=Kind.BUDGET_REPORTED.value):
+    """A report for the ledger, which must receive it in order with the trades. It takes no ordinal."""
+
+    report: BudgetReport
+
+
 class KillSwitchChanged(TapeRecord, frozen=True, tag=Kind.KILL_SWITCH_CHANGED.value):
     """A kill switch was activated or lifted. The cancels of `orders` orders precede this record."""
 
@@ -481,6 +497,8 @@ TapePayload = (
     | AuctionIndicated
     | InstrumentStateChanged
     | ListingChanged
+    | ContractSettled
+    | BudgetReported
     | KillSwitchChanged
     | CommandRejected
     | InputRejected

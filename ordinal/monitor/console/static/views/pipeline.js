@@ -24,7 +24,7 @@ const STAGES = new Map(
     ["clock:clearing", 3, 4, "Clearing clocks", "Publish clock ticks"],
     ["clearing", 4, 3, "Clearing partition", "Operations and transactions", "Unsettled"],
     ["transactor:clearing", 4, 4, "Transactors", "Book trades and transfers"],
-    ["risk:clearing", 5, 4, "Risk", "Allocates credit budgets"],
+    ["risk:clearing", 5, 4, "Risk", "Relays credit budgets"],
     ["ledger", 5, 3, "Ledger service", "Balances and the ledger API", "In flight"],
     ["log", 1, 3, "Log", "Stores every partition", "Lag"],
   ].map(([id, column, row, title, purpose, lagTitle = "Lag"]) => [id, { column, row, title, purpose, lagTitle }]),

@@ -1,0 +1,121 @@
+"""Divides the funds of credit-checked participants among the symbol partitions (docs/internals/credit.md).
+
+Whatever needs funds that are not spare waits in a queue for its account and asset. For the first in the queue, the
+unused budgets of the other partitions are recalled. It is then served with all that there is.
+"""
+
+from collections.abc import Callable, Iterable
+
+from ordinal.exchange.ledger.transactor.budgets import choose_grant, find_budget, find_spare, grant_budget
+from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
+from ordinal.exchange.ledger.transactor.ledger import Demand, FundsKey, Ledger
+from ordinal.exchange.records.ledger.credit import (
+    AdjustBudgets,
+    BudgetReport,
+    BudgetRequested,
+    BudgetReturned,
+    RecallBudget,
+)
+from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX
+from ordinal.times import SECOND_NS, UtcNs
+
+MAX_RECALL_NS = 2 * SECOND_NS
+"""How long anything waits for a recall, so that a stopped partition cannot block the funds outside its budget."""
+
+
+class Allocator:
+    """Serves the ledger's `demands`.
+
+    `emit` applies and outputs a transaction. `resume` executes the submission that has waited, given its stream.
+    """
+
+    def __init__(
+        self,
+        ledger: Ledger,
+        emit: Callable[[TransactionBuilder, AdjustBudgets], None],
+        resume: Callable[[str, UtcNs], None],
+    ) -> None:
+        self._ledger = ledger
+        self._emit = emit
+        self._resume = resume
+        self._due: dict[FundsKey, None] = {}
+        """The queues that `serve` must look at. It is empty between input records."""
+
+    def add(self, key: FundsKey, demand: Demand) -> None:
+        """Queue a demand. Call `serve` afterwards."""
+        self._ledger.demands.setdefault(key, []).append(demand)
+        self._due[key] = None
+
+    def on_report(self, partition: str, report: BudgetReport, now: UtcNs) -> None:
+        """Take a matcher's report that has been booked. Call `serve` afterwards."""
+        demands = self._ledger.demands
+        if isinstance(report, BudgetRequested):
+            self.add((report.account, report.asset), Demand(partition, now, report.request, report.amount))
+        elif isinstance(report, BudgetReturned):
+            key = report.account, report.asset
+            if key in demands and demands[key][0].recall == report.recall and partition in demands[key][0].awaited:
+                demands[key][0].awaited.remove(partition)
+                self._due[key] = None
+        else:
+            for key in [key for key in demands if key[0] == report.account]:
+                demands[key] = [demand for demand in demands[key] if demand.source != partition]
+                self._due[key] = None
+
+    def expire(self) -> None:
+        """Make `serve` end the waits that have lasted too long."""
+        self._due |= dict.fromkeys(self._ledger.demands)
+
+    def serve(self, now: UtcNs) -> None:
+        """Serve the demands that need not wait any longer, and start the recalls for the others."""
+        demands = self._ledger.demands
+        while self._due:
+            key = next(iter(self._due))
+            del self._due[key]
+            while demands.get(key) and self._is_ready(key, demands[key][0], now):
+                demand = demands[key].pop(0)
+                if demand.source.startswith(OPERATIONS_PREFIX):
+                    self._resume(demand.source, now)
+                else:
+                    self._grant(key, demand, now)
+            if not demands.get(key):
+                demands.pop(key, None)
+
+    def revoke_uncovered(self, keys: Iterable[FundsKey], now: UtcNs) -> None:
+        """Take back budgets that exceed the funds, as after a bust. A matcher that needs them requests them again."""
+        for account, asset in keys:
+            if budgets := self._ledger.state.list_budgets(account, asset):
+                builder = TransactionBuilder(self._ledger, now)
+                deficit = -find_spare(builder, account, asset)
+                for budget in budgets:
+                    if (revoked := min(deficit, int(budget.amount))) > 0:
+                        grant_budget(builder, budget, budget.request, -revoked, is_short=False)
+                        deficit -= revoked
+                if builder.effects:
+                    self._emit(builder, AdjustBudgets(account, asset))
+
+    def _is_ready(self, key: FundsKey, demand: Demand, now: UtcNs) -> bool:
+        """Return whether the first demand of a queue can be served. Otherwise start its recall, unless it has one."""
+        builder = TransactionBuilder(self._ledger, now)
+        budget = find_budget(builder, demand.source, *key)
+        if is_overdue(demand.since, now) or (budget and not choose_grant(builder, budget, demand.wanted)[1]):
+            return True
+        if not demand.recall:
+            # Even a partition without this asset is asked, because its response follows its trades and their proceeds.
+            demand.awaited = [name for name in builder.state.budgets.get(key[0], ()) if name != demand.source]
+            demand.recall = builder.state.last_id + 1
+            builder.effects += (RecallBudget(*key, partition, demand.recall) for partition in demand.awaited)
+            if demand.awaited:
+                self._emit(builder, AdjustBudgets(*key))
+        return not demand.awaited
+
+    def _grant(self, key: FundsKey, demand: Demand, now: UtcNs) -> None:
+        builder = TransactionBuilder(self._ledger, now)
+        budget = find_budget(builder, demand.source, *key)
+        assert budget is not None  # closing it removes its demands
+        grant_budget(builder, budget, demand.request, *choose_grant(builder, budget, demand.wanted))
+        self._emit(builder, AdjustBudgets(*key))
+
+
+def is_overdue(since: UtcNs, now: UtcNs) -> bool:
+    """Return whether a wait for a recall has lasted too long, or began before venue time was set back."""
+    return not 0 <= now - since < MAX_RECALL_NS

@@ -1,0 +1,44 @@
+"""Converts the positions in a settled contract to cash (docs/operators/settlement.md).
+
+A converted position is 0, so the balances themselves show what remains to be done, also after a crash or a later bust.
+"""
+
+from itertools import islice
+
+from msgspec.structs import replace
+
+from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
+from ordinal.exchange.ledger.transactor.trades import add_balance_alerts, add_exact_entry, add_rounding_entries
+from ordinal.exchange.records.ledger.amounts import to_exact
+from ordinal.exchange.records.ledger.names import SETTLEMENT
+from ordinal.exchange.records.ledger.trades import Contract
+
+POSITIONS_PER_TRANSACTION = 64
+
+TRANSACTIONS_PER_STEP = 32
+"""The most transactions for one input record. The rest follow at the next clock ticks, so that trades need not wait."""
+
+
+def list_holders(state: LedgerState, asset: str, limit: int) -> list[str]:
+    """Return up to `limit` accounts that have a position in a contract, in the order in which they were opened."""
+    holders = (name for name, account in state.accounts.items() if account.balances.get(asset, (0, 0))[0])
+    return list(islice((name for name in holders if name != SETTLEMENT), limit))
+
+
+def convert_positions(builder: TransactionBuilder, contract: Contract, holders: list[str], is_last: bool) -> None:
+    """Close the positions of `holders` against `@settlement`. A short position pays, even if that overdraws it."""
+    asset, terms = contract.asset, contract.settlement
+    assert terms is not None
+    value = to_exact(int(terms.price), terms.price_decimals + builder.scale(asset))  # of one minor unit
+    positions = {holder: builder.balance(holder, asset)[0] for holder in holders}
+    if positions:
+        builder.open_if_missing(SETTLEMENT)
+        positions[SETTLEMENT] = -sum(positions.values())
+    for account, position in positions.items():
+        builder.add_entry(account, asset, -position)
+        add_exact_entry(builder, account, contract.quote, position * value)
+    add_rounding_entries(builder)
+    add_balance_alerts(builder)
+    if is_last:
+        builder.effects.append(replace(contract, has_positions=False))

@@ -1,0 +1,110 @@
+"""What the orders of credit-checked participants reserve and spend (docs/members/rules.md, credit checks)."""
+
+from collections.abc import Mapping
+from itertools import islice
+
+from ordinal.exchange.matching.budgets import Budget, Credit, find_lot_cost, find_spent_asset
+from ordinal.exchange.matching.fee_rates import FeeRates
+from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.matching.order_types import STOP
+from ordinal.exchange.records.ledger.amounts import to_exact
+from ordinal.exchange.records.trading.fees import Fee
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
+
+MAX_SWEEP_LEVELS = 100
+"""The most price levels that are read to find the cost of a market order. A deeper one asks for all free funds."""
+
+
+class Funds:
+    """The budgets of a partition's credit-checked participants. The methods ignore orders of the other participants."""
+
+    def __init__(self, instruments: Mapping[str, TradedInstrument], fees: FeeRates) -> None:
+        self._instruments = instruments
+        self._fees = fees
+        self.credit: dict[str, Credit] = {}
+        """By participant."""
+        self.changed: dict[tuple[str, str], None] = {}
+        """The participant and asset of each reservation that has changed since the ledger last received it."""
+
+    def find_budget(self, participant: str, attributes: OrderAttributes) -> Budget:
+        """Return the budget from which a checked participant's order spends."""
+        asset = find_spent_asset(self._instruments[attributes.symbol], attributes.side)
+        return self.credit[participant].open_budget(asset)
+
+    def find_cost(self, participant: str, attributes: OrderAttributes, price: int, lots: int) -> int:
+        """Return the most that `lots` of an order can spend at `price` ticks, as a maker or as a taker."""
+        instrument = self._instruments[attributes.symbol]
+        return lots * find_lot_cost(
+            instrument, attributes.side, price, max(0, *self._fees.find(participant, instrument))
+        )
+
+    def find_sweep_cost(
+        self, participant: str, attributes: OrderAttributes, limit: int | None, lots: int
+    ) -> int | None:
+        """Return the cost of buying up to `lots` from the book now, or None if that takes too many price levels."""
+        asks, notional = self._instruments[attributes.symbol].book.asks, 0
+        for number, level in enumerate(islice(asks.levels(), MAX_SWEEP_LEVELS + 1)):
+            if not lots or not asks.is_within(level.price, limit):
+                break
+            if number == MAX_SWEEP_LEVELS:
+                return None
+            notional += level.price * min(lots, level.lots)
+            lots -= min(lots, level.lots)
+        return self.find_cost(participant, attributes, 1, notional)
+
+    def count_affordable(self, order: Order, price: int) -> int:
+        """Return the lots that a checked participant's unused budget covers at `price` ticks."""
+        unused = self.find_budget(order.participant, order.attributes).unused
+        return max(0, unused) // self.find_cost(order.participant, order.attributes, price, 1)
+
+    def find_reservation(self, order: Order) -> int:
+        """Return what a checked participant's live order reserves."""
+        price = order.price or self.credit[order.participant].estimates.get(order.position, 0)
+        return self.find_cost(order.participant, order.attributes, price, order.leaves)
+
+    def reserve(self, order: Order, old_lots: int, new_lots: int) -> None:
+        """Adjust the reservation to a change of an order's live quantity."""
+        if (credit := self.credit.get(order.participant)) is None:
+            return
+        attributes, price = order.attributes, order.price
+        instrument = self._instruments[attributes.symbol]
+        if not price and attributes.side is Side.BUY:
+            price = credit.estimates.setdefault(order.position, estimate_price(attributes, instrument))
+            if not new_lots:
+                del credit.estimates[order.position]
+        asset = find_spent_asset(instrument, attributes.side)
+        credit.open_budget(asset).reserved += self.find_cost(order.participant, attributes, price, new_lots - old_lots)
+        self.changed[order.participant, asset] = None
+
+    def reserve_at(self, order: Order, price: int) -> bool:
+        """Reserve a live market buy at an auction's price. Return False, and change nothing, if funds are lacking."""
+        if (credit := self.credit.get(order.participant)) is None:
+            return True
+        increase = self.find_cost(order.participant, order.attributes, price, order.leaves) - self.find_reservation(
+            order
+        )
+        if increase > self.find_budget(order.participant, order.attributes).unused:
+            return False
+        self.reserve(order, order.leaves, 0)
+        credit.estimates[order.position] = price
+        self.reserve(order, 0, order.leaves)
+        return True
+
+    def spend(self, order: Order, price: int, lots: int, fee: Fee | None) -> None:
+        """Deduct a fill and a buyer's fee. Proceeds and rebates become usable only through the ledger."""
+        if order.participant in self.credit:
+            attributes = order.attributes
+            cost = lots * find_lot_cost(self._instruments[attributes.symbol], attributes.side, price)
+            if fee is not None and attributes.side is Side.BUY:
+                cost += to_exact(max(0, int(fee.amount)), fee.decimals)
+            self.find_budget(order.participant, attributes).amount -= cost
+
+
+def estimate_price(attributes: OrderAttributes, instrument: TradedInstrument) -> int:
+    """Return the likely price in ticks of a market buy that waits for a trigger or an auction, or 0 if unknown."""
+    if attributes.order_type == STOP and attributes.options is not None:
+        return attributes.options.stop_price
+    if instrument.auction is not None and instrument.auction.indicated is not None:
+        return instrument.auction.indicated.price
+    return instrument.last_trade_price or instrument.reference_price or instrument.book.asks.best() or 0
