@@ -1,14 +1,14 @@
 """The ledger's tables, which the transactor and the view both maintain by applying transactions. Sans-I/O."""
 
 from bisect import insort
-from zlib import crc32
-from ordinal.exchange.ledger.limits import LedgerLimits
 from collections.abc import Iterable, Mapping
 from typing import assert_never
+from zlib import crc32
 
 import msgspec
 
 from ordinal.exchange.decoding.decoder import Part
+from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.records.ledger.amounts import Amount, pack_amount, to_exact
 from ordinal.exchange.records.ledger.credit import (
     BudgetChanged,
