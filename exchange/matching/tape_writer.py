@@ -271,7 +271,9 @@ class TapeWriter:
             StatusUnknown(*fields, request.request_id, request.cl_ord_id, request.symbol, request.side, reason)
         )
 
-    def write_order_rejected(self, source: OrderSource, request: NewOrder | InvalidOrder, reject: Reject) -> None:
+    def write_order_rejected(
+        self, source: OrderSource, request: NewOrder | InvalidOrder, reject: Reject, parked_at: int | None = None
+    ) -> None:
         """Write an OrderRejected. It echoes the attributes, in the order's own units, if the symbol is known."""
         echoed = request.attributes if isinstance(request, NewOrder) else request
         attributes = units = None
@@ -288,6 +290,7 @@ class TapeWriter:
             reject_reason=reject.reason,
             detail=reject.detail,
             amounts=b"" if isinstance(request, NewOrder) else request.amounts,
+            parked_at=parked_at,
         )
         self._append(record)
 

@@ -56,7 +56,7 @@ class Confirmation:
         self.positions: list[Position] = []
         """Partition positions of the settled records, in order."""
         self.response: trade_tape.TapePayload | None = None
-        """The first tape record caused by the first published record, apart from the cancels of a kill switch."""
+        """The first tape record caused by the first published record, apart from those that precede a response."""
         self._partition = writer.partition
         self._stream = writer.name
         self._next = writer.next
@@ -109,13 +109,16 @@ class Confirmation:
         elif run.stream == trade_tape.STREAM and self.positions and self.response is None:
             records = map(trade_tape.decode_tape, run.payloads)
             responses = (record for record in records if record.cause == self.positions[0])
-            self.response = next((record for record in responses if not _is_kill_switch_cancel(record)), None)
+            self.response = next((record for record in responses if not _precedes_response(record)), None)
 
     def on_level(self, end: End) -> None:
         """Ignore level updates."""
 
 
-def _is_kill_switch_cancel(record: trade_tape.TapePayload) -> bool:
+def _precedes_response(record: trade_tape.TapePayload) -> bool:
+    """Return whether a record is a kill switch's cancel, or accepts a parked order that the command then cancels."""
+    if isinstance(record, trade_tape.OrderAccepted):
+        return True
     return isinstance(record, trade_tape.OrderCanceled) and record.reason is CancelReason.KILL_SWITCH
 
 

@@ -116,7 +116,7 @@ class OrderHandler:
         if reject is None and source.participant in self._market.credit:
             reject = self._credit.check(source.participant, attributes, position)
         if reject is not None and reject is not MUST_WAIT:
-            self._reject_order(source, request, reject)
+            self._reject_order(source, request, reject, parked)
             return
         assert instrument is not None
         order = Order(source.participant, source.session, request.route, position, request.cl_ord_id, attributes)
@@ -181,7 +181,7 @@ class OrderHandler:
             if isinstance(request, NewOrder):
                 self._executor.unpark(ids.live_positions[parked.position])
             if is_overdue(parked.time, self._tape.now):  # the market may have moved, so even funds come too late
-                self.reject(source, request, WAITED_TOO_LONG)
+                self.reject(source, request, WAITED_TOO_LONG, parked)
             elif isinstance(request, NewOrder):
                 self.on_new_order(source, request, 0, parked=parked)
             else:
@@ -204,11 +204,17 @@ class OrderHandler:
             target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
             self._reject_change(source, request, target, reject)
 
-    def reject(self, source: OrderSource, request: NewOrder | ChangeRequest, reject: Reject) -> None:
+    def reject(
+        self,
+        source: OrderSource,
+        request: NewOrder | ChangeRequest,
+        reject: Reject,
+        parked: ParkedRequest | None = None,
+    ) -> None:
         """Reject a request without executing it, unless its participant or ClOrdID gives another reason."""
         reject = self._validate_request(source, request.cl_ord_id, is_cancel=True) or reject
         if isinstance(request, NewOrder):
-            self._reject_order(source, request, reject)
+            self._reject_order(source, request, reject, parked)
         else:
             target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
             self._reject_change(source, request, target, reject)
@@ -408,9 +414,11 @@ class OrderHandler:
         )
         return None if reason is None else build_reject(reason, instrument, quantity, price)
 
-    def _reject_order(self, source: OrderSource, request: NewOrder | InvalidOrder, reject: Reject) -> None:
+    def _reject_order(
+        self, source: OrderSource, request: NewOrder | InvalidOrder, reject: Reject, parked: ParkedRequest | None = None
+    ) -> None:
         self._market.consume_cl_ord_id(source, request.cl_ord_id, reject)
-        self._tape.write_order_rejected(source, request, reject)
+        self._tape.write_order_rejected(source, request, reject, None if parked is None else parked.position)
 
     def _reject_change(
         self, source: OrderSource, request: ChangeRequest, target: ResolvedOrder | None, reject: Reject
