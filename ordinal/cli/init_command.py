@@ -28,10 +28,20 @@ _CONFIG = """\
 [venue]
 name = "venue"
 comp_id = "ORDINAL"                     # clients send it as TargetCompID(56)
-port_base = 9000                        # order entry 9001, drop copy 9002, market data 9003, console 9080
+port_base = 9000                        # order entry 9001, drop copy 9002, market data 9003, ledger 9070, console 9080
 # layout = "single"                     # one process, for a laptop; or "low-latency"; the default is "standard"
 # day_end = "17:00"                     # when Day orders expire
 # time_zone = "America/New_York"
+
+# The assets add the ledger, which books every trade.
+
+[[asset]]
+name = "USD"
+scale = 2                               # decimal places
+
+[[asset]]
+name = "BTC"
+scale = 8
 
 [[instrument]]
 symbol = "BTC/USD"
@@ -41,9 +51,12 @@ largest_order = "100"                   # in BTC
 
 [[participant]]
 name = "ACME"
+opening_balances = { USD = 10_000_000, BTC = 100 }  # deposited once; remove them before a start with real funds
+# credit_check = true                   # rejects the orders that its funds do not cover
 
 [[participant]]
 name = "BOLT"
+opening_balances = { USD = 10_000_000, BTC = 100 }
 
 # Each session needs a password hash in venue.credentials.toml.
 
@@ -87,7 +100,7 @@ console = "{token}"  # opens the console's private views, and can change nothing
 """
 
 _NEXT_STEPS = """\
-wrote {config}: BTC/USD, two participants and their FIX sessions
+wrote {config}: BTC/USD, the ledger, two funded participants and their FIX sessions
 wrote {credentials}: the password hashes
 wrote {passwords}: the passwords in plain text; hand them out, then delete the file
 

@@ -101,6 +101,11 @@ def replace_once(text: str, *replacements: tuple[str, str]) -> str:
     return text
 
 
+def remove_opening_balances(text: str) -> str:
+    """Return the text of a shipped config with empty accounts."""
+    return re.sub(r"^opening_balances = .*\n", "", text, flags=re.MULTILINE)
+
+
 def write_demo(
     directory: Path,
     *replacements: tuple[str, str],
@@ -108,14 +113,18 @@ def write_demo(
     clearing: bool = False,
     market_data: bool = False,
     bots: bool = False,
+    funded: bool = False,
     layout: str = SEPARATE,
 ) -> Path:
     """Write the demo config and its credentials to `directory`, applying each (old, new) replacement once.
 
-    `layout` is one of LAYOUTS, or SEPARATE for the process tables in `separate_processes.toml`.
+    `layout` is one of LAYOUTS, or SEPARATE for the process tables in `separate_processes.toml`. The accounts start
+    empty, unless `funded` keeps the opening balances, which need `clearing`.
     """
     wanted = {"Market data": market_data, "Bots": bots, "Clearing": clearing}
     text, credentials = (_select_sections(file, wanted) for file in (CLEARING_DEMO, CONFIGS / _CREDENTIALS))
+    if not funded:
+        text = remove_opening_balances(text)
     if layout == SEPARATE:
         tables = _select_sections(Path(__file__).with_name("separate_processes.toml"), wanted)
         text = replace_once(text, ("[[instrument]]", f"{tables}\n[[instrument]]"))
@@ -138,8 +147,8 @@ def set_layout(config: Path, layout: str) -> Path:
 
 
 def write_cluster(directory: Path, *replacements: tuple[str, str], append: str = "") -> Path:
-    """Write the cluster's config and its credentials to `directory`, applying each (old, new) replacement once."""
-    text = replace_once(CLUSTER.read_text(), *replacements)
+    """Write the cluster's config, with empty accounts, and its credentials. Apply each (old, new) replacement once."""
+    text = replace_once(remove_opening_balances(CLUSTER.read_text()), *replacements)
     directory.mkdir(parents=True, exist_ok=True)
     shutil.copy(CLUSTER.with_suffix(".credentials.toml"), directory)
     return _write_atomically(directory / "venue.toml", text + append)

@@ -13,7 +13,7 @@ from ordinal.exchange.streams.retention import REMOVE
 from ordinal.gateway.ledger_api.operations import CallFunction, Chain, RegisterFunction
 from tests.exchange.ledger.functions.modules import OK, build_module, call
 from tests.exchange.streams.local.storage import sealed_log
-from tests.kit.configs import CLEARING_DEMO, LEDGER, demo_venue, write_demo
+from tests.kit.configs import LEDGER, demo_venue, write_demo
 from tests.kit.fix_client import trade_once
 from tests.kit.operations import admin, apply, run_admin
 from tests.kit.program import checkout
@@ -123,7 +123,8 @@ async def test_quarantined_trade_raises_an_alert(tmp_path: Path, decoder: str, f
 
     def apply_unchecked("""
     sources = checkout(tmp_path / "crashing", (file, "    def apply(", crashing))
-    with running_venue(tmp_path / "data", CLEARING_DEMO, sources) as venue:
+    config = write_demo(tmp_path, clearing=True, market_data=True, layout="standard")
+    with running_venue(tmp_path / "data", config, sources) as venue:
         await until_equal(lambda: sum(event["event"] == "decoder crashed" for event in venue.events()), 2)
         crash = venue.events("decoder crashed")[0]
         target = (crash["partition"], str(crash["position"]), "--decoder", decoder)

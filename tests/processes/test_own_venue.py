@@ -97,6 +97,7 @@ def test_guide_works_from_a_wheel(terminal: Terminal) -> None:
 
     assert re.findall(r"11=(\w+) 37=\S+ 150=0", traded) == ["S1", "B1"]
     assert "60000.00 0.3000 1" in " ".join(traded.split())
+    assert "BTC 100.20000000" in " ".join(traded.split())
     plan = 'instrument[BTC/USD].tick: "0.01" -> "0.50"\ninstrument[BTC/USD]: cancels 1 resting order\n'
     applied = plan.replace("1 resting order", "its resting orders")
     assert f"{plan}dry run: nothing was changed\n{applied}published: " in changed

@@ -32,8 +32,6 @@ class BotInstrument(Struct, frozen=True):
     price: int
     volatility: float
     size: int
-    base: str
-    quote: str
     min_notional: float = 0
 
     @property

@@ -23,15 +23,13 @@ _LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 class BotPlan(Struct, frozen=True):
     """Everything that the bots' process needs.
 
-    `ledgers` names the ledger services. They and the log, which has the entities, are reached as `operator`.
-    A bot tries the order-entry `addresses` in turn.
+    The log, which has the entities, is reached as `operator`. A bot tries the order-entry `addresses` in turn.
     """
 
     addresses: tuple[tuple[str, int], ...]
     target: str
     bots: BotsTable
     instruments: tuple[BotInstrumentTable, ...]
-    ledgers: tuple[str, ...]
     operator: ProcessConfig
     status_socket: str
     state_file: str
@@ -63,7 +61,6 @@ def plan_bots(venue: Venue, data_dir: Path, node: str | None = None) -> BotPlan:
         target=venue.comp_id,
         bots=bots,
         instruments=venue.bot_instruments,
-        ledgers=tuple(ledger.name for ledger in venue.processes_running("ledger")),
         operator=peer_config(venue, data_dir, OPERATOR),
         status_socket=str(run_dir(data_dir) / f"{BOTS}.sock"),
         state_file=str(data_dir / f"{BOTS}.json"),
@@ -84,8 +81,6 @@ def _build_instrument(table: BotInstrumentTable, instrument: Instrument) -> BotI
         price=max(1, int(Decimal(table.price) / tick)),
         volatility=float(Decimal(table.volatility) / tick) / 60**0.5,
         size=_DEFAULT_SIZE_LOTS if table.size is None else max(1, int(Decimal(table.size) / Decimal(instrument.lot))),
-        base=instrument.base_asset,
-        quote=instrument.quote_asset,
         min_notional=float(instrument.min_notional or 0),
     )
 

@@ -1,18 +1,10 @@
-"""The bots' process: `python -m ordinal.fix_tools.bots.run_bots PLAN`.
-
-It first funds the bots' ledger accounts, so that their trades raise no overdraft alerts.
-"""
+"""The bots' process: `python -m ordinal.fix_tools.bots.run_bots PLAN`."""
 
 import asyncio
-import math
 import signal
 import sys
 import time
-from collections import Counter
-from collections.abc import Iterable
 from contextlib import suppress
-from decimal import Decimal
-from functools import partial
 from itertools import cycle
 from pathlib import Path
 from random import Random
@@ -20,8 +12,6 @@ from random import Random
 import msgspec
 import uvloop
 
-from ordinal.client.ledger import LedgerClient
-from ordinal.client.ledger_operator import call_ledger
 from ordinal.config.checks import check_bot_names
 from ordinal.config.entity_checks import Entities
 from ordinal.config.venue import BOTS
@@ -37,53 +27,16 @@ from ordinal.fix_tools.bots.strategies import Strategy, make_market, take_liquid
 from ordinal.fix_tools.bots.trader import Trader
 from ordinal.fix_tools.session import ClientSession, LogonSettings
 from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.http.errors import ApiError
-from ordinal.gateway.ledger_api.operations import Deposit
 from ordinal.history.venue_log import read_entities
 from ordinal.times import MILLISECOND_NS
-
-_FUNDING_FACTOR = 10
-"""The funds of an account, as a multiple of what its largest net positions need."""
 
 _STEP_S = 0.25
 """All bots act at the same moments, because the venue spends more CPU on a wake-up than on an order."""
 _STEPS_PER_SAVE = 8
 _RECONNECT_S = 1.0
 _ENTITIES_RETRY_S = 5.0
-_FUNDING_ATTEMPTS = 25
-_FUNDING_RETRY_S = 0.2
 
 log = logger()
-
-
-async def fund_accounts(plan: BotPlan, entities: Entities) -> None:
-    """Top up every balance that is below half of its target. Raises ApiError.
-
-    A repeated call deposits nothing more. A fixed reference would ensure that only within the deduplication window.
-    """
-    await call_ledger(plan.operator, plan.ledgers, partial(_top_up, plan, entities), timeout_s=5)
-
-
-async def _top_up(plan: BotPlan, entities: Entities, ledger: LedgerClient) -> None:
-    targets = _compute_targets(plan.build_instruments(entities))
-    deposits = []
-    for account in plan.find_participants(entities):
-        balances = (await ledger.get_balances(account)).balances
-        for asset, target in targets.items():
-            total = int(Decimal(balances[asset].total)) if asset in balances else 0
-            if total < target / 2:
-                deposits.append(Deposit(account, str(target - total), asset))
-    for deposit in deposits:
-        await ledger.submit(deposit)
-
-
-def _compute_targets(instruments: Iterable[BotInstrument]) -> Counter[str]:
-    targets: Counter[str] = Counter()
-    for instrument in instruments:
-        quantity = Decimal(instrument.format_quantity(_FUNDING_FACTOR * instrument.position_limit))
-        targets[instrument.base] += math.ceil(quantity)
-        targets[instrument.quote] += math.ceil(quantity * Decimal(instrument.format_price(instrument.price)))
-    return targets
 
 
 class _Bot:
@@ -141,7 +94,7 @@ class _Bot:
 
 
 async def run_bots(plan: BotPlan) -> None:
-    """Fund the bots, and trade until canceled."""
+    """Trade until canceled."""
     entities = await _wait_for_entities(plan)
     for problem in check_bot_names(plan.bots, plan.instruments, entities):
         log.warning("bots name an unknown entity", key=problem.key, reason=problem.message)
@@ -156,8 +109,6 @@ async def run_bots(plan: BotPlan) -> None:
     async with asyncio.TaskGroup() as tasks:
         for bot in bots.values():
             tasks.create_task(bot.stay_connected())
-        if plan.ledgers:
-            await _fund(plan, entities)
         while True:
             for _ in range(_STEPS_PER_SAVE):
                 for market in markets:
@@ -183,18 +134,6 @@ async def _wait_for_entities(plan: BotPlan) -> Entities:
             log.warning("bots wait for the venue", reason=reason)
             logged_reason = reason
         await asyncio.sleep(_ENTITIES_RETRY_S)
-
-
-async def _fund(plan: BotPlan, entities: Entities) -> None:
-    """Retry, because a new ledger opens the accounts shortly after the venue opens. Trading needs no funds."""
-    for attempts_left in reversed(range(_FUNDING_ATTEMPTS)):
-        try:
-            await fund_accounts(plan, entities)
-            return
-        except ApiError as error:
-            if not attempts_left:
-                log.warning("bots not funded", reason=str(error))
-        await asyncio.sleep(_FUNDING_RETRY_S)
 
 
 def _format_key(instrument: BotInstrument) -> str:

@@ -24,6 +24,7 @@ def test_init_writes_a_valid_config_with_private_generated_passwords(
     directory = tmp_path / "new" / "venue"
     assert run_command(["init", str(directory)]) == 0
     venue, secrets = load_venue(directory / "venue.toml"), tomllib.loads((directory / "passwords.toml").read_text())
+    assert venue.has_ledger and all(each.opening_balances.keys() == {"USD", "BTC"} for each in venue.participants)
     assert list(secrets["passwords"]) == ["ACME-1", "BOLT-1", "ACME-DC", "ACME-MD"]
     assert len(set(secrets["passwords"].values())) == 4
     public = capsys.readouterr().out + (directory / "venue.credentials.toml").read_text()

@@ -16,8 +16,6 @@ from ordinal.errors import ConfigError
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.trading.trade_tape import Trade
-from ordinal.fix_tools.bots.plan import plan_bots
-from ordinal.fix_tools.bots.run_bots import fund_accounts
 from ordinal.supervisor.supervision import pid_of
 from tests.kit.configs import DEMO, write_demo
 from tests.kit.operations import admin
@@ -98,17 +96,16 @@ def test_make_run_starts_the_bots_of_a_config_that_has_them(config: str, options
 
 
 async def test_funded_bots_trade_with_each_other_and_with_a_member(tmp_path: Path) -> None:
-    config = write_demo(tmp_path, bots=True, clearing=True)
+    config = write_demo(tmp_path, bots=True, clearing=True, funded=True)
     with running_venue(tmp_path / "data", config, None, "--bots") as venue:
         assert "  bots             trading BETA, GAMA, DLTA\n" in venue.printed
         await wait_for_trading(venue, *SYMBOLS)
-        await fund_accounts(plan_bots(load_venue(config), venue.data), load_venue(config).entities)
-        transactions = read_transactions(venue)
-        assert sum(entry.account == "@external" for it in transactions for entry in it.entries) == 3 * 4
-        assert [alert for transaction in transactions for alert in transaction.details.alerts] == []
         await (await venue.logged_on("ACME-1")).order("lift", "buy 7 BETA 50.00")
         await wait_until(lambda: any(it.taker.participant == "ACME" for it in read_trades(venue, "BETA")))
         assert venue.stop() == 0
+    transactions = read_transactions(venue)
+    assert any(transaction.trade_id for transaction in transactions)
+    assert [alert for transaction in transactions for alert in transaction.details.alerts] == []
     trades = [trade for symbol in SYMBOLS for trade in read_trades(venue, symbol)]
     assert [trade for trade in trades if trade.maker.participant == trade.taker.participant] == []
     assert [read_book(venue, symbol) for symbol in ("ALFA", *SYMBOLS)] == [([], [])] * 4

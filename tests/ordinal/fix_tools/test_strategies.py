@@ -10,7 +10,7 @@ from ordinal.fix_tools.bots.trader import Trader
 from ordinal.fix_tools.requests import Cancel, FixSide, FixTimeInForce, NewOrderSingle, Request
 from ordinal.gateway.fix.codec.fields import Fields
 
-INSTRUMENT = BotInstrument("DLTA", (1, 2, 1, 0), 10**6, price=1000, volatility=1.0, size=10, base="DLTA", quote="USD")
+INSTRUMENT = BotInstrument("DLTA", (1, 2, 1, 0), 10**6, price=1000, volatility=1.0, size=10)
 
 
 def parse(text: str) -> Fields:
