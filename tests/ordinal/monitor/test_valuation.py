@@ -28,7 +28,7 @@ def traded(pair: str, cents: int | None, time: int = 1) -> InstrumentState:
 
 
 def balance(total: str, net_deposits: str) -> Balance:
-    return Balance(total=total, held="0", net_deposits=net_deposits)
+    return Balance(total=total, held="0", reserved="0", available=total, credit_line="0", net_deposits=net_deposits)
 
 
 def test_prices_follow_the_shortest_chain_and_then_the_latest_trade() -> None:
