@@ -65,12 +65,17 @@ class Market:
                     await self.send(name, "refdata", day_end_at(22 * 3600), INSTRUMENTS[name], *participants)
             yield
 
-    async def publish(self, partition: str, stream: str, payloads: list[bytes]) -> None:
+    async def open_writer(self, partition: str, stream: str) -> Publication:
         if (partition, stream) not in self._writers:
             self._writers[partition, stream] = self._client.publication(partition, stream, None, from_end=True)
         writer = self._writers[partition, stream]
         async with asyncio.timeout(60):
             await writer.wait_open()
+        return writer
+
+    async def publish(self, partition: str, stream: str, payloads: list[bytes]) -> None:
+        writer = await self.open_writer(partition, stream)
+        async with asyncio.timeout(60):
             writer.stage(payloads)
             await writer.wait_settled()
 
