@@ -98,6 +98,9 @@ BODIES = [
     (amend(UNSOLICITED, reason=CancelReason.MIN_QTY_NOT_MET), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=99|58=MIN_QTY_NOT_MET: the minimum quantity could not trade at once|"),
+    (amend(UNSOLICITED, reason=CancelReason.INSUFFICIENT_CREDIT), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
+     "378=8|58=INSUFFICIENT_CREDIT: the funds do not cover the rest|"),
     (LAST_FILL, "CL1", "8",
      f"37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=2|11=A1|{ORDER}32=6|31=9.90|851=2|151=0|14=10|6=9.9|75=20260105|{AT}"),
     (CANCELED, "CL1", "8",
