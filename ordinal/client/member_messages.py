@@ -1,0 +1,263 @@
+"""The JSON of the member API, for its server and its client. Docstrings appear in the OpenAPI document."""
+
+from datetime import datetime
+from decimal import Decimal
+from typing import Annotated, Literal
+
+from msgspec import Meta
+
+from ordinal.exchange.records.tables import matching
+from ordinal.gateway.http.schemas import Request
+from ordinal.gateway.public_api.messages import Response, Side
+
+STREAM_PATH = "/api/v1/member/stream"
+START = "start"
+"""The cursor before a participant's first event."""
+
+Identifier = Annotated[str, matching("[!-~]{1,64}", "1 to 64 ASCII characters, without spaces.")]
+SymbolText = Annotated[str, matching("[ -~]{1,32}", "An instrument's symbol.")]
+DecimalText = Annotated[str, matching(r"[0-9]{1,19}(\.[0-9]{1,18})?", 'A decimal number in quotes, such as "10.25".')]
+Cursor = Annotated[
+    str,
+    Meta(max_length=2_048),
+    matching(f"{START}|[a-z0-9-]+:[0-9]{{1,18}}(,[a-z0-9-]+:[0-9]{{1,18}})*", "A cursor that the venue has sent."),
+]
+OrderType = Literal["limit", "market", "stop", "stop_limit"]
+TimeInForce = Literal["day", "gtc", "ioc", "fok", "at_the_opening", "at_the_close"]
+OrderStatus = Literal[
+    "new", "partially_filled", "filled", "canceled", "expired", "rejected",
+    "pending_new", "pending_cancel", "pending_replace", "done_for_day",
+]  # fmt: skip
+EventKind = Literal[
+    "accepted", "rejected", "fill", "correction", "bust", "replaced", "canceled", "expired", "restated", "triggered",
+    "reduced", "cancel_rejected", "replace_rejected",
+]  # fmt: skip
+
+REMEDIES = {
+    r"Expected `str.*(quantity|price)`": 'send numbers as decimal text in quotes, such as "10.25"',
+    r"client_order_id`": "allowed: 1 to 64 ASCII characters, without spaces",
+    r"Invalid enum.*side`": "allowed: buy, sell",
+    r"Invalid enum.*type`": "allowed: limit, market, stop, stop_limit",
+    r"Invalid enum.*time_in_force`": "allowed: day, gtc, ioc, fok, at_the_opening, at_the_close",
+}
+
+
+class NewOrder(Request, frozen=True):
+    """An order. `client_order_id` must be new for the participant, unless the request is a retry."""
+
+    client_order_id: Identifier
+    symbol: SymbolText
+    side: Side
+    quantity: DecimalText
+    price: DecimalText | None = None
+    type: OrderType = "limit"
+    time_in_force: TimeInForce = "day"
+    stop_price: DecimalText | None = None
+    post_only: bool = False
+    account: Identifier | None = None
+
+
+class Amendment(Request, frozen=True):
+    """New values for an order. `quantity` is the new total, which includes the filled quantity.
+
+    `client_order_id` identifies the request, so that it can be retried, and becomes the order's. By default the venue
+    generates one.
+    """
+
+    client_order_id: Identifier | None = None
+    quantity: DecimalText | None = None
+    price: DecimalText | None = None
+    stop_price: DecimalText | None = None
+
+
+class Member(Response, frozen=True):
+    """The holder of a member token. `token` is the token's name."""
+
+    token: str
+    participant: str
+    may_trade: bool
+
+
+class DemoToken(Response, frozen=True):
+    """A member token whose secret, `token`, is published."""
+
+    token: str
+    participant: str
+
+
+class DemoTokens(Response, frozen=True):
+    """Empty unless the venue is a demo."""
+
+    tokens: list[DemoToken]
+
+
+class Order(Response, frozen=True):
+    """An order's state at `time`. `session` entered it: a FIX session, or `TOKEN@PROCESS` for this API.
+
+    `reason` is the code of a reject, or the cause of a cancel. `quantity`, `type` and `time_in_force` are null only if
+    the order was rejected before they were read.
+    """
+
+    order_id: str
+    client_order_id: str
+    symbol: str
+    side: Side
+    type: Literal[OrderType, "market_to_limit"] | None
+    time_in_force: Literal[TimeInForce, "gtd"] | None
+    quantity: Decimal | None
+    price: Decimal | None
+    stop_price: Decimal | None
+    post_only: bool
+    account: str | None
+    status: OrderStatus
+    filled_quantity: Decimal
+    open_quantity: Decimal
+    average_price: Decimal | None
+    reason: str | None
+    session: str
+    time: datetime
+
+
+class Orders(Response, frozen=True):
+    """Orders, and the cursor from which the event stream reports every later change."""
+
+    orders: list[Order]
+    cursor: str
+
+
+class CanceledOrders(Response, frozen=True):
+    """The number of orders that a request has canceled."""
+
+    canceled: int
+
+
+class Fill(Response, frozen=True):
+    """One side of a trade, or a change to it.
+
+    The `quantity`, `price` and `fee` of a correction or a bust replace those of the earlier entry with the same
+    `trade_id` and `order_id`. A bust has quantity zero. `fee` is negative for a rebate, and null if none applies.
+    """
+
+    kind: Literal["fill", "correction", "bust"]
+    exec_id: str
+    trade_id: str
+    order_id: str
+    client_order_id: str
+    symbol: str
+    side: Side
+    quantity: Decimal
+    price: Decimal
+    liquidity: Literal["maker", "taker", "auction"]
+    fee: Decimal | None
+    fee_asset: str | None
+    time: datetime
+
+
+class Fills(Response, frozen=True):
+    """Fills, newest first. Pass `next` as `cursor` for older ones. It is null on the last page; others may be empty."""
+
+    fills: list[Fill]
+    next: str | None
+
+
+# --- WebSocket
+
+
+class Authenticate(Request, frozen=True, tag="authenticate"):
+    """The first message of a connection. The events after `cursor` follow or, without one, those from now on."""
+
+    token: str
+    cursor: Cursor | None = None
+
+
+class EnterOrder(Request, frozen=True, tag="enter"):
+    """Does what POST /api/v1/orders does. The reply repeats `request_id`."""
+
+    request_id: Identifier
+    order: NewOrder
+
+
+class ReplaceOrder(Request, frozen=True, tag="replace"):
+    """Does what PATCH /api/v1/orders/{order_id} does."""
+
+    request_id: Identifier
+    order_id: Identifier
+    amendment: Amendment
+
+
+class CancelOrder(Request, frozen=True, tag="cancel"):
+    """Does what DELETE /api/v1/orders/{order_id} does."""
+
+    request_id: Identifier
+    order_id: Identifier
+
+
+class CancelOrders(Request, frozen=True, tag="cancel_all"):
+    """Does what DELETE /api/v1/orders does."""
+
+    request_id: Identifier
+    symbol: SymbolText | None = None
+    side: Side | None = None
+
+
+class Authenticated(Member, frozen=True, tag="authenticated"):
+    """The reply to `authenticate`. The events after `cursor` follow."""
+
+    cursor: str
+
+
+class OrderEvent(Response, frozen=True, tag="event"):
+    """A report to the participant. Resume from `cursor` to receive exactly the events after this one.
+
+    `order` is the state after the event, and null for a rejected cancel or replace. `client_order_id` is the order's,
+    or that of the rejected request. `code` and `message` explain a reject.
+    """
+
+    event: EventKind
+    cursor: str
+    exec_id: str
+    time: datetime
+    order_id: str | None
+    client_order_id: str
+    order: Order | None
+    fill: Fill | None
+    code: str | None
+    message: str | None
+
+
+class EventWithheld(Response, frozen=True, tag="withheld"):
+    """The operator has quarantined a report, which may have been for this participant. Ask the operator."""
+
+    cursor: str
+
+
+class StreamHeartbeat(Response, frozen=True, tag="heartbeat"):
+    """Sent every five seconds."""
+
+    cursor: str
+
+
+class OrderResult(Response, frozen=True, tag="order"):
+    """The reply to `enter`, `replace` or `cancel`."""
+
+    request_id: str
+    order: Order
+
+
+class CancelResult(CanceledOrders, frozen=True, tag="canceled"):
+    """The reply to `cancel_all`."""
+
+    request_id: str
+
+
+class RequestError(Response, frozen=True, tag="error"):
+    """A failed request, with the code that REST has. If `request_id` is null, the venue closes the connection."""
+
+    request_id: str | None
+    code: str
+    message: str
+
+
+OrderRequest = EnterOrder | ReplaceOrder | CancelOrder | CancelOrders
+MemberMessage = Authenticate | OrderRequest
+VenueMessage = Authenticated | OrderEvent | EventWithheld | StreamHeartbeat | OrderResult | CancelResult | RequestError

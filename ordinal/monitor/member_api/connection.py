@@ -1,0 +1,268 @@
+"""One private WebSocket: a participant's events, and the member's requests.
+
+It has no queue. Its backlog is a position in each user stream, so a slow reader costs at most one batch.
+"""
+
+import asyncio
+import socket
+from collections.abc import Callable, Coroutine
+from contextlib import nullcontext, suppress
+from functools import partial
+from typing import Any, TypeVar
+
+import msgspec
+from aiohttp import WSCloseCode, WSMsgType, web
+
+from ordinal.client import member_messages as messages
+from ordinal.client.member_messages import REMEDIES, Authenticate, Identifier, OrderRequest, RequestError
+from ordinal.exchange.pacer import Pacer
+from ordinal.exchange.records.trading.user_feed import NotDelivered, decode_user_feed
+from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.gateway.http.application import to_api_error
+from ordinal.gateway.http.connections import renew_connection
+from ordinal.gateway.http.errors import TEMPORARY_CODES, ApiError
+from ordinal.gateway.http.schemas import decode_body
+from ordinal.gateway.http.tokens import check_role
+from ordinal.monitor.member_api.members import TokenAccess, present_member
+from ordinal.monitor.member_api.order_desk import OrderDesk
+from ordinal.monitor.member_api.presenter import present_event
+from ordinal.monitor.member_api.reports import BATCH_RECORDS, Positions, ReportStream, format_cursor
+
+MEMBER_MESSAGE_BYTES = 4_096
+"""Size of a request's body, or of a WebSocket message."""
+MEMBER_SOCKETS = 16
+"""WebSockets of one token. A further one is rejected."""
+MEMBER_SOCKET_REQUESTS = 100
+"""Unanswered requests of one WebSocket. Further ones wait in the socket."""
+HEARTBEAT_S = 5
+_CURSOR_WAIT_S = 3
+"""How long a cursor may be ahead, as one from another monitor can be."""
+_BUFFER_BYTES = 64 * 1024
+_CLOSE_S = 2
+_OVERLOAD_PAUSE_S = 0.1
+
+_Schema = TypeVar("_Schema")
+_encode = msgspec.json.Encoder().encode
+
+
+class _Envelope(msgspec.Struct):
+    request_id: Identifier
+
+
+class MemberConnection:
+    """Serves one client. `authenticate` returns the access of a secret, or raises ApiError."""
+
+    _access: TokenAccess
+    _positions: Positions
+    """The positions after the last event that was sent."""
+
+    def __init__(
+        self, request: web.Request, authenticate: Callable[[str], TokenAccess], pacer: Pacer, timeout_ms: int
+    ) -> None:
+        self._request = request
+        self._authenticate = authenticate
+        self._pacer = pacer
+        self._timeout_s = timeout_ms / 1000
+        # aiohttp's size limit is exclusive.
+        self._socket = web.WebSocketResponse(
+            timeout=_CLOSE_S, compress=False, max_msg_size=MEMBER_MESSAGE_BYTES + 1, writer_limit=_BUFFER_BYTES,
+            autoping=False,
+        )  # fmt: skip
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._slots = asyncio.Semaphore(MEMBER_SOCKET_REQUESTS)
+        self._ended: asyncio.Future[ApiError | None] = asyncio.get_running_loop().create_future()
+
+    async def serve(self) -> web.StreamResponse:
+        """Upgrade the request, and serve it until either side closes. Raises ApiError if it is no handshake."""
+        is_handshake, transport = False, self._request.transport
+        with suppress(ValueError):  # aiohttp fails on a header that is not ASCII
+            is_handshake = self._socket.can_prepare(self._request).ok
+        if not is_handshake or self._request.query:
+            raise ApiError("invalid_request", "this path needs a WebSocket handshake without parameters")
+        if transport is None or transport.is_closing():
+            return web.Response()
+        try:
+            with suppress(OSError):  # includes TimeoutError
+                transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
+                await self._socket.prepare(self._request)
+                error = await self._run()
+                async with asyncio.timeout(_CLOSE_S):
+                    await self._close(error, can_write=not transport.get_write_buffer_size())
+        finally:
+            if transport.get_write_buffer_size():
+                transport.abort()
+        return self._socket if self._socket.prepared else web.Response()
+
+    async def _run(self) -> ApiError | None:
+        try:
+            self._start(self._read())
+            return await self._ended
+        finally:
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def _close(self, error: ApiError | None, can_write: bool) -> None:
+        if not can_write:
+            return
+        code = WSCloseCode.OK
+        if error is not None and not self._socket.closed:
+            await self._send(RequestError(None, error.code, error.message))
+            code = WSCloseCode.TRY_AGAIN_LATER if error.code in TEMPORARY_CODES else WSCloseCode.POLICY_VIOLATION
+        await self._socket.close(code=code, drain=False)
+
+    def _end(self, error: ApiError | None) -> None:
+        if not self._ended.done():
+            self._ended.set_result(error)
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._on_task_done)
+
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        try:
+            task.result()
+        except (asyncio.CancelledError, OSError):
+            self._end(None)
+        except Exception as error:
+            self._end(to_api_error(error, messages.STREAM_PATH))
+
+    async def _send(self, message: messages.VenueMessage) -> None:
+        await self._socket.send_frame(_encode(message), WSMsgType.TEXT)
+
+    # --- requests
+
+    async def _read(self) -> None:
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                first = await self._socket.receive()
+        except TimeoutError:
+            raise ApiError("request_timeout", f"no `authenticate` message within {self._timeout_s:g} s") from None
+        hello = _decode(first.data, Authenticate) if first.type is WSMsgType.TEXT else None
+        if hello is None:
+            raise ApiError("invalid_request", "the first message must be `authenticate`, with a token and any cursor")
+        access = self._access = self._authenticate(hello.token)
+        if len(access.sockets) >= MEMBER_SOCKETS:
+            raise ApiError("overloaded", f"token {access.token.name} has {MEMBER_SOCKETS} WebSockets; close one")
+        access.sockets.add(self._end)
+        try:
+            renew_connection(self._request, is_protected=True)
+            self._positions = await access.open_desk().run(partial(self._find_start, hello.cursor))
+            member = msgspec.structs.astuple(present_member(access.token))
+            await self._send(messages.Authenticated(*member, format_cursor(self._positions)))
+            self._start(self._send_events())
+            self._start(self._send_heartbeats())
+            await self._read_requests()
+            self._end(None)
+        finally:
+            access.sockets.discard(self._end)
+
+    async def _find_start(self, cursor: str | None) -> Positions:
+        reports = self._access.reports
+        positions = reports.ends if cursor is None else reports.parse_cursor(cursor)
+        try:
+            async with asyncio.timeout(_CURSOR_WAIT_S):
+                await reports.wait_until(lambda: all(positions[name] <= end for name, end in reports.ends.items()))
+        except TimeoutError:
+            problem = f"cursor: {cursor} is ahead of the participant's events, which end at {format_cursor(reports.ends)}"
+            raise ApiError("conflict", f"{problem}; retry, or start again from GET /api/v1/orders") from None
+        return positions
+
+    async def _read_requests(self) -> None:
+        async for message in self._socket:
+            if message.type is WSMsgType.TEXT:
+                await self._slots.acquire()
+                self._start(self._answer(message.data))
+            elif message.type is WSMsgType.BINARY:
+                raise ApiError("invalid_request", "binary message; send JSON as text")
+            else:
+                self._access.open_desk()  # counts towards the rate limit
+                if message.type is WSMsgType.PING:
+                    await self._socket.pong(message.data)
+
+    async def _answer(self, text: str) -> None:
+        reply: messages.VenueMessage
+        try:
+            desk = self._access.open_desk()
+            request: OrderRequest = decode_body(text.encode(), OrderRequest, REMEDIES)  # type: ignore[arg-type]
+            check_role(self._access.token, "trader")
+            reply = await desk.run(partial(_execute, desk, request))
+        except ApiError as error:
+            if (envelope := _decode(text, _Envelope)) is None:
+                raise
+            reply = RequestError(envelope.request_id, error.code, error.message)
+            if error.code == "overloaded":  # a flood then fills the slots, and waits in the socket
+                await asyncio.sleep(_OVERLOAD_PAUSE_S)
+        await self._send(reply)
+        self._slots.release()
+
+    # --- events
+
+    async def _send_heartbeats(self) -> None:
+        while True:
+            await asyncio.sleep(HEARTBEAT_S)
+            if not self._access.reports.reader.client.connected:
+                raise ApiError("not_ready", "the venue's log cannot be reached; reconnect with the last cursor")
+            renew_connection(self._request, is_protected=True)
+            await self._send(messages.StreamHeartbeat(format_cursor(self._positions)))
+
+    async def _send_events(self) -> None:
+        reports, changed = self._access.reports, asyncio.Event()
+        reports.readers.add(changed)
+        try:
+            while True:
+                changed.clear()
+                behind = [it for name, it in reports.streams.items() if self._positions[name] < it.end]
+                for stream in behind:
+                    await self._send_batch(stream)
+                if not behind:
+                    await changed.wait()
+        finally:
+            reports.readers.discard(changed)
+
+    async def _send_batch(self, stream: ReportStream) -> None:
+        partition, first = stream.partition, self._positions[stream.partition]
+        try:
+            payloads = await self._access.reports.read(stream, first, min(stream.end, first + BATCH_RECORDS))
+        except HistoryRemovedError:
+            problem = "cursor: the venue no longer has the events that follow it"
+            raise ApiError("history_removed", f"{problem}; start again from GET /api/v1/orders") from None
+        async with self._pacer.take_turn() if len(payloads) == BATCH_RECORDS else nullcontext():
+            frames = _encode_events(partition, payloads, dict(self._positions))
+        for position, frame in enumerate(frames, first + 1):
+            self._positions[partition] = position
+            if frame is not None:
+                await self._socket.send_frame(frame, WSMsgType.TEXT)
+
+
+def _encode_events(partition: str, payloads: list[bytes], positions: Positions) -> list[bytes | None]:
+    """Return the message of each record after `positions`, or None for one that is not an event."""
+    frames = []
+    for record in map(decode_user_feed, payloads):
+        positions[partition] += 1
+        cursor = format_cursor(positions)
+        event = messages.EventWithheld(cursor) if type(record) is NotDelivered else present_event(partition, record, cursor)
+        frames.append(None if event is None else _encode(event))
+    return frames
+
+
+def _decode(text: str, schema: type[_Schema]) -> _Schema | None:
+    """Decode a message, or return None. The reason could quote a token."""
+    try:
+        return decode_body(text.encode(), schema, {})
+    except ApiError:
+        return None
+
+
+async def _execute(desk: OrderDesk, request: OrderRequest) -> messages.VenueMessage:
+    if isinstance(request, messages.EnterOrder):
+        order = await desk.enter(request.order)
+    elif isinstance(request, messages.ReplaceOrder):
+        order = await desk.replace(request.order_id, request.amendment)
+    elif isinstance(request, messages.CancelOrder):
+        order = await desk.cancel(request.order_id)
+    else:
+        return messages.CancelResult(await desk.cancel_all(request.symbol, request.side), request.request_id)
+    return messages.OrderResult(request.request_id, order)

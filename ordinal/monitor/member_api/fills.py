@@ -1,0 +1,42 @@
+"""Pages backwards through a participant's fills, in all symbol partitions."""
+
+from ordinal.client.member_messages import Fill, Fills
+from ordinal.exchange.records.trading import user_feed
+from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.monitor.member_api.presenter import present_fill
+from ordinal.monitor.member_api.reports import BATCH_RECORDS, MemberReports, Positions, ReportStream, format_cursor
+
+MEMBER_FILL_SEARCH = 10_000
+"""The reports that one request for fills examines. Its page then ends, even if it is not full."""
+
+
+async def read_fills(reports: MemberReports, ends: Positions, symbol: str | None, limit: int) -> Fills:
+    """Return the latest `limit` fills before `ends`, newest first."""
+    positions = {name: min(end, reports.streams[name].end) for name, end in ends.items()}
+    batches: dict[str, list[user_feed.UserFeedPayload]] = {name: [] for name in positions}
+    fills: list[Fill] = []
+    for _ in range(MEMBER_FILL_SEARCH):
+        for name, position in positions.items():
+            if position and not batches[name]:
+                batches[name] = await _read_before(reports, reports.streams[name], position)
+                positions[name] = position if batches[name] else 0
+        unread = [name for name, batch in batches.items() if batch]
+        if not unread or len(fills) == limit:
+            break
+        latest = max(unread, key=lambda name: getattr(batches[name][-1], "transact_time", 2**63))
+        record = batches[latest].pop()
+        positions[latest] -= 1
+        if isinstance(record, user_feed.Fill | user_feed.FillAmended) and symbol in (None, record.attributes.symbol):
+            fills.append(present_fill(latest, record))
+    return Fills(fills, format_cursor(positions) if any(positions.values()) else None)
+
+
+async def _read_before(reports: MemberReports, stream: ReportStream, end: int) -> list[user_feed.UserFeedPayload]:
+    """Return a batch of records that ends at `end`. It is empty if retention has removed them."""
+    first = max(0, end - BATCH_RECORDS)
+    while first < end:
+        try:
+            return list(map(user_feed.decode_user_feed, await reports.read(stream, first, end)))
+        except HistoryRemovedError:
+            first = await reports.skip_removed(stream, first, end)
+    return []

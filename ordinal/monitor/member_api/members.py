@@ -1,0 +1,149 @@
+"""Opens what a member token needs on its first use, and closes it when the token is idle or revoked."""
+
+import asyncio
+import time
+from collections.abc import Callable
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from ordinal.client.member_messages import Member
+from ordinal.config.venue import Venue
+from ordinal.exchange.records.trading.entities import Token, name_token_session
+from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.tls import streams_context
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.reasons import kind_and_reason
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.http.tokens import hash_token
+from ordinal.gateway.transport.allowance import Allowance
+from ordinal.monitor.member_api.order_desk import Attempt, OrderDesk
+from ordinal.monitor.member_api.reports import MemberReports, UserPartitionReader
+from ordinal.monitor.member_api.token_session import Gateways, TokenSession
+from ordinal.monitor.monitor import Monitor
+from ordinal.times import SECOND_NS, MonotonicNs
+
+log = logger()
+
+MEMBER_REQUESTS_PER_S = 1_000
+"""Requests of one token in a second, at one monitor. Further ones are rejected."""
+MEMBER_IDLE_S = 300
+"""Time without a request or a WebSocket after which a token's session is logged off."""
+_LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+_STOPPED = ApiError("not_ready", "the event stream has stopped; reconnect with the last cursor")
+
+
+def locate_gateways(venue: Venue, node: str | None) -> Gateways:
+    """Return the order-entry ports, with those on `node` first."""
+    gateways = [it for it in venue.processes_running("gateway") if "order_entry" in it.ports]
+    gateways.sort(key=lambda each: each.node != node)
+    addresses = [(_LOOPBACK.get(host := venue.listen_host(it), host), it.ports["order_entry"]) for it in gateways]
+    return Gateways(venue.comp_id, addresses, venue.tls and streams_context(venue.tls, server_side=False))
+
+
+def present_member(token: Token) -> Member:
+    """Describe a member token. Raises ApiError for any other token."""
+    if token.participant is None:
+        remedy = "create one with `ordinal admin token add NAME --role trader --participant NAME`"
+        raise ApiError("forbidden", f"token {token.name} is not a member token; {remedy}")
+    return Member(token.name, token.participant, token.role == "trader")
+
+
+class TokenAccess:
+    """A member token that is in use. `sockets` has a function that closes each of its WebSockets."""
+
+    def __init__(self, token: Token, reports: MemberReports, session: TokenSession, attempts: dict[str, Attempt]) -> None:
+        self.token = token
+        self.reports = reports
+        self.session = session
+        self.sockets: set[Callable[[ApiError], None]] = set()
+        self._last_used = MonotonicNs(time.monotonic_ns())
+        self._attempts = attempts
+        self._allowance = Allowance(MEMBER_REQUESTS_PER_S, burst_ns=SECOND_NS)
+
+    def is_idle(self) -> bool:
+        """Return whether the token has no WebSocket, and has made no request for MEMBER_IDLE_S."""
+        return not self.sockets and time.monotonic_ns() - self._last_used > MEMBER_IDLE_S * SECOND_NS
+
+    def open_desk(self, cost: int = 1) -> OrderDesk:
+        """Count a request as `cost` requests, and return what serves it. Raises ApiError at the rate limit."""
+        now = self._last_used = MonotonicNs(time.monotonic_ns())
+        if self._allowance.wait_ns(now):
+            limit = f"more than {MEMBER_REQUESTS_PER_S} requests in a second"
+            raise ApiError("overloaded", f"token {self.token.name} has made {limit}; retry later")
+        self._allowance.charge(cost, now)
+        return OrderDesk(self.reports, self.session, self._attempts)
+
+
+class Members:
+    """The member tokens that are in use. While there is none, the monitor reads no user partition."""
+
+    def __init__(self, monitor: Monitor, venue: Venue, connect: Callable[[], dict[str, StreamClient]]) -> None:
+        self._monitor = monitor
+        self._venue = venue
+        self._connect = connect
+        self._gateways = locate_gateways(venue, monitor.config.node)
+        self._accesses: dict[str, TokenAccess] = {}
+        """By the hash of the token's secret."""
+        self._readers: dict[str, UserPartitionReader] = {}
+        self._attempts: WeakKeyDictionary[MemberReports, dict[str, Attempt]] = WeakKeyDictionary()
+        self._closing: set[asyncio.Task[Any]] = set()
+        monitor.on_tokens.append(self._close_revoked)
+
+    def open(self, token: Token, secret: str) -> TokenAccess:
+        """Return the access of an authenticated token. Raises ApiError if it is not a member's."""
+        token_hash = hash_token(secret)
+        if token_hash not in self._accesses:
+            reports = self._open_reports(present_member(token).participant)
+            comp_id = name_token_session(token.name, self._monitor.config.name)
+            session = TokenSession(comp_id, secret, self._gateways, reports)
+            self._accesses[token_hash] = TokenAccess(token, reports, session, self._attempts.setdefault(reports, {}))
+        return self._accesses[token_hash]
+
+    async def run(self) -> None:
+        """Close idle tokens until cancelled, and then all."""
+        try:
+            while True:
+                await asyncio.sleep(MEMBER_IDLE_S / 10)
+                self._close(lambda _, access: access.is_idle(), _STOPPED)
+        finally:
+            self._close(lambda _, __: True, _STOPPED)
+            await asyncio.gather(*self._closing, return_exceptions=True)
+
+    def _open_reports(self, participant: str) -> MemberReports:
+        partition = self._monitor.entities.participants[participant].participant.user_partition
+        if partition not in self._readers:
+            reader = self._readers[partition] = UserPartitionReader(partition, self._connect()[partition])
+            reader.client.failed.add_done_callback(lambda _: self._on_failure(reader))
+            reader.client.start()
+        members = self._readers[partition].members
+        if participant not in members:
+            members[participant] = MemberReports(participant, self._venue.symbol_partitions, self._readers[partition])
+        return members[participant]
+
+    def _on_failure(self, reader: UserPartitionReader) -> None:
+        failed = reader.client.failed
+        if not failed.cancelled() and isinstance(error := failed.exception(), Exception):
+            log.error("cannot follow a user partition", partition=reader.partition, reason=kind_and_reason(error))
+            self._close(lambda _, access: access.reports.reader is reader, _STOPPED)
+
+    def _close_revoked(self) -> None:
+        tokens = self._monitor.tokens or {}
+        error = ApiError("unauthorized", "the token was revoked")
+        self._close(lambda token_hash, access: tokens.get(token_hash) != access.token, error)
+
+    def _close(self, is_selected: Callable[[str, TokenAccess], bool], error: ApiError) -> None:
+        """Close the selected tokens, and then the participants and user partitions that no token needs."""
+        ending = []
+        for token_hash in [each for each, access in self._accesses.items() if is_selected(each, access)]:
+            access = self._accesses.pop(token_hash)
+            ending.append(access.session.close())
+            for close in list(access.sockets):
+                close(error)
+        needed = {access.token.participant for access in self._accesses.values()}
+        for partition, reader in list(self._readers.items()):
+            reader.members = {name: reports for name, reports in reader.members.items() if name in needed}
+            if not reader.members:
+                ending.append(asyncio.create_task(self._readers.pop(partition).client.close()))
+        for task in filter(None, ending):
+            self._closing.add(task)
+            task.add_done_callback(self._closing.discard)

@@ -1,0 +1,199 @@
+"""Converts the records of user streams to the JSON of the member API. Sans-I/O."""
+
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from typing import Any, Literal, cast
+
+from ordinal.client.member_messages import EventKind, Fill, Order, OrderEvent, OrderStatus
+from ordinal.exchange.records.codec import decimal_text
+from ordinal.exchange.records.trading import trade_tape as tape
+from ordinal.exchange.records.trading import user_feed
+from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
+from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType, OrdStatus, Side, TimeInForce
+from ordinal.gateway.messages.rejects import format_request_reject
+from ordinal.gateway.messages.value_texts import UNIT_TEXTS, average_price
+from ordinal.times import MICROSECOND_NS, UtcNs
+
+OrderState = tape.OrderReport | tape.OrderRejected
+"""The records that have an order's whole state."""
+
+ORDER_TYPES: Mapping[int, Any] = {each: each.name.lower() for each in OrderType}
+TIMES_IN_FORCE: Mapping[int, Any] = {each: each.name.lower() for each in TimeInForce} | {
+    TimeInForce.GOOD_TILL_CANCEL: "gtc",
+    TimeInForce.IMMEDIATE_OR_CANCEL: "ioc",
+    TimeInForce.FILL_OR_KILL: "fok",
+    TimeInForce.GOOD_TILL_DATE: "gtd",
+}
+_STATUSES: Mapping[OrdStatus, Any] = {each: each.name.lower() for each in OrdStatus} | {
+    OrdStatus.PARTLY_FILLED: "partially_filled"
+}
+_LIQUIDITY: Mapping[user_feed.Liquidity, Literal["maker", "taker", "auction"]] = {
+    user_feed.Liquidity.ADDED: "maker",
+    user_feed.Liquidity.REMOVED: "taker",
+    user_feed.Liquidity.AUCTION: "auction",
+}
+_EVENTS: Mapping[type, EventKind] = {
+    tape.OrderAccepted: "accepted",
+    tape.OrderRejected: "rejected",
+    tape.OrderReplaced: "replaced",
+    tape.OrderCanceled: "canceled",
+    tape.OrderExpired: "expired",
+    tape.OrderRestated: "restated",
+    tape.OrderTriggered: "triggered",
+    tape.OrderReduced: "reduced",
+    tape.CancelRejected: "cancel_rejected",
+    tape.ReplaceRejected: "replace_rejected",
+    user_feed.Fill: "fill",
+    user_feed.FillAmended: "correction",
+}
+"""The records that are events. The others answer status requests and mass requests."""
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_NO_OPTIONS = OrderOptions()
+
+
+def _as_number(text: str) -> Decimal:
+    """Keep a number as text. Its JSON is that of a Decimal, except that a small Decimal would get an exponent."""
+    return cast(Decimal, text)
+
+
+def _present_time(time: UtcNs) -> datetime:
+    return _EPOCH + timedelta(0, 0, time // MICROSECOND_NS)
+
+
+def derive_status(record: OrderState) -> OrderStatus:
+    """Return the status that an order has after a record."""
+    status: OrderStatus
+    if type(record) is tape.OrderCanceled:
+        status = "canceled"
+    elif type(record) is tape.OrderExpired:
+        status = "expired"
+    elif isinstance(record, tape.OrderRejected):
+        status = "rejected"
+    elif isinstance(record, tape.StatusReport | user_feed.FillAmended):
+        status = _STATUSES[record.ord_status]
+    elif record.leaves_qty:
+        status = "partially_filled" if record.cum_qty else "new"
+    else:
+        status = "filled"
+    return status
+
+
+def present_order(partition: str, record: OrderState) -> Order:
+    """Return an order's state after a record of the symbol partition `partition`."""
+    attributes, units = record.attributes, record.units
+    if attributes is None or units is None:
+        assert isinstance(record, tape.OrderRejected)
+        return _present_unread_order(partition, record)
+    texts, options, average = UNIT_TEXTS[units], attributes.options or _NO_OPTIONS, None
+    if isinstance(record, tape.OrderRejected):
+        position, filled, leaves, reason = record.cause, 0, 0, record.reject_reason.name
+    else:
+        position, filled, leaves = record.order_position, record.cum_qty, record.leaves_qty
+        reason = record.reason.name if type(record) is tape.OrderCanceled else ""
+        if filled:
+            average = _as_number(average_price(record.notional, filled, units))
+    return Order(
+        format_order_id(partition, position),
+        record.cl_ord_id,
+        attributes.symbol,
+        "buy" if attributes.side == Side.BUY else "sell",
+        ORDER_TYPES.get(attributes.order_type),
+        TIMES_IN_FORCE.get(attributes.time_in_force),
+        _as_number(texts.quantities[attributes.quantity]),
+        None if attributes.price is None else _as_number(texts.prices[attributes.price]),
+        _as_number(texts.prices[options.stop_price]) if options.stop_price else None,
+        options.post_only,
+        attributes.account,
+        derive_status(record),
+        _as_number(texts.quantities[filled]),
+        _as_number(texts.quantities[leaves]),
+        average,
+        reason or None,
+        record.session,
+        _present_time(record.transact_time),
+    )
+
+
+def _present_unread_order(partition: str, record: tape.OrderRejected) -> Order:
+    """Return an order that has no ticks and lots, with the amounts that its reject repeats."""
+    fields = (field.partition("=") for field in record.amounts.decode("latin-1").split("\x01"))
+    amounts = {tag: _as_number(value) for tag, _, value in fields}
+    return Order(
+        order_id=format_order_id(partition, record.cause),
+        client_order_id=record.cl_ord_id,
+        symbol=record.symbol,
+        side="buy" if record.side == Side.BUY else "sell",
+        type=None,
+        time_in_force=None,
+        quantity=amounts.get("38"),
+        price=amounts.get("44"),
+        stop_price=amounts.get("99"),
+        post_only=False,
+        account=record.account,
+        status="rejected",
+        filled_quantity=_as_number("0"),
+        open_quantity=_as_number("0"),
+        average_price=None,
+        reason=record.reject_reason.name,
+        session=record.session,
+        time=_present_time(record.transact_time),
+    )
+
+
+def present_fill(partition: str, record: user_feed.Fill | user_feed.FillAmended) -> Fill:
+    """Return a fill, a correction or a bust."""
+    kind: Literal["fill", "correction", "bust"]
+    if isinstance(record, user_feed.Fill):
+        kind, trade_cause, quantity, price = "fill", record.cause, record.last_qty, record.last_px
+    else:
+        kind = "correction" if record.quantity else "bust"
+        trade_cause, quantity, price = record.trade_cause, record.quantity, record.price
+    texts, fee, amount = UNIT_TEXTS[record.units], record.fee, None
+    if fee is not None:
+        units = int(fee.amount) if quantity else 0  # the record of a bust has the fee that is reversed
+        amount = _as_number("-" * (units < 0) + decimal_text(abs(units), fee.decimals).decode())
+    return Fill(
+        kind=kind,
+        exec_id=format_exec_id(partition, record.cause, record.ordinal),
+        trade_id=format_trade_id(partition, trade_cause, record.trade_number),
+        order_id=format_order_id(partition, record.order_position),
+        client_order_id=record.cl_ord_id,
+        symbol=record.attributes.symbol,
+        side="buy" if record.attributes.side == Side.BUY else "sell",
+        quantity=_as_number(texts.quantities[quantity]),
+        price=_as_number(texts.prices[price]),
+        liquidity=_LIQUIDITY[record.liquidity],
+        fee=amount,
+        fee_asset=None if fee is None else fee.asset,
+        time=_present_time(record.transact_time),
+    )
+
+
+def explain_reject(record: tape.OrderRejected | tape.RequestRejected | tape.MassResponse) -> tuple[str, str]:
+    """Return the code and the sentence of a reject."""
+    assert record.reject_reason is not None
+    code, _, message = format_request_reject(record.reject_reason, record.detail).partition(": ")
+    return code, message
+
+
+def present_event(partition: str, record: user_feed.UserFeedPayload, cursor: str) -> OrderEvent | None:
+    """Return the event of a record, or None if it is not one."""
+    kind = _EVENTS.get(type(record))
+    if kind is None:
+        return None
+    order = fill = code = message = None
+    if isinstance(record, tape.RequestRejected):
+        order_id = None if record.order_position is None else format_order_id(partition, record.order_position)
+        time, (code, message) = _present_time(record.transact_time), explain_reject(record)
+    else:
+        assert isinstance(record, OrderState)
+        order = present_order(partition, record)
+        order_id, time = order.order_id, order.time
+        if type(record) is tape.OrderRejected:
+            code, message = explain_reject(record)
+        elif type(record) is user_feed.Fill or type(record) is user_feed.FillAmended:
+            fill = present_fill(partition, record)
+            kind = fill.kind
+    exec_id = format_exec_id(partition, record.cause, record.ordinal)
+    return OrderEvent(kind, cursor, exec_id, time, order_id, record.cl_ord_id, order, fill, code, message)

@@ -1,0 +1,258 @@
+"""Follows the user streams of the participants that use the member API.
+
+Everything here is a cache of the log, and is loaded again after a restart.
+"""
+
+import asyncio
+import contextlib
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterable, Mapping
+from itertools import islice
+from typing import NamedTuple, TypeVar, cast
+
+from ordinal.client.member_messages import START
+from ordinal.exchange.records.positions import End, Position, StreamEnd
+from ordinal.exchange.records.trading import trade_tape as tape
+from ordinal.exchange.records.trading.ids import split_order_id
+from ordinal.exchange.records.trading.order_entry import OrdStatus
+from ordinal.exchange.records.trading.reject_reasons import Reject
+from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed, user_stream
+from ordinal.exchange.streams.api import SEQUENCED, HistoryRemovedError, ReadGapError, ReadRun, StreamClient
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.sessions.journal_reader import find_first_retained, read_records
+from ordinal.monitor.member_api.presenter import OrderState
+
+MEMBER_HISTORY = 1_000
+"""The outcomes of requests, and the ended orders, that are kept per participant and symbol partition."""
+BATCH_RECORDS = 256
+"""The most records of one read. This many of the latest are kept, so that a reader that keeps up needs no read."""
+_LOADED_RECORDS = 5 * MEMBER_HISTORY
+
+Positions = dict[str, int]
+"""A position in each of a participant's user streams, by symbol partition."""
+Outcome = OrderState | tape.ReplaceRejected
+"""The record that has used up a ClOrdID."""
+_Key = TypeVar("_Key")
+
+
+class FoundOrder(NamedTuple):
+    """An order's symbol partition and latest record."""
+
+    partition: str
+    record: OrderState
+
+
+def format_cursor(positions: Mapping[str, int]) -> str:
+    """Return the cursor of these positions."""
+    return ",".join([f"{partition}:{position}" for partition, position in positions.items()])
+
+
+def locate_order(record: OrderState) -> int:
+    """Return the position that forms an order's ID."""
+    return record.cause if isinstance(record, tape.OrderRejected) else record.order_position
+
+
+class ReportStream:
+    """What one user stream says up to `end`. Old records are kept encoded, which takes a third of the memory."""
+
+    def __init__(self, partition: str, participant: str) -> None:
+        self.partition = partition
+        self.name = user_stream(partition, participant)
+        self.end = 0
+        self.open: dict[int, tape.OrderReport] = {}
+        """The latest record of each open order, by its position."""
+        self.is_listed = False
+        """Whether `open` also has the orders that have not changed since the records that were loaded."""
+        self.latest: deque[bytes] = deque(maxlen=BATCH_RECORDS)
+        self._open_ids: dict[str, int] = {}
+        self._ended: OrderedDict[int, bytes] = OrderedDict()
+        self._outcomes: OrderedDict[str, bytes] = OrderedDict()
+
+    def append(self, payload: bytes) -> UserFeedPayload:
+        """Apply and return the record at `end`."""
+        record = decode_user_feed(payload)
+        self.end += 1
+        self.latest.append(payload)
+        if type(record) is tape.OrderAccepted or type(record) is tape.OrderReplaced:
+            _remember(self._outcomes, record.cl_ord_id, payload)
+            self._update_order(record, payload)
+        elif isinstance(record, tape.OrderReport):
+            if not is_pending(record):
+                self._update_order(record, payload)
+        elif isinstance(record, tape.OrderRejected | tape.ReplaceRejected):
+            if Reject(record.reject_reason).consumes_cl_ord_id:
+                _remember(self._outcomes, record.cl_ord_id, payload)
+            if isinstance(record, tape.OrderRejected):
+                _remember(self._ended, record.cause, payload)
+        return record
+
+    def _update_order(self, record: tape.OrderReport, payload: bytes) -> None:
+        position = record.order_position
+        is_status = isinstance(record, tape.StatusReport)
+        if is_status and (position in self.open or position in self._ended):
+            return  # the earlier record has the time and the reason of the last change
+        if (before := self.open.get(position)) is not None:
+            self._open_ids.pop(before.cl_ord_id, None)
+        if record.leaves_qty:
+            self.open[position], self._open_ids[record.cl_ord_id] = record, position
+            self._ended.pop(position, None)
+        else:
+            self.open.pop(position, None)
+            _remember(self._ended, position, payload)
+
+    def find_order(self, position: int) -> OrderState | None:
+        """Return the latest record of an open or recently ended order."""
+        payload = self._ended.get(position)
+        return self.open.get(position) if payload is None else cast(OrderState, decode_user_feed(payload))
+
+    def find_outcome(self, cl_ord_id: str) -> Outcome | None:
+        """Return the response to a recent order or replace, or else the open order that has this ClOrdID."""
+        if (payload := self._outcomes.get(cl_ord_id)) is not None:
+            return cast(Outcome, decode_user_feed(payload))
+        return self.open[self._open_ids[cl_ord_id]] if cl_ord_id in self._open_ids else None
+
+    def list_ended(self) -> list[OrderState]:
+        """Return the last records of the recently ended orders."""
+        return [cast(OrderState, decode_user_feed(payload)) for payload in self._ended.values()]
+
+
+def is_pending(record: tape.Report) -> bool:
+    """Return whether a record is the status of an order that is neither accepted nor rejected yet."""
+    return isinstance(record, tape.StatusReport) and record.ord_status is OrdStatus.PENDING_NEW
+
+
+def _remember(records: OrderedDict[_Key, bytes], key: _Key, payload: bytes) -> None:
+    records[key] = payload
+    if len(records) > MEMBER_HISTORY:
+        records.popitem(last=False)
+
+
+class MemberReports:
+    """A participant's user streams. They are current once `load` has returned."""
+
+    def __init__(self, participant: str, symbol_partitions: Iterable[str], reader: "UserPartitionReader") -> None:
+        self.streams = {name: ReportStream(name, participant) for name in symbol_partitions}
+        self.reader = reader
+        self.sessions: dict[str, Callable[[str, tape.Report], None]] = {}
+        """By CompID: what receives the responses to a session's requests, with their symbol partitions."""
+        self.readers: set[asyncio.Event] = set()
+        """Set after new records."""
+        self._loading = asyncio.Lock()
+        self._is_loaded = False
+
+    @property
+    def ends(self) -> Positions:
+        """The positions after the latest records."""
+        return {partition: stream.end for partition, stream in self.streams.items()}
+
+    def parse_cursor(self, cursor: str) -> Positions:
+        """Return the positions of a valid Cursor. A partition that was added since starts at 0. Raises ApiError."""
+        pairs = [] if cursor == START else [pair.split(":") for pair in cursor.split(",")]
+        positions = dict.fromkeys(self.streams, 0) | {partition: int(position) for partition, position in pairs}
+        if len(positions) > len(self.streams):
+            raise ApiError("invalid_request", "cursor: is not one of this venue; use one that it has sent")
+        return positions
+
+    def find_order(self, order_id: str) -> FoundOrder | None:
+        """Return an open or recently ended order."""
+        partition, position = split_order_id(order_id)
+        record = self.streams[partition].find_order(position) if partition in self.streams else None
+        return None if record is None else FoundOrder(partition, record)
+
+    def find_outcome(self, cl_ord_id: str) -> tuple[str, Outcome] | None:
+        """Return the symbol partition and the record that has used up a ClOrdID, if that is known."""
+        for partition, stream in self.streams.items():
+            if (record := stream.find_outcome(cl_ord_id)) is not None:
+                return partition, record
+        return None
+
+    def extend(self, stream: ReportStream, first: int, payloads: list[bytes]) -> None:
+        """Apply those of the records from position `first` that follow the stream's end without a gap."""
+        if first > stream.end:
+            return  # `load` reads them
+        for payload in payloads[stream.end - first :]:
+            record = stream.append(payload)
+            if isinstance(record, tape.Report):
+                requester = getattr(record, "requester", None) or record
+                if (on_response := self.sessions.get(requester.session)) is not None:
+                    on_response(stream.partition, record)
+        for event in self.readers:
+            event.set()
+
+    async def load(self) -> None:
+        """Read the latest records of each stream, unless that has been done. It may be cancelled and repeated."""
+        if self._is_loaded:
+            return
+        async with self._loading:
+            await self.reader.subscribed.wait()
+            for stream in self.streams.values():
+                if not stream.end:
+                    stream.end = max(0, self.reader.ends.get(stream.name, 0) - _LOADED_RECORDS)
+                while stream.end < (end := self.reader.ends.get(stream.name, 0)):
+                    first = stream.end
+                    try:
+                        self.extend(stream, first, await self._read_log(stream, first, min(end, first + BATCH_RECORDS)))
+                    except HistoryRemovedError:
+                        stream.end = await self.skip_removed(stream, first, end)
+                        stream.latest.clear()
+            self._is_loaded = True
+
+    async def read(self, stream: ReportStream, first: int, end: int) -> list[bytes]:
+        """Return the records from `first` to `end`, which is at most the stream's. Raises HistoryRemovedError."""
+        if (offset := first - stream.end + len(stream.latest)) >= 0:
+            return list(islice(stream.latest, offset, offset + end - first))
+        return await self._read_log(stream, first, end)
+
+    async def skip_removed(self, stream: ReportStream, removed: int, end: int) -> int:
+        """Return the first retained position after `removed`, or `end`."""
+        return await find_first_retained(lambda position: self._read_log(stream, position, position + 1), removed, end)
+
+    async def _read_log(self, stream: ReportStream, first: int, end: int) -> list[bytes]:
+        records = read_records(self.reader.client, self.reader.partition, stream.name, first, end)
+        return [payload async for payload in records]
+
+    async def wait_until(self, condition: Callable[[], object]) -> None:
+        """Wait for the records that make `condition` true."""
+        changed = asyncio.Event()
+        with contextlib.ExitStack() as stack:
+            self.readers.add(changed)
+            stack.callback(self.readers.discard, changed)
+            while not condition():
+                await changed.wait()
+                changed.clear()
+
+
+class UserPartitionReader:
+    """Follows a user partition from its live edge, as a gateway does (architecture, rule 3)."""
+
+    def __init__(self, partition: str, client: StreamClient) -> None:
+        self.partition = partition
+        self.client = client
+        self.ends: dict[str, int] = {}
+        """By user stream."""
+        self.members: dict[str, MemberReports] = {}
+        self.subscribed = asyncio.Event()
+        client.subscribe(partition, self, SEQUENCED, None)
+
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        """Start at the current ends on the first subscription. Later ones keep the existing positions."""
+        if not self.subscribed.is_set():
+            self.ends = dict(ends)
+            self.subscribed.set()
+
+    def on_truncated(self, cut: Position) -> Position:
+        """Resume from the cut. A new epoch restores the records at the same stream positions."""
+        return cut
+
+    def on_records(self, run: ReadRun) -> None:
+        """Pass records to their participant, if it uses the API. Raises ReadGapError after a gap."""
+        end = self.ends.get(run.stream, 0)
+        if run.first > end:
+            raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {end}")
+        self.ends[run.stream] = max(end, run.first + len(run.payloads))
+        partition, _, participant = run.stream.partition("/")
+        if (member := self.members.get(participant)) is not None and partition in member.streams:
+            member.extend(member.streams[partition], run.first, run.payloads)
+
+    def on_level(self, end: End) -> None:
+        """Do nothing: this reader tracks stream positions only."""

@@ -1,0 +1,89 @@
+"""Encodes the requests of the member API as FIX messages. Sans-I/O: the schemas have kept delimiters out of them."""
+
+import secrets
+
+from ordinal.client.member_messages import Amendment, NewOrder
+from ordinal.exchange.records.trading.order_entry import OrderAttributes
+from ordinal.gateway.fix.codec.fields import timestamp_text
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary import tags
+from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.gateway.messages.value_texts import ORDER_TYPE_CODES
+from ordinal.monitor.member_api.presenter import ORDER_TYPES, TIMES_IN_FORCE
+from ordinal.times import UtcNs
+
+_SIDES = {None: None, "buy": "1", "sell": "2"}
+_ORDER_TYPES = {name: ORDER_TYPE_CODES[value] for value, name in ORDER_TYPES.items()}
+_TIMES_IN_FORCE = {name: str(int(value)) for value, name in TIMES_IN_FORCE.items()}
+_POST_ONLY = "6"
+_ONE_SYMBOL, _ALL_ORDERS = "1", "7"
+
+
+def generate_id() -> str:
+    """Return an ID for a request that has none of the member's."""
+    return f"api-{secrets.token_hex(10)}"
+
+
+def _encode(msg_type: bytes, fields: dict[bytes, str | None], wall: UtcNs | None = None) -> Message:
+    body = b"".join([b"%b=%b\x01" % (tag, value.encode("latin-1")) for tag, value in fields.items() if value])
+    return msg_type, body if wall is None else b"%b%b=%b\x01" % (body, Tag.TRANSACT_TIME, timestamp_text(wall))
+
+
+def encode_order(order: NewOrder, wall: UtcNs) -> Message:
+    """Encode a NewOrderSingle(D). With PossResend(97), the matcher answers a repeated one with the order's status."""
+    fields = {
+        Tag.POSS_RESEND: "Y",
+        Tag.CL_ORD_ID: order.client_order_id,
+        Tag.ACCOUNT: order.account,
+        Tag.SYMBOL: order.symbol,
+        Tag.SIDE: _SIDES[order.side],
+        Tag.ORD_TYPE: _ORDER_TYPES[order.type],
+        Tag.TIME_IN_FORCE: _TIMES_IN_FORCE[order.time_in_force],
+        Tag.ORDER_QTY: order.quantity,
+        Tag.PRICE: order.price,
+        Tag.STOP_PX: order.stop_price,
+        Tag.EXEC_INST: _POST_ONLY if order.post_only else None,
+    }
+    return _encode(tags.NEW_ORDER_SINGLE, fields, wall)
+
+
+def _identify_order(cl_ord_id: str, order_id: str, order: OrderAttributes) -> dict[bytes, str | None]:
+    return {Tag.CL_ORD_ID: cl_ord_id, Tag.ORDER_ID: order_id, Tag.SYMBOL: order.symbol, Tag.SIDE: str(int(order.side))}
+
+
+def encode_replace(cl_ord_id: str, order_id: str, order: OrderAttributes, new: Amendment, wall: UtcNs) -> Message:
+    """Encode an OrderCancelReplaceRequest(G). The order keeps the values that it omits."""
+    fields = _identify_order(cl_ord_id, order_id, order) | {
+        Tag.ORD_TYPE: ORDER_TYPE_CODES[order.order_type],
+        Tag.ORDER_QTY: new.quantity,
+        Tag.PRICE: new.price,
+        Tag.STOP_PX: new.stop_price,
+    }
+    return _encode(tags.ORDER_CANCEL_REPLACE_REQUEST, fields, wall)
+
+
+def encode_cancel(order_id: str, order: OrderAttributes, wall: UtcNs) -> Message:
+    """Encode an OrderCancelRequest(F)."""
+    return _encode(tags.ORDER_CANCEL_REQUEST, _identify_order(generate_id(), order_id, order), wall)
+
+
+def encode_mass_cancel(symbol: str | None, side: str | None, wall: UtcNs) -> Message:
+    """Encode an OrderMassCancelRequest(q)."""
+    fields = {
+        Tag.CL_ORD_ID: generate_id(),
+        Tag.MASS_CANCEL_REQUEST_TYPE: _ALL_ORDERS if symbol is None else _ONE_SYMBOL,
+        Tag.SYMBOL: symbol,
+        Tag.SIDE: _SIDES[side],
+    }
+    return _encode(tags.ORDER_MASS_CANCEL_REQUEST, fields, wall)
+
+
+def encode_status_request(order_id: str) -> Message:
+    """Encode an OrderStatusRequest(H). Beside an OrderID, the other required fields are ignored."""
+    return _encode(tags.ORDER_STATUS_REQUEST, {Tag.ORDER_ID: order_id, Tag.CL_ORD_ID: "-", Tag.SYMBOL: "-", Tag.SIDE: "1"})
+
+
+def encode_list_request(request_id: str) -> Message:
+    """Encode an OrderMassStatusRequest(AF) for all orders."""
+    fields: dict[bytes, str | None] = {Tag.MASS_STATUS_REQ_ID: request_id, Tag.MASS_STATUS_REQ_TYPE: _ALL_ORDERS}
+    return _encode(tags.ORDER_MASS_STATUS_REQUEST, fields)

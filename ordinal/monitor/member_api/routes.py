@@ -1,0 +1,158 @@
+"""The REST routes of the member API. Docstrings appear in the OpenAPI document."""
+
+from typing import Annotated, Literal, NamedTuple
+
+from msgspec import Meta
+
+from ordinal.client.admin_messages import Valuation
+from ordinal.client.member_messages import (
+    REMEDIES,
+    Amendment,
+    CanceledOrders,
+    Cursor,
+    DemoToken,
+    DemoTokens,
+    Fills,
+    Identifier,
+    Member,
+    NewOrder,
+    Order,
+    Orders,
+    SymbolText,
+)
+from ordinal.exchange.records.trading.entities import Token
+from ordinal.gateway.http.routes import Route
+from ordinal.gateway.http.schemas import Request
+from ordinal.gateway.http.tokens import DEMO_MEMBERS, Tokens, hash_token
+from ordinal.gateway.ledger_api.responses import Balances
+from ordinal.gateway.public_api.messages import Side
+from ordinal.monitor.member_api.fills import read_fills
+from ordinal.monitor.member_api.members import present_member
+from ordinal.monitor.member_api.order_desk import OrderDesk
+from ordinal.monitor.member_api.presenter import present_order
+from ordinal.monitor.member_api.reports import FoundOrder, format_cursor
+from ordinal.monitor.valuation import Valuer
+
+_READ_COST = 20
+"""The number of requests that a list counts as."""
+
+
+class Context(NamedTuple):
+    """One request of a member token."""
+
+    token: Token
+    desk: OrderDesk
+    valuer: Valuer
+
+
+class _ById(Request, frozen=True):
+    order_id: Identifier
+
+
+class _OrdersQuery(Request, frozen=True):
+    symbol: SymbolText | None = None
+    status: Annotated[Literal["open", "all"], Meta(description="`all` adds the recently ended orders.")] = "open"
+    client_order_id: Identifier | None = None
+
+
+class _CancelQuery(Request, frozen=True):
+    symbol: SymbolText | None = None
+    side: Side | None = None
+
+
+class _FillsQuery(Request, frozen=True):
+    symbol: SymbolText | None = None
+    limit: Annotated[int, Meta(ge=1, le=1_000, description="The largest number of fills.")] = 100
+    cursor: Cursor | None = None
+
+
+async def get_member(context: Context, parameters: Request) -> Member:
+    """Return the token's participant, and whether the token may trade."""
+    return present_member(context.token)
+
+
+async def enter_order(context: Context, parameters: Request, body: NewOrder) -> Order:
+    """Enter an order, and return its state after any immediate fills.
+
+    A retry with the same `client_order_id` and terms enters no second order. It returns the first one, or its reject.
+    """
+    return await context.desk.enter(body)
+
+
+async def list_own_orders(context: Context, parameters: _OrdersQuery) -> Orders:
+    """List the participant's open orders, including those of its FIX sessions.
+
+    With `client_order_id`, list the order that has or had that ID, whatever its status.
+    """
+    desk, found = context.desk, list[FoundOrder]()
+    await desk.complete_list()
+    if parameters.client_order_id is not None:
+        found += filter(None, [desk.find_by_client_order_id(parameters.client_order_id)])
+    else:
+        for partition, stream in desk.reports.streams.items():
+            ended = stream.list_ended() if parameters.status == "all" else ()
+            found += (FoundOrder(partition, record) for record in (*stream.open.values(), *ended))
+    orders = (present_order(*each) for each in found)
+    return Orders([it for it in orders if parameters.symbol in (None, it.symbol)], format_cursor(desk.reports.ends))
+
+
+async def get_order(context: Context, parameters: _ById) -> Order:
+    """Return one of the participant's orders."""
+    return present_order(*await context.desk.find(parameters.order_id))
+
+
+async def replace_order(context: Context, parameters: _ById, body: Amendment) -> Order:
+    """Change an order's quantity, price or stop price."""
+    return await context.desk.replace(parameters.order_id, body)
+
+
+async def cancel_order(context: Context, parameters: _ById) -> Order:
+    """Cancel an order. This also succeeds if it has been canceled already."""
+    return await context.desk.cancel(parameters.order_id)
+
+
+async def cancel_own_orders(context: Context, parameters: _CancelQuery) -> CanceledOrders:
+    """Cancel the participant's open orders, including those of its FIX sessions."""
+    return CanceledOrders(await context.desk.cancel_all(parameters.symbol, parameters.side))
+
+
+async def list_fills(context: Context, parameters: _FillsQuery) -> Fills:
+    """List the participant's fills, corrections and busts, newest first."""
+    reports = context.desk.reports
+    ends = reports.ends if parameters.cursor is None else reports.parse_cursor(parameters.cursor)
+    return await read_fills(reports, ends, parameters.symbol, parameters.limit)
+
+
+async def get_own_balances(context: Context, parameters: Request) -> Balances:
+    """Return the participant's balances. The ledger books a trade shortly after its fill is reported."""
+    participant = present_member(context.token).participant
+    return Balances(participant, dict(await context.valuer.read_balances(participant)))
+
+
+async def get_own_positions(context: Context, parameters: Request) -> Valuation:
+    """Return the participant's positions at the last prices, with its equity and PnL."""
+    return await context.valuer.value_member(present_member(context.token).participant)
+
+
+async def list_demo_tokens(tokens: Tokens, parameters: Request) -> DemoTokens:
+    """List the venue's member tokens that have one of the demo's published secrets."""
+    found = ((secret, tokens.get(hash_token(secret))) for secret in DEMO_MEMBERS)
+    return DemoTokens([DemoToken(secret, token.participant) for secret, token in found if token and token.participant])
+
+
+MEMBER_ROUTES = (
+    Route("GET", "/api/v1/member", get_member, "viewer", scoped=True),
+    Route("POST", "/api/v1/orders", enter_order, "trader", scoped=True, remedies=REMEDIES),
+    Route("GET", "/api/v1/orders", list_own_orders, "viewer", scoped=True),
+    Route("DELETE", "/api/v1/orders", cancel_own_orders, "trader", scoped=True),
+    Route("GET", "/api/v1/orders/{order_id}", get_order, "viewer", scoped=True),
+    Route("PATCH", "/api/v1/orders/{order_id}", replace_order, "trader", scoped=True, remedies=REMEDIES),
+    Route("DELETE", "/api/v1/orders/{order_id}", cancel_order, "trader", scoped=True),
+    Route("GET", "/api/v1/fills", list_fills, "viewer", scoped=True),
+    Route("GET", "/api/v1/balances", get_own_balances, "viewer", scoped=True),
+    Route("GET", "/api/v1/positions", get_own_positions, "viewer", scoped=True),
+)
+DEMO_TOKENS_ROUTE = Route("GET", "/api/v1/demo-tokens", list_demo_tokens)
+
+COSTS = dict.fromkeys((list_own_orders, list_fills, get_own_balances, get_own_positions), _READ_COST)
+"""By handler, for those that count as more than one request."""

@@ -1,0 +1,65 @@
+"""Serves the member API on the monitor's HTTP ports."""
+
+import time
+from collections.abc import Iterable
+from functools import partial
+
+from aiohttp import web
+
+from ordinal.client.member_messages import STREAM_PATH
+from ordinal.exchange.pacer import Pacer
+from ordinal.exchange.records.trading.entities import Token
+from ordinal.gateway.http.application import TokenGuard, add_routes, list_parameters, send_result
+from ordinal.gateway.http.limits import RequestLimits
+from ordinal.gateway.http.routes import CsvFile, Route
+from ordinal.gateway.http.tokens import authenticate, read_secret
+from ordinal.monitor.member_api.connection import MEMBER_MESSAGE_BYTES, MemberConnection
+from ordinal.monitor.member_api.members import Members, TokenAccess
+from ordinal.monitor.member_api.routes import COSTS, DEMO_TOKENS_ROUTE, MEMBER_ROUTES, Context
+from ordinal.monitor.monitor import Monitor
+from ordinal.monitor.valuation import Valuer
+from ordinal.times import MonotonicNs
+
+MEMBER_TOKEN_BYTES = 4 * 1024 * 1024
+"""Size of a token's unfinished requests and responses at which further requests are rejected."""
+_BACKLOG_PERCENT = 30
+"""The share of the event loop for WebSockets that are catching up."""
+
+
+class MemberApi:
+    """The routes and the WebSocket. `timeout_ms` is the time that a client may keep a request waiting."""
+
+    def __init__(self, monitor: Monitor, members: Members, valuer: Valuer, timeout_ms: int) -> None:
+        self._monitor = monitor
+        self._members = members
+        self._valuer = valuer
+        self._timeout_ms = timeout_ms
+        self._pacer = Pacer(_BACKLOG_PERCENT, lambda: MonotonicNs(time.monotonic_ns()))
+        limits = RequestLimits(MEMBER_MESSAGE_BYTES, MEMBER_TOKEN_BYTES, timeout_ms)
+        self._guard = TokenGuard(self._open, limits, self._call)
+
+    def add_to(self, application: web.Application) -> None:
+        """Add the API's routes to an application."""
+        add_routes(application, MEMBER_ROUTES, partial(self._guard.serve, identify=self._identify))
+        add_routes(application, [DEMO_TOKENS_ROUTE], self._serve_demo_tokens)
+        application.router.add_get(STREAM_PATH, self._serve_stream, allow_head=False)
+
+    def _identify(self, request: web.Request) -> Token:
+        return authenticate(self._monitor.tokens, request.headers.get("Authorization", ""))
+
+    def _open(self, token: Token, request: web.Request) -> TokenAccess:
+        return self._members.open(token, read_secret(request.headers["Authorization"]))
+
+    def _authenticate(self, secret: str) -> TokenAccess:
+        return self._members.open(authenticate(self._monitor.tokens, f"Bearer {secret}"), secret.strip())
+
+    async def _call(self, route: Route, access: TokenAccess, parameters: Iterable[tuple[str, str]], body: bytes) -> bytes | CsvFile:
+        desk = access.open_desk(COSTS.get(route.handler, 1))
+        return await desk.run(partial(route.call, Context(access.token, desk, self._valuer), parameters, body))
+
+    async def _serve_demo_tokens(self, route: Route, request: web.Request) -> web.StreamResponse:
+        result = await route.call(self._monitor.tokens or {}, list_parameters(request))
+        return await send_result(request, result, self._timeout_ms)
+
+    async def _serve_stream(self, request: web.Request) -> web.StreamResponse:
+        return await MemberConnection(request, self._authenticate, self._pacer, self._timeout_ms).serve()

@@ -1,0 +1,152 @@
+"""The FIX session of a member token. Requests go to a gateway, and their responses are read from the user streams."""
+
+import asyncio
+import ssl
+from collections.abc import Sequence
+from itertools import cycle
+from typing import NamedTuple
+
+from ordinal.exchange.record_text import printable
+from ordinal.exchange.records.trading import trade_tape as tape
+from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS
+from ordinal.gateway.fix.codec.messages import Message
+from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
+from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut
+from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.state import SequenceState
+from ordinal.gateway.http.errors import ApiError
+from ordinal.gateway.initiator import Initiator
+from ordinal.monitor.member_api.reports import MemberReports
+from ordinal.monitor.member_api.requests import encode_list_request, generate_id
+
+MEMBER_PENDING_REQUESTS = 1_000
+"""Unanswered requests of one token. A further one is rejected."""
+_CONNECT_TIMEOUT_S = 2
+_RETRY_S = 0.2
+_HEART_BT_INT = 10
+_DICTIONARY = DataDictionary(b"FIX.4.4")
+
+Responses = list[tuple[str, tape.Report]]
+"""The response of each symbol partition to one request. It is empty if the connection ended first."""
+
+
+class Gateways(NamedTuple):
+    """The venue's CompID, and the hosts and ports of order entry in order of preference."""
+
+    comp_id: str
+    addresses: Sequence[tuple[str, int]]
+    tls: ssl.SSLContext | None
+
+
+class _Request(NamedTuple):
+    done: asyncio.Future[Responses]
+    responses: Responses
+
+
+class TokenSession:
+    """Logs on when it is needed, with a sequence reset and with the token's secret as the password."""
+
+    def __init__(self, comp_id: str, secret: str, gateways: Gateways, reports: MemberReports) -> None:
+        self.problem = ""
+        """Why the last connection failed, or empty while the session is ready."""
+        self._comp_id = comp_id
+        self._password = secret.encode(errors="surrogateescape")
+        self._gateways = gateways
+        self._addresses = cycle(gateways.addresses)
+        self._reports = reports
+        self._initiator: Initiator | None = None
+        self._connection: asyncio.Task[None] | None = None
+        self._changed = asyncio.Event()
+        self._is_closed = False
+        self._first_request_id: str | None = None
+        self._sequence_index: int | None = None
+        """With a MsgSeqNum, it tells a response from one to an earlier connection. None until the first response."""
+        self._requests: dict[int, _Request] = {}
+        reports.sessions[comp_id] = self._on_response
+
+    async def wait_until_ready(self) -> None:
+        """Connect to one gateway after another until the session is logged on. Raises ApiError once it is closed."""
+        while self._sequence_index is None:
+            if self._is_closed:
+                raise ApiError("not_ready", "the token's session was closed; retry")
+            if self._connection is None:
+                self._connection = asyncio.create_task(self._connect())
+            await self._changed.wait()
+
+    def send(self, message: Message) -> asyncio.Future[Responses]:
+        """Send a request, directly after `wait_until_ready`. The future must not be cancelled. Raises ApiError."""
+        assert self._initiator is not None
+        if len(self._requests) >= MEMBER_PENDING_REQUESTS:
+            raise ApiError("overloaded", f"the token has {MEMBER_PENDING_REQUESTS} unanswered requests; retry later")
+        done: asyncio.Future[Responses] = asyncio.get_running_loop().create_future()
+        if (msg_seq_num := self._initiator.send_transient(*message)) is None:
+            self._sequence_index = None  # a Logout has begun
+            done.set_result([])
+        else:
+            self._requests[msg_seq_num] = _Request(done, [])
+        return done
+
+    def close(self) -> asyncio.Task[None] | None:
+        """Disconnect for good, and return the task that is ending, if any. Orders stay in the book."""
+        self._is_closed, self._sequence_index = True, None
+        del self._reports.sessions[self._comp_id]
+        self._notify()
+        if self._connection is not None:
+            self._connection.cancel()
+        return self._connection
+
+    def _notify(self) -> None:
+        self._changed.set()
+        self._changed.clear()
+
+    async def _connect(self) -> None:
+        gateways = self._gateways
+        comp_ids = self._comp_id.encode(), gateways.comp_id.encode()
+        settings = SessionSettings(*comp_ids, _DICTIONARY, time_decimals=MICROSECOND_DECIMALS)
+        initiator = self._initiator = Initiator(settings, self._on_events)
+        try:
+            if self.problem:
+                await asyncio.sleep(_RETRY_S)
+            async with asyncio.timeout(_CONNECT_TIMEOUT_S):
+                await initiator.connect(*next(self._addresses), gateways.tls)
+            reason = await initiator.run(_HEART_BT_INT, password=self._password, reset=True)
+            self.problem = self.problem or reason or "the gateway closed the connection"
+        except OSError as error:
+            self.problem = f"cannot connect to a gateway: {reason_of(error)}"
+        finally:
+            self._connection = self._sequence_index = self._first_request_id = None
+            requests, self._requests = self._requests, {}
+            for request in requests.values():
+                request.done.set_result([])
+            self._notify()
+
+    async def _on_events(self, events: Sequence[Event], _: SequenceState) -> None:
+        assert self._initiator is not None
+        for event in events:
+            if type(event) is LoggedOn:
+                self._first_request_id = generate_id()
+                self._initiator.send(*encode_list_request(self._first_request_id))
+            elif type(event) is LoggedOut:
+                self.problem = printable(event.text.decode("latin-1"))
+
+    def _on_response(self, partition: str, record: tape.Report) -> None:
+        if type(record) is tape.MassStatusReported and record.request_id == self._first_request_id:
+            self._reports.streams[partition].is_listed |= record.reject_reason is None
+            self._sequence_index, self.problem = record.sequence_index, ""
+            self._notify()
+        source = tape.find_request(record)
+        if source is None or source.sequence_index != self._sequence_index or _precedes_response(record):
+            return
+        if (request := self._requests.get(source.msg_seq_num)) is not None:
+            request.responses.append((partition, record))
+            if not isinstance(record, tape.MassResponse) or len(request.responses) == len(record.targets):
+                del self._requests[source.msg_seq_num]
+                request.done.set_result(request.responses)
+
+
+def _precedes_response(record: tape.Report) -> bool:
+    """Return whether a record is about one of the orders of a mass request."""
+    if type(record) is tape.OrderCanceled:
+        return record.reason is tape.CancelReason.MASS_CANCEL
+    return type(record) is tape.OrderListed
