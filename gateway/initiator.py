@@ -95,6 +95,19 @@ class Initiator:
         self._has_output.set()
         return self._session.send_stored(msg_type, body, _now())
 
+    def send_transient(self, msg_type: bytes, body: bytes) -> int | None:
+        """Write a message at once, and never resend it. Return its MsgSeqNum, or None if not logged on.
+
+        It does not wait for the handler, so use it only with a handler that neither stores numbers nor waits. The
+        caller must bound the messages that the peer has not read.
+        """
+        if self._streams is None or not self._session.established or self._streams[1].is_closing():
+            return None
+        msg_seq_num = self._session.next_out
+        self._session.send_transient(msg_type, body, _now())
+        self._streams[1].write(self._session.data_to_send())
+        return msg_seq_num
+
     def logout(self, acknowledge: bool = False) -> None:
         """Start the Logout exchange, after which `run` returns. See Session.logout."""
         self._session.logout(None, _now(), acknowledge)

@@ -21,6 +21,7 @@ HTTP_STATUSES = {
     "unknown_transaction": 404,
     "unknown_function": 404,
     "unknown_symbol": 404,
+    "unknown_order": 404,
     "market_data_disabled": 404,
     "method_not_allowed": 405,
     "request_timeout": 408,

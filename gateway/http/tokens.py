@@ -12,6 +12,8 @@ from ordinal.gateway.http.errors import ApiError
 
 DEMO = "demo"
 """The published token and password of the example configs."""
+DEMO_MEMBERS = ("acme", "bolt")
+"""The published member tokens of the demo."""
 
 Tokens = Mapping[str, Token]
 """The valid tokens, by the hash of their secrets."""
@@ -27,13 +29,18 @@ def hash_token(token: str) -> str:
     return hashlib.sha256(token.encode(errors="surrogateescape")).hexdigest()
 
 
+def read_secret(authorization: str) -> str:
+    """Return the secret in an Authorization header."""
+    return authorization.partition(" ")[2].strip()
+
+
 def authenticate(tokens: Tokens | None, authorization: str) -> Token:
     """Return the token of an Authorization header. Raise ApiError if there is none, or `tokens` are not known yet."""
     if tokens is None:
         raise ApiError("not_ready", "the tokens have not been read from the log yet; retry, or see /health/ready")
-    scheme, _, secret = authorization.partition(" ")
+    is_bearer = authorization.partition(" ")[0].lower() == "bearer"
     # The duration of the lookup depends only on the hash, which reveals nothing about a token.
-    token = tokens.get(hash_token(secret.strip())) if scheme.lower() == "bearer" else None
+    token = tokens.get(hash_token(read_secret(authorization))) if is_bearer else None
     if token is None:
         raise ApiError("unauthorized", "missing or unknown token; send the header `Authorization: Bearer TOKEN`")
     return token
@@ -47,5 +54,5 @@ def check_role(token: Token, needed: TokenRole) -> None:
 
 def check_account(token: Token, account: str | None) -> None:
     """Raise ApiError unless the token may read this account. None stands for the whole ledger."""
-    if token.accounts is not None and account not in token.accounts:
-        raise ApiError("forbidden", f"token {token.name} may read only these accounts: {', '.join(token.accounts)}")
+    if (readable := token.readable_accounts) is not None and account not in readable:
+        raise ApiError("forbidden", f"token {token.name} may read only these accounts: {', '.join(readable)}")

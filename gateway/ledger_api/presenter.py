@@ -82,9 +82,9 @@ class Presenter:
         entries = [self._present_entry(entry, transaction.is_fee(n)) for n, entry in enumerate(transaction.entries)]
         memo, reversed_by = details.memo or None, self._reversed_by.get(transaction.id)
         reverses = tuple(each.transaction for each in details.effects if isinstance(each, TransactionReversed))
-        if token.accounts is not None:
+        if token.readable_accounts is not None:
             public = {key: operation[key] for key in _PUBLIC_FIELDS if key in operation}
-            own = [each for each in entries if each.account in token.accounts]
+            own = [each for each in entries if each.account in token.readable_accounts]
             return responses.Transaction(*header, public, own, memo=memo, reverses=reverses, reversed_by=reversed_by)
         return responses.Transaction(
             *header,

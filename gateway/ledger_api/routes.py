@@ -147,7 +147,7 @@ async def list_history(context: Context, parameters: _History) -> Page[Transacti
 async def get_transaction(context: Context, parameters: _Id) -> Transaction:
     """Return a committed transaction, whatever its status."""
     transaction = context.presenter.present_transaction(await context.queries.transaction(parameters.id))
-    if context.token.accounts is not None and not transaction.entries:
+    if context.token.readable_accounts is not None and not transaction.entries:
         raise NotFoundError("transaction", parameters.id)
     return transaction
 

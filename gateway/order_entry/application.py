@@ -16,7 +16,7 @@ from ordinal.exchange.telemetry.histogram import Histogram
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.fix.codec.fields import encode_tags, parse_timestamp
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, Tag
+from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_MASS_STATUS_REQUEST, ORDER_STATUS_REQUEST, Tag
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.fix.session.events import LoggedOn, LogonReceived
 from ordinal.gateway.limits import GatewayLimits
@@ -46,6 +46,8 @@ from ordinal.gateway.transport.allowance import BULK_COST
 from ordinal.times import DeadlineNs, Instant, LogTimeNs, MonotonicNs
 
 log = logger()
+
+_STATUS_REQUEST_TYPES = frozenset((ORDER_STATUS_REQUEST, ORDER_MASS_STATUS_REQUEST))
 
 
 class OrderEntryApplication:
@@ -80,7 +82,8 @@ class OrderEntryApplication:
     def profile(self, session: SessionContext) -> SessionProfile:
         """See Application. A new session starts at the ends of its user streams."""
         feeds = self._dispatchers[session.user_partition].feeds(session.entry.participant)
-        return SessionProfile(SINGLE_REQUEST_TYPES | MASS_REQUEST_TYPES, {feed.name: feed.end for feed in feeds})
+        types = _STATUS_REQUEST_TYPES if session.entry.read_only else SINGLE_REQUEST_TYPES | MASS_REQUEST_TYPES
+        return SessionProfile(types, {feed.name: feed.end for feed in feeds})
 
     def validate_logon(self, session: SessionContext, now: Instant) -> Reason | None:
         """Reject a session that is banned for throttle breaches."""

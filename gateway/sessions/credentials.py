@@ -43,6 +43,8 @@ CREDENTIAL_CHECKS = 2
 FAILED_LOGONS_S = 60
 """The window for `failed_logons`, in seconds."""
 _CLAIM_RETRY_S = 0.02
+TOKEN_HASH_PREFIX = "$sha256$"
+"""Precedes a token's hash in the password hash of its session, whose password is the token's secret."""
 
 
 class NotCheckedError(Exception):
@@ -188,6 +190,8 @@ def _lower_thread_priority() -> None:
 
 def verify_password(password_hash: str, password: bytes) -> bool:
     """Return whether a password has this hash. This takes tens of milliseconds."""
+    if password_hash.startswith(TOKEN_HASH_PREFIX):
+        return hmac.compare_digest(password_hash, TOKEN_HASH_PREFIX + sha256(password).hexdigest())
     try:
         return _hasher.verify(password_hash, password)
     except (VerificationError, InvalidHashError):

@@ -57,8 +57,9 @@ from ordinal.exchange.records.trading.entities import (
     Session,
     Token,
     TokenRole,
+    find_token_name,
 )
-from ordinal.exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionSet
+from ordinal.exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionRemoved, SessionSet
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.errors import ApiError
@@ -301,8 +302,19 @@ async def _set_disabled(context: Context, record: SessionDisabled) -> Result:
         return Result(f"{record.session} {outcome}: {await _publish(context, peer, [record])}", [f"{key} {outcome}"])
 
 
+async def _publish_token_sessions(context: Context, plan: Plan) -> str:
+    """Publish any sessions of a committed plan. Return a warning if that fails, as `wait_for_tokens` does."""
+    if any(isinstance(record, SessionSet | SessionRemoved) for record in plan.records):
+        try:
+            async with _claim(context) as peer:
+                await _publish(context, peer, ())
+        except (ApiError, CommandError, ConnectionError, TimeoutError) as error:
+            return f", but its FIX sessions are not up to date yet: {reason_of(error)}"
+    return ""
+
+
 async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> TokenResult:
-    """Create a token and return its secret, or change its role."""
+    """Create a token and return its secret, or change the role of an operator's token."""
     token, why = _read_entity(Token, "name", parameters.name, body)
     async with context.connect(COMMAND) as peer:
         exists = token.name in (await _claim_log(context, peer)).tokens
@@ -312,13 +324,14 @@ async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> Toke
         plan = await context.writer.plan(wanted, context.who, why)
         await context.writer.commit(peer, plan.records)
         warning = await wait_for_tokens(peer, context.writer.log.end)
+    warning = warning or await _publish_token_sessions(context, plan)
     return TokenResult(
         f"token {outcome}{warning}" if plan.records else "nothing to change", [*map(str, plan.changes)], secret
     )
 
 
 async def revoke_token(context: Context, parameters: ByName, body: Command) -> Result:
-    """Revoke a token. The operator API, the ledger API and the console reject its next request."""
+    """Revoke a token. Every API rejects its next request. A member token's WebSockets close, and its orders stay."""
     async with context.connect(COMMAND) as peer:  # without `changing`, so that it overtakes the token's own requests
         tokens = (await _claim_log(context, peer)).tokens
         if parameters.name not in tokens:
@@ -326,6 +339,7 @@ async def revoke_token(context: Context, parameters: ByName, body: Command) -> R
         plan = await context.writer.plan(Wanted(revoked_tokens=(parameters.name,)), context.who, body.why)
         await context.writer.commit(peer, plan.records)
         warning = await wait_for_tokens(peer, context.writer.log.end)
+    warning = warning or await _publish_token_sessions(context, plan)
     return Result(f"token {parameters.name} revoked{warning}", [*map(str, plan.changes)])
 
 
@@ -426,7 +440,7 @@ async def _prune(context: Context, peer: OperatorPeer, wanted: Wanted) -> Wanted
         delisted=tuple(
             symbol for symbol in absent if symbol in halted and not state.last_settings[symbol].cash_settled
         ),
-        removed_sessions=tuple(name for name in state.sessions if name not in comp_ids),
+        removed_sessions=tuple(name for name in state.sessions if name not in comp_ids and not find_token_name(name)),
     )
 
 

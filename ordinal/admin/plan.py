@@ -19,7 +19,17 @@ from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
 from ordinal.exchange.records.ledger.operations import DefineAsset, LedgerRefdata
 from ordinal.exchange.records.tables import InvalidKeysError, Problem, Table
-from ordinal.exchange.records.trading.entities import Account, Asset, Calendar, Instrument, Participant, Session, Token
+from ordinal.exchange.records.trading.entities import (
+    Account,
+    Asset,
+    Calendar,
+    Instrument,
+    Participant,
+    Session,
+    Token,
+    find_token_name,
+    name_token_session,
+)
 from ordinal.exchange.records.trading.reference_data import (
     CONFIG,
     REMEMBERED_TRADES,
@@ -38,6 +48,7 @@ from ordinal.exchange.records.trading.reference_data import (
     TokenSet,
 )
 from ordinal.exchange.reference.venue_state import DEFAULT_CALENDAR, VenueState
+from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from ordinal.times import UtcSeconds
 
 _ABSENT = "none"
@@ -145,7 +156,7 @@ class _Planner:
             self._set_session(session)
         named = {*wanted.removed_sessions, *(session.comp_id for session in entities.sessions)}
         for name in wanted.password_hashes:
-            if name in self._state.sessions and name not in named:
+            if name in self._state.sessions and name not in named and find_token_name(name) is None:
                 self._set_session(self._state.sessions[name].session)
         for token in entities.tokens:
             self._set_token(token)
@@ -158,6 +169,7 @@ class _Planner:
         for name in wanted.revoked_tokens:
             self._problems += check_one_of("token", name, self._state.tokens)
             self._add(TokenRevoked(name), [Change(f"token[{name}]", "revoked")])
+            self._plan.records += (SessionRemoved(it) for it in self._state.sessions if find_token_name(it) == name)
         return self._plan
 
     def _add(self, record: RefdataRecord, changes: list[Change]) -> None:
@@ -288,6 +300,8 @@ class _Planner:
         removed = set(self._wanted.removed_sessions)
         for name in self._wanted.removed_sessions:
             self._problems += check_one_of("session", name, self._state.sessions)
+            if (token := find_token_name(name)) is not None:
+                self._problems.append(Problem(f"session[{name}]", f"belongs to a token; revoke token {token} instead"))
             self._add(SessionRemoved(name), [Change(f"session[{name}]", "removed")])
         sessions = {name: record.session for name, record in self._state.sessions.items() if name not in removed}
         for session in (sessions | {each.comp_id: each for each in self._wanted.entities.sessions}).values():
@@ -299,14 +313,37 @@ class _Planner:
         key, record = f"token[{new.name}]", self._state.tokens.get(new.name)
         token_hash = self._wanted.token_hashes.get(new.name)
         changes = _describe(key, None if record is None else record.token, new)
+        if record is not None and (record.token.participant or new.participant):
+            remedy = ", so revoke the token and create another"
+            self._keep(f"{key}.participant", record.token.participant, new.participant, remedy)
+            self._keep(f"{key}.role", record.token.role, new.role, remedy)
         if token_hash is not None and not self._state.is_withdrawn(token_hash):
             if record is not None and record.token_hash != token_hash:
                 changes.append(Change(f"{key}.secret", "changed"))
-            self._add(TokenSet(new, token_hash), changes)
         elif record is not None:
-            self._add(TokenSet(new, record.token_hash), changes)
-        elif token_hash is None:  # otherwise it stays revoked
-            self._problems.append(Problem(f"{key}.secret", "missing; a new token needs one"))
+            token_hash = record.token_hash
+        else:
+            if token_hash is None:  # otherwise it stays revoked
+                self._problems.append(Problem(f"{key}.secret", "missing; a new token needs one"))
+            return
+        self._add(TokenSet(new, token_hash), changes)
+        if new.participant is not None and self._facts.symbol_partitions:
+            self._set_token_sessions(new, new.participant, TOKEN_HASH_PREFIX + token_hash)
+
+    def _set_token_sessions(self, token: Token, participant: str, password_hash: str) -> None:
+        """Give a member token a session for each monitor, because a session has one connection (decision 138)."""
+        for monitor in self._facts.monitors:
+            comp_id = name_token_session(token.name, monitor)
+            old = self._state.sessions.get(comp_id)
+            session = Session(
+                comp_id=comp_id,
+                participant=participant,
+                home_partition=self._facts.symbol_partitions[0] if old is None else old.session.home_partition,
+                mass_cancel="participant",
+                read_only=token.role != "trader",
+            )
+            if old is None or old.password_hash != password_hash:
+                self._plan.records.append(SessionSet(session, password_hash))
 
 
 def _describe(key: str, old: Table | None, new: Table) -> list[Change]:
@@ -345,7 +382,11 @@ def list_absent(state: VenueState, given: Entities) -> list[str]:
         ("instrument", state.instruments, {each.symbol for each in given.instruments}),
         ("participant", state.participants, {each.name for each in given.participants}),
         ("account", state.accounts, {each.name for each in given.accounts}),
-        ("session", state.sessions, {each.comp_id for each in given.sessions}),
+        (
+            "session",
+            [it for it in state.sessions if find_token_name(it) is None],
+            {each.comp_id for each in given.sessions},
+        ),
     )
     return [f"{table}[{name}]" for table, held, names in tables for name in held if name not in names]
 

@@ -29,6 +29,8 @@ from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.monitor.console.application import build_application, build_public_application
 from ordinal.monitor.console.openapi import build_document
 from ordinal.monitor.console.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES, add_valuation_routes
+from ordinal.monitor.member_api.members import Members
+from ordinal.monitor.member_api.server import MemberApi
 from ordinal.monitor.monitor import Monitor
 from ordinal.monitor.valuation import Valuer
 
@@ -73,10 +75,14 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
     valuer = Valuer(monitor, source)
     for application in (main, local):
         add_valuation_routes(application, VALUATION_ROUTES, valuer, limits.timeout_ms)
+    members = Members(monitor, deployment.venue, service.connect)
+    member_api = MemberApi(monitor, members, valuer, limits.timeout_ms)
+    member_api.add_to(main)
     ports = [(entry.host, entry.port, main, _for_operators(entry.tls))] if extension is None else []
     if entry.public_port is not None:
         public = build_public_application(monitor, api)
         add_valuation_routes(public, [LEADERBOARD_ROUTE], valuer, limits.timeout_ms)
+        member_api.add_to(public)
         ports.append((entry.public_host or entry.host, entry.public_port, public, entry.tls))
 
     async with AsyncExitStack() as stack:
@@ -91,9 +97,8 @@ async def _serve_http(config: ProcessConfig, service: Service, monitor: Monitor,
         path = admin_socket(Path(config.data_dir), config.name)
         stack.push_async_callback(HttpListener(bind_unix(path), local, limits, None, monitor.disconnects).close)
         stack.callback(path.unlink, missing_ok=True)
-        tasks: list[asyncio.Future[None]] = [
-            *map(asyncio.create_task, (monitor.watch(), source.run(), operator.complete_plans(monitor.plan_committed)))
-        ]
+        work = (monitor.watch(), source.run(), members.run(), operator.complete_plans(monitor.plan_committed))
+        tasks: list[asyncio.Future[None]] = [*map(asyncio.create_task, work)]
         stack.push_async_callback(asyncio.wait, tasks)
         for task in tasks:
             stack.callback(task.cancel)

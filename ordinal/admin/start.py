@@ -83,10 +83,12 @@ def _select_for_start(venue: Venue, state: VenueState, is_new: bool) -> Wanted:
     from_file = [name for name, record in state.tokens.items() if record.who == CONFIG]
     token_hashes = {token.name: sha256 for sha256, token in venue.tokens.items()}
     tokens = tuple(it for it in venue.tokens.values() if it.name in from_file or it.name not in state.tokens)
+    # Member tokens need sessions for the monitors that this start adds.
+    tokens += tuple(it.token for name, it in state.tokens.items() if it.token.participant and name not in from_file)
     return Wanted(
         replace(venue.entities if is_new else held, tokens=tokens),
         venue.password_hashes,
-        token_hashes,
+        {name: sha256 for name, sha256 in token_hashes.items() if name in from_file or name not in state.tokens},
         select_decoder_limits(venue),
         revoked_tokens=tuple(name for name in from_file if name not in token_hashes),
     )

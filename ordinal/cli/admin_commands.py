@@ -393,14 +393,18 @@ async def accept_damage(
 async def add_token(
     admin: AdminClient,
     name: Annotated[str, typer.Argument(metavar="NAME", help="Recorded as the author of its commands.")],
-    role: Annotated[str, typer.Option(help="viewer, market_operator, treasury or administrator.")] = "viewer",
+    role: Annotated[str, typer.Option(help="viewer, market_operator, treasury, administrator or trader.")] = "viewer",
     account: Annotated[
         list[str] | None, typer.Option(help="Limit a viewer to this ledger account. Repeatable.")
+    ] = None,
+    participant: Annotated[
+        str | None, typer.Option(help="Make it a member token of this participant: a trader, or a read-only viewer.")
     ] = None,
     why: Why = "",
 ) -> Result:
     """Create a token, and print its secret, which is shown only once."""
-    token = _read_table(Token, f"token[{name}]", {"name": name, "role": role, "accounts": account})
+    keys = {"name": name, "role": role, "accounts": account, "participant": participant}
+    token = _read_table(Token, f"token[{name}]", keys)
     result = await admin.set_token(token, why, only_new=True)
     return structs.replace(
         result, message=f"{result.message}: {result.secret or 'its secret was shown the first time'}"

@@ -10,7 +10,7 @@ from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, ConfigErrors
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.http.tokens import DEMO, hash_token
+from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, hash_token
 
 _CLUSTER_SECRET = "public-secret-of-the-local-trial-only"
 _PUBLISHED_SALTS = frozenset(
@@ -25,18 +25,20 @@ _PUBLISHED_SALTS = frozenset(
 _VERIFIED_HASHES = 32
 """The number of other hashes that are tested against the published password. Each test is as slow as a Logon."""
 _NAMED_KEYS = 5
+_MEMBER_HASHES = frozenset(map(hash_token, DEMO_MEMBERS))
 
 
 def check_demo_credentials(venue: Venue) -> None:
     """Raise ConfigError if the venue has a published password, token or secret, and uses an address beyond loopback."""
     exposed = _find_exposed_host(venue)
     passwords = [f"passwords.{name}" for name in _find_demo_passwords(venue.password_hashes if exposed else {})]
-    tokens = [f"tokens.{token.name}" for sha256, token in venue.tokens.items() if sha256 == hash_token(DEMO)]
+    token_host, token_hashes = _find_exposed_tokens(venue)
+    tokens = [f"tokens.{token.name}" for sha256, token in venue.tokens.items() if sha256 in token_hashes]
     secrets = [f"secrets.{name}" for name, secret in venue.secrets.items() if secret == _CLUSTER_SECRET]
     errors = ConfigErrors(venue.credentials_file or venue.file)
     for keys, kind, command, host in (
         (passwords, "password", "ordinal hash-password", exposed),
-        (tokens, "token", "with ordinal admin token add", _find_http_host(venue)),
+        (tokens, "token", "with ordinal admin token add", token_host),
         (secrets, "secret", "openssl rand -hex 32", exposed),
     ):
         if keys and host is not None:
@@ -49,12 +51,13 @@ def check_demo_credentials(venue: Venue) -> None:
 
 def check_stored_credentials(venue: Venue, state: VenueState) -> None:
     """Raise ConfigError if a venue that refuses the published credentials has one in its log, but not in its file."""
-    if not venue.refuses_demo_credentials or (host := _find_http_host(venue)) is None:
+    host, token_hashes = _find_exposed_tokens(venue)
+    if not venue.refuses_demo_credentials or host is None:
         return
     hashes = {name: it.password_hash for name, it in state.sessions.items()} if _find_exposed_host(venue) else {}
     unchecked = {name: text for name, text in hashes.items() if text != venue.password_hashes.get(name)}
     keys = [f"session[{name}]" for name in _find_demo_passwords(unchecked)]
-    keys += (f"token[{name}]" for name, it in state.tokens.items() if it.token_hash == hash_token(DEMO))
+    keys += (f"token[{name}]" for name, it in state.tokens.items() if it.token_hash in token_hashes)
     if keys:
         problem = f"the log has the published demo password or token, which is not allowed on {host}"
         remedy = "start on a loopback address and change it, or pass --allow-demo-credentials"
@@ -71,6 +74,14 @@ def _find_exposed_host(venue: Venue) -> str | None:
     if venue.jetstream is not None:
         hosts += [url.partition("://")[2].rpartition(":")[0].strip("[]") for url in venue.jetstream.servers]
     return next((host for host in hosts if host and not is_loopback(host)), None)
+
+
+def _find_exposed_tokens(venue: Venue) -> tuple[str | None, frozenset[str]]:
+    """Return a name beyond loopback, if any, and the hashes of the published tokens that would work there."""
+    host = _find_http_host(venue)
+    if host is None and venue.public_host and not is_loopback(venue.public_host):
+        return f"{venue.public_host} (venue.public_host)", _MEMBER_HASHES
+    return host, _MEMBER_HASHES | {hash_token(DEMO)}
 
 
 def _find_http_host(venue: Venue) -> str | None:

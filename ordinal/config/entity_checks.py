@@ -21,6 +21,7 @@ from ordinal.exchange.records.trading.entities import (
     Participant,
     Session,
     Token,
+    find_token_name,
     parse_decimal,
 )
 from ordinal.exchange.records.trading.reference_data import SessionSet
@@ -53,12 +54,12 @@ class Entities:
 
     @classmethod
     def of(cls, state: VenueState) -> "Entities":
-        """Return all entities of a venue, except its delisted instruments."""
+        """Return all entities of a venue, except its delisted instruments and the sessions of its tokens."""
         return cls(
             tuple(record.instrument for record in state.instruments.values()),
             tuple(record.participant for record in state.participants.values()),
             tuple(record.account for record in state.accounts.values()),
-            tuple(record.session for record in state.sessions.values()),
+            tuple(record.session for name, record in state.sessions.items() if find_token_name(name) is None),
             tuple(record.asset for record in state.assets.values()),
             tuple(record.token for record in state.tokens.values()),
             state.calendar.calendar,
@@ -80,6 +81,8 @@ class VenueFacts:
     supports_credit: bool
     record_bytes: int
     ledger_assets: int
+    monitors: tuple[str, ...]
+    """The processes that serve the member API."""
     booked_scales: Mapping[str, int] = field(default_factory=dict)
     """The scales of the assets that the ledger has, which include those that its submitters have defined."""
 
@@ -99,6 +102,9 @@ def check_entities(state: VenueState, given: Entities, facts: VenueFacts, is_par
         problems += check_one_of(f"account[{account.name}].participant", account.participant, references.participants)
     if not is_partial:
         problems += _check_participant_tables(state, given, facts)
+    for token in () if is_partial else given.tokens:
+        if token.participant is not None:
+            problems += check_one_of(f"token[{token.name}].participant", token.participant, references.participants)
     for session in given.sessions:
         unresolved = list(references.check(session))
         found = [*_check_deployment(session, facts), *(() if is_partial else unresolved)]
@@ -204,6 +210,8 @@ def _check_participant_tables(state: VenueState, given: Entities, facts: VenueFa
 
 def _check_deployment(session: Session, facts: VenueFacts) -> Iterator[Problem]:
     yield from check_one_of("home_partition", session.home_partition, facts.symbol_partitions)
+    if find_token_name(session.comp_id) is not None:
+        yield Problem("comp_id", "a name with @ is reserved for the session of a member token, which has no settings")
     if session.comp_id == facts.comp_id:
         yield Problem("comp_id", "same as the venue's CompID; choose a different one")
     if session.purpose not in (*facts.purposes, "order_entry"):  # every market must have that port

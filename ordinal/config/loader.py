@@ -418,7 +418,7 @@ def _read_tokens(tables: object, errors: ConfigErrors) -> Tokens:
     for name, keys in tables.items():
         key = f"tokens.{name}"
         if not isinstance(keys, dict) or "name" in keys:
-            errors.add(key, f"not allowed; allowed: a table [{key}] with sha256, role and accounts")
+            errors.add(key, f"not allowed; allowed: a table [{key}] with sha256, role, accounts and participant")
         elif (table := _read_table(TokenTable, keys | {"name": name}, key, errors)) is None:
             continue
         elif not _SHA256.fullmatch(table.sha256):
@@ -426,7 +426,9 @@ def _read_tokens(tables: object, errors: ConfigErrors) -> Tokens:
         elif table.sha256 in tokens:
             errors.add(f"{key}.sha256", f"the same as that of {tokens[table.sha256].name}; generate another token")
         else:
-            tokens[table.sha256] = Token(name=name, role=table.role, accounts=table.accounts)
+            tokens[table.sha256] = Token(
+                name=name, role=table.role, accounts=table.accounts, participant=table.participant
+            )
     return tokens
 
 

@@ -176,7 +176,8 @@ def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permissio
     if venue.jetstream is not None and role.kind in (INDEXER, "monitor", AUDITOR):  # they have no log files to read
         return [(name, ("*",), ()) for name in venue.partitions]
     if role.kind == "monitor":
-        return [(COMMAND, (plans.STREAM,), ()), *_market_data_permissions(venue)]
+        reports = [(name, ("*",), ()) for name in venue.user_partitions]  # for the member API
+        return [(COMMAND, (plans.STREAM,), ()), *reports, *_market_data_permissions(venue)]
     if role.kind == "ledger":
         # Statements need the trading calendar, which the local engine's history reads from the log files.
         calendars = venue.symbol_partitions if venue.jetstream is not None else ()

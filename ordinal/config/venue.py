@@ -114,6 +114,7 @@ class Venue:
             supports_credit=self.supports_credit,
             record_bytes=self.limits.select(StreamLimits).record_bytes,
             ledger_assets=self.limits.select(LedgerLimits).ledger_assets,
+            monitors=tuple(process.name for process in self.processes_running("monitor")),
         )
 
     @property

@@ -73,6 +73,8 @@ class Monitor:
         self.tokens: Tokens | None = None
         """None until the plan log has been read. They stay valid while it is unreachable."""
         self.entities = VenueState()
+        self.on_tokens: list[Callable[[], None]] = []
+        """Called whenever `tokens` may have changed."""
         self.plan_committed = asyncio.Event()
         """Set when the plan log has been read, and after each new plan."""
         self._plan_log: PlanLogReader | None = None
@@ -121,6 +123,8 @@ class Monitor:
         served = {record.participant.user_partition for record in state.participants.values()}
         self._without_participants = set(self._user_partitions) - served
         self.plan_committed.set()
+        for callback in self.on_tokens:
+            callback()
 
     async def _evaluate_forever(self) -> None:
         while True:

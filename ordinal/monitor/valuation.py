@@ -157,8 +157,11 @@ class Valuer:
         """Return a participant's current valuation."""
         if participant not in self._monitor.entities.participants:
             raise ApiError("not_found", f"no participant {participant!a}; `admin participant list` shows them")
-        balances = await read_ledger(self._monitor.config, lambda ledger: _read_balances(ledger, participant))
-        return value_balances(participant, balances, self._get_prices())
+        return value_balances(participant, await self.read_balances(participant), self._get_prices())
+
+    async def read_balances(self, participant: str) -> Mapping[str, Balance]:
+        """Return a participant's balances by asset. This needs no market data."""
+        return await read_ledger(self._monitor.config, lambda ledger: _read_balances(ledger, participant))
 
     async def rank_members(self) -> Standings:
         """Return the ranking of all participants. Requests share one result, or one failure, for a short time."""

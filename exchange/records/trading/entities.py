@@ -95,12 +95,14 @@ _Amounts = Annotated[
 ]
 _Title = Annotated[str, matching(r"[^\x00-\x1f\x7f-\x9f]{1,128}", "1 to 128 printable characters in quotes")]
 _SymbolPartition = Annotated[str, matching(_NAME, "the name of a symbol partition")]
+_CompId = Annotated[str, matching(f"{_NAME}(@{_NAME})?", "1 to 32 of A-Z a-z 0-9 _ . - in quotes")]
+"""Only the sessions of member tokens have the second part (`name_token_session`)."""
 _Owner = Annotated[str, matching(_NAME, "the name of a participant")]
 _Seconds = Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400")]
 
 Purpose = Literal["order_entry", "drop_copy", "market_data"]
 """The FIX port that a session uses."""
-TokenRole = Literal["viewer", "market_operator", "treasury", "administrator"]
+TokenRole = Literal["viewer", "market_operator", "treasury", "administrator", "trader"]
 _Weekday = Literal["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"]
 WEEKDAYS: tuple[_Weekday, ...] = get_args(_Weekday)
 
@@ -264,6 +266,7 @@ _KEYS_BY_PURPOSE = {
     "order_entry": (
         "cancel_on_disconnect", "disconnect_grace_s", "cancel_good_till_cancel", "cancel_on_logout", "mass_cancel",
         "throttle", "default_account", "stale_after_s", "orders_at_logon", "self_trade_prevention", "echo_tags",
+        "read_only",
     ),
     "drop_copy": ("scope_participants", "scope_accounts", "scope_sessions", "feed_heartbeat_s"),
 }  # fmt: skip
@@ -273,7 +276,7 @@ _KEYS_BY_PURPOSE = {
 class Session(Table, frozen=True, kw_only=True):
     """A participant's FIX session, which may log on at any gateway (docs/reference/config.md)."""
 
-    comp_id: Name
+    comp_id: _CompId
     participant: _Owner
     purpose: Purpose = "order_entry"
     home_partition: _SymbolPartition = DEFAULT_SYMBOL_PARTITION
@@ -313,6 +316,7 @@ class Session(Table, frozen=True, kw_only=True):
     sequence_reset: bool = True
     reset_notice_s: Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400; 0: no notice")] = 0
     password_change: bool = False
+    read_only: bool = False
 
     def find_problems(self) -> Iterator[Problem]:
         keys = list_keys(Session)
@@ -381,7 +385,10 @@ class Calendar(Table, frozen=True, kw_only=True):
 
 
 class Token(Table, frozen=True, kw_only=True):
-    """A bearer token of the HTTP APIs. If it has `accounts`, it may read only those ledger accounts."""
+    """A bearer token of the HTTP APIs. If it has `accounts`, it may read only those ledger accounts.
+
+    One with a `participant` is a member token: it may use only the member API and that participant's ledger account.
+    """
 
     name: Name
     role: TokenRole
@@ -392,10 +399,31 @@ class Token(Table, frozen=True, kw_only=True):
         ]
         | None
     ) = None
+    participant: _Owner | None = None
 
     def find_problems(self) -> Iterator[Problem]:
+        if self.participant is None and self.role == "trader":
+            yield Problem("participant", 'missing; the role "trader" needs the name of a participant')
+        if self.participant is not None and (self.role not in ("trader", "viewer") or self.accounts is not None):
+            yield Problem("participant", 'not allowed here; allowed: with "trader" or "viewer", and without accounts')
         if self.accounts is not None and self.role != "viewer":
             yield Problem("accounts", f'not allowed with role "{self.role}"; allowed: with "viewer"')
+
+    @property
+    def readable_accounts(self) -> tuple[str, ...] | None:
+        """The ledger accounts to which the token is limited. None for an operator's token."""
+        return self.accounts if self.participant is None else (self.participant,)
+
+
+def name_token_session(token: str, monitor: str) -> str:
+    """Return the CompID with which the monitor in the process `monitor` logs on for a member token."""
+    return f"{token}@{monitor}"
+
+
+def find_token_name(comp_id: str) -> str | None:
+    """Return the name of the token that a session belongs to, or None for a session of its own."""
+    name, separator, _ = comp_id.partition("@")
+    return name if separator else None
 
 
 def parse_decimal(text: str) -> tuple[int, int]:

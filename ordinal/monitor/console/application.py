@@ -57,7 +57,7 @@ def build_application(monitor: Monitor, api: PublicApi, documented: tuple[Route,
 
 
 def build_public_application(monitor: Monitor, api: PublicApi) -> web.Application:
-    """Build the application of the public port, which has only the public API."""
+    """Build the application of the public port, which has only the public API and the member API."""
 
     @web.middleware
     async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:

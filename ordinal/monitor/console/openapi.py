@@ -2,8 +2,10 @@
 
 from typing import get_args
 
+from ordinal.client import member_messages
 from ordinal.client.admin_messages import KEY_HEADER
-from ordinal.gateway.http.errors import Error
+from ordinal.client.member_messages import MemberMessage, VenueMessage
+from ordinal.gateway.http.errors import REJECTED, Error
 from ordinal.gateway.http.openapi import (
     TOKEN_SECURITY,
     Json,
@@ -18,6 +20,7 @@ from ordinal.gateway.public_api.server import ROUTES, STREAM_PATH
 from ordinal.monitor.console.access import OPERATOR_PREFIX
 from ordinal.monitor.console.operator_routes import CONSOLE_ROUTES
 from ordinal.monitor.console.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES
+from ordinal.monitor.member_api.routes import DEMO_TOKENS_ROUTE, MEMBER_ROUTES
 
 _ERROR_CODES = (
     "invalid_request",
@@ -28,6 +31,7 @@ _ERROR_CODES = (
     "market_data_disabled",
     "not_found",
     "unknown_symbol",
+    "unknown_order",
     "overloaded",
     "internal_error",
     "not_ready",
@@ -60,7 +64,11 @@ def build_public_document() -> Json:
 def _describe_routes(routes: tuple[Route, ...]) -> Json:
     """Return a document. OpenAPI cannot describe a WebSocket, so its messages appear only as schemas."""
     statuses = describe_codes(_ERROR_CODES)
-    document = build_openapi("Ordinal market data", routes, Error, statuses, (ClientMessage, ServerMessage))
+    statuses[REJECTED] += ", or the reason why the venue rejected a member's request, such as INSTRUMENT_HALTED"
+    messages = ClientMessage, ServerMessage, MemberMessage, VenueMessage
+    document = build_openapi(
+        "Ordinal market data", (*routes, *MEMBER_ROUTES, DEMO_TOKENS_ROUTE), Error, statuses, messages
+    )
     for path, methods in document["paths"].items():
         if path.startswith(OPERATOR_PREFIX):
             methods["get"] |= {"security": TOKEN_SECURITY, "description": "Needs the role viewer."}
@@ -71,6 +79,14 @@ def _describe_routes(routes: tuple[Route, ...]) -> Json:
         "responses": {"101": {"description": "Switching protocols"}, **refer_to_errors(statuses)},
     }
     document["paths"][STREAM_PATH] = {"get": stream}
+    document["paths"][member_messages.STREAM_PATH] = {
+        "get": stream
+        | {
+            "operationId": "open_member_stream",
+            "summary": "Open a WebSocket for a member's events and orders.",
+            "description": "The client sends MemberMessages, beginning with its token, and the server VenueMessages.",
+        }
+    }
     _describe_messages(document["components"]["schemas"])
     return document
 
@@ -85,3 +101,5 @@ def _describe_messages(schemas: Json) -> None:
     add_number(Update, "previous_book_sequence", "The `book_sequence` of the subscription's previous message.")
     schemas["ClientMessage"] = describe_type(ClientMessage)
     schemas["ServerMessage"] = describe_type(ServerMessage)
+    schemas["MemberMessage"] = describe_type(MemberMessage)
+    schemas["VenueMessage"] = describe_type(VenueMessage)

@@ -166,7 +166,9 @@ class MemberConnection:
             async with asyncio.timeout(_CURSOR_WAIT_S):
                 await reports.wait_until(lambda: all(positions[name] <= end for name, end in reports.ends.items()))
         except TimeoutError:
-            problem = f"cursor: {cursor} is ahead of the participant's events, which end at {format_cursor(reports.ends)}"
+            problem = (
+                f"cursor: {cursor} is ahead of the participant's events, which end at {format_cursor(reports.ends)}"
+            )
             raise ApiError("conflict", f"{problem}; retry, or start again from GET /api/v1/orders") from None
         return positions
 
@@ -243,7 +245,9 @@ def _encode_events(partition: str, payloads: list[bytes], positions: Positions) 
     for record in map(decode_user_feed, payloads):
         positions[partition] += 1
         cursor = format_cursor(positions)
-        event = messages.EventWithheld(cursor) if type(record) is NotDelivered else present_event(partition, record, cursor)
+        event = (
+            messages.EventWithheld(cursor) if type(record) is NotDelivered else present_event(partition, record, cursor)
+        )
         frames.append(None if event is None else _encode(event))
     return frames
 

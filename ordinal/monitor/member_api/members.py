@@ -51,7 +51,9 @@ def present_member(token: Token) -> Member:
 class TokenAccess:
     """A member token that is in use. `sockets` has a function that closes each of its WebSockets."""
 
-    def __init__(self, token: Token, reports: MemberReports, session: TokenSession, attempts: dict[str, Attempt]) -> None:
+    def __init__(
+        self, token: Token, reports: MemberReports, session: TokenSession, attempts: dict[str, Attempt]
+    ) -> None:
         self.token = token
         self.reports = reports
         self.session = session

@@ -163,7 +163,9 @@ class OrderDesk:
         self._remedy = remedy or self._remedy
         return await asyncio.shield(responses)
 
-    async def _execute_once(self, cl_ord_id: str, terms: object, encode: Callable[[], Message]) -> tuple[str, tape.Report]:
+    async def _execute_once(
+        self, cl_ord_id: str, terms: object, encode: Callable[[], Message]
+    ) -> tuple[str, tape.Report]:
         """Return the first outcome of a ClOrdID with its symbol partition, and send the request if there is none."""
         attempts, remedy = self._attempts, f"repeat the request, or GET /api/v1/orders?client_order_id={cl_ord_id}"
         outcome: tuple[str, tape.Report] | None = self.reports.find_outcome(cl_ord_id)
@@ -238,5 +240,7 @@ def _build_conflict(cl_ord_id: str) -> ApiError:
     return ApiError("conflict", f"{problem}; repeat that request unchanged, or choose a new ID")
 
 
-def _build_reject(record: tape.OrderRejected | tape.RequestRejected | tape.MassResponse, order_id: str | None) -> ApiError:
+def _build_reject(
+    record: tape.OrderRejected | tape.RequestRejected | tape.MassResponse, order_id: str | None
+) -> ApiError:
     return ApiError(*explain_reject(record), {"order_id": order_id})

@@ -80,7 +80,9 @@ def encode_mass_cancel(symbol: str | None, side: str | None, wall: UtcNs) -> Mes
 
 def encode_status_request(order_id: str) -> Message:
     """Encode an OrderStatusRequest(H). Beside an OrderID, the other required fields are ignored."""
-    return _encode(tags.ORDER_STATUS_REQUEST, {Tag.ORDER_ID: order_id, Tag.CL_ORD_ID: "-", Tag.SYMBOL: "-", Tag.SIDE: "1"})
+    return _encode(
+        tags.ORDER_STATUS_REQUEST, {Tag.ORDER_ID: order_id, Tag.CL_ORD_ID: "-", Tag.SYMBOL: "-", Tag.SIDE: "1"}
+    )
 
 
 def encode_list_request(request_id: str) -> Message:

@@ -53,7 +53,9 @@ class MemberApi:
     def _authenticate(self, secret: str) -> TokenAccess:
         return self._members.open(authenticate(self._monitor.tokens, f"Bearer {secret}"), secret.strip())
 
-    async def _call(self, route: Route, access: TokenAccess, parameters: Iterable[tuple[str, str]], body: bytes) -> bytes | CsvFile:
+    async def _call(
+        self, route: Route, access: TokenAccess, parameters: Iterable[tuple[str, str]], body: bytes
+    ) -> bytes | CsvFile:
         desk = access.open_desk(COSTS.get(route.handler, 1))
         return await desk.run(partial(route.call, Context(access.token, desk, self._valuer), parameters, body))
 

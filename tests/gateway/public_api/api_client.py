@@ -31,6 +31,11 @@ def _validator(reference: str) -> Draft202012Validator:
     return Draft202012Validator(root, format_checker=Draft202012Validator.FORMAT_CHECKER)
 
 
+def check_schema(name: str, value: object) -> None:
+    """Validate a value against one of the document's schemas."""
+    _validator(f"#/components/schemas/{name}").validate(value)
+
+
 class RebuiltBook:
     """A book built from a snapshot and its updates. Checks the feed's guarantees after every change."""
 

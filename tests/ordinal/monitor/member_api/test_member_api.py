@@ -1,0 +1,318 @@
+"""The member API of a running venue."""
+
+import asyncio
+import json
+from collections.abc import Callable
+from decimal import Decimal
+
+import aiohttp
+import pytest
+
+from tests.gateway.public_api.api_client import DOCUMENT, Json
+from tests.kit.fix_client import FixClient
+from tests.kit.member_client import MemberClient, add_token, build_order, open_member
+from tests.kit.operations import admin, administer
+from tests.kit.running_venue import RunningVenue
+from tests.kit.waiting import DEADLINE_S
+
+
+def select(document: Json, *keys: str) -> tuple[object, ...]:
+    return tuple(document[key] for key in keys)
+
+
+async def poll(client: MemberClient, path: str, condition: Callable[[Json], object]) -> Json:
+    async with asyncio.timeout(DEADLINE_S):
+        while not ((reply := await client.call("GET", path))[0] == 200 and condition(reply[1])):  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+    return reply[1]
+
+
+# --- orders
+
+
+async def test_an_order_is_entered_filled_replaced_and_canceled(acme: MemberClient, bolt: MemberClient) -> None:
+    order = await acme.enter("buy", "10", "10.00", client_order_id="life-1")
+    path = f"orders/{order['order_id']}"
+    assert order | {"order_id": "", "time": ""} == {
+        "order_id": "", "client_order_id": "life-1", "symbol": "ALFA", "side": "buy", "type": "limit",
+        "time_in_force": "day", "quantity": "10", "price": "10.00", "stop_price": None, "post_only": False,
+        "account": None, "status": "new", "filled_quantity": "0", "open_quantity": "10", "average_price": None,
+        "reason": None, "session": "acme@venue", "time": "",
+    }  # fmt: skip
+
+    sold = await bolt.enter("sell", "4", "9.50")
+    assert select(sold, "status", "filled_quantity", "average_price") == ("filled", "4", "10")
+    replaced = await acme.expect("PATCH", path, {"quantity": "20", "price": "9.99"})
+    assert select(replaced, "status", "open_quantity", "price") == ("partially_filled", "16", "9.99")
+    assert (await acme.expect("GET", "orders"))["orders"] == [replaced]
+
+    canceled = await acme.expect("DELETE", path)
+    assert select(canceled, "status", "reason", "filled_quantity") == ("canceled", "REQUESTED", "4")
+    assert await acme.expect("DELETE", path) == await acme.expect("GET", path) == canceled
+    assert (await acme.expect("GET", "orders"))["orders"] == []
+    assert canceled in (await acme.expect("GET", "orders", status="all"))["orders"]
+    assert (await acme.expect("GET", "orders", client_order_id="life-1"))["orders"] == [canceled]
+    assert await acme.fail("PATCH", path, {"price": "9.98"}) == (422, "ORDER_ENDED")
+    assert await bolt.fail("DELETE", f"orders/{sold['order_id']}") == (422, "ORDER_ENDED")
+
+
+async def test_order_types_reach_the_matcher(acme: MemberClient, bolt: MemberClient) -> None:
+    await bolt.enter("sell", "5", "11.00", time_in_force="gtc")
+    assert await acme.fail("POST", "orders", build_order(price="11", post_only=True)) == (422, "POST_ONLY_WOULD_TRADE")
+    killed = await acme.enter("buy", "6", "11.00", time_in_force="fok")
+    assert select(killed, "status", "reason") == ("canceled", "FILL_OR_KILL")
+    market = await acme.enter("buy", "6", None, type="market")
+    assert select(market, "status", "reason", "filled_quantity") == ("canceled", "MARKET_REMAINDER", "5")
+    stop = await acme.enter("buy", "1", "13.00", type="stop_limit", stop_price="12.00")
+    moved = await acme.expect("PATCH", f"orders/{stop['order_id']}", {"stop_price": "12.50"})
+    assert select(moved, "type", "price", "stop_price") == ("stop_limit", "13.00", "12.50")
+
+
+async def test_cancel_all_covers_every_partition_and_session(venue: RunningVenue, acme: MemberClient) -> None:
+    fix = await venue.logged_on("ACME-1")
+    await fix.send("D", "11=by-fix|55=ALFA|54=2|38=1|40=2|44=99|60=20260101-00:00:00|")
+    await poll(acme, "orders", lambda it: [order["session"] for order in it["orders"]] == ["ACME-1"])
+    await fix.close()
+    await acme.enter()
+    await acme.enter(symbol="GAMA")
+    await acme.enter(symbol="GAMA")
+    assert await acme.expect("DELETE", "orders", symbol="ALFA", side="buy") == {"canceled": 1}
+    assert await acme.fail("DELETE", "orders", symbol="NONE") == (422, "UNKNOWN_SYMBOL")
+    assert await acme.expect("DELETE", "orders") == {"canceled": 3}
+
+
+async def test_a_retry_returns_the_first_outcome(acme: MemberClient) -> None:
+    order, off_tick = build_order(), build_order(price="10.001", symbol="GAMA")
+    async with acme.open_stream() as stream:
+        first, *others = await asyncio.gather(*(acme.expect("POST", "orders", order) for _ in range(3)))
+        assert [*others, await acme.expect("POST", "orders", order | {"price": "10"})] == [first] * 3
+        reject, *rejects = await asyncio.gather(*(acme.call("POST", "orders", off_tick) for _ in range(3)))
+        assert (reject[0], reject[1]["code"]) == (422, "PRICE_OFF_TICK")
+        assert [*rejects, await acme.call("POST", "orders", off_tick)] == [reject] * 3
+        path, change = f"orders/{first['order_id']}", {"client_order_id": "retry-2", "price": "9.00"}
+        assert await acme.expect("PATCH", path, change) == await acme.expect("PATCH", path, change)
+        assert (await acme.expect("POST", "orders", order))["price"] == "9.00"
+        await acme.expect("DELETE", path)
+        events = [(await stream.receive())["event"] for _ in range(4)]
+    assert events == ["accepted", "rejected", "replaced", "canceled"]
+
+
+@pytest.mark.parametrize("change", [{"symbol": "GAMA"}, {"side": "sell"}, {"quantity": "11"}, {"time_in_force": "gtc"}])
+async def test_an_id_with_other_terms_is_a_conflict(acme: MemberClient, change: Json) -> None:
+    order = build_order()
+    replies = await asyncio.gather(*(acme.call("POST", "orders", each) for each in (order, order | change)))
+    assert sorted(status for status, _ in replies) == [200, 409]
+    assert [(await acme.call("POST", "orders", each))[0] for each in (order, order | change)] == [it[0] for it in replies]
+    [entered] = (await acme.expect("GET", "orders"))["orders"]
+    amendment = {"client_order_id": order["client_order_id"], "price": "9.00"}
+    assert await acme.fail("PATCH", f"orders/{entered['order_id']}", amendment) == (409, "conflict")
+
+
+async def test_bad_input_enters_no_order(acme: MemberClient) -> None:
+    changes: list[Json] = [
+        {"client_order_id": "a\x0138=999"}, {"client_order_id": "é"}, {"client_order_id": "a\n"}, {"account": "\x01"},
+        {"client_order_id": ""}, {"client_order_id": "x" * 65}, {"symbol": "AL\x01FA"}, {"symbol": "\ud800"},
+        {"quantity": 10}, {"quantity": "1e3"}, {"quantity": "-1"}, {"quantity": "9" * 400}, {"quantity": "\u0661"},
+        {"price": "NaN"}, {"price": None}, {"type": "market"}, {"stop_price": "1"}, {"side": "BUY"}, {"prize": "1"},
+    ]  # fmt: skip
+    cursor = (await acme.expect("GET", "orders"))["cursor"]
+    for change in changes:
+        assert (await acme.fail("POST", "orders", build_order() | change))[0] == 400, change
+    assert await acme.fail("POST", "orders", build_order(account="x" * 5_000)) == (413, "too_large")
+    assert await acme.fail("PATCH", "orders/sym-1-1", {}) == (400, "invalid_request")
+    assert await acme.fail("GET", "fills", cursor="sym-9:1") == (400, "invalid_request")
+    assert await acme.expect("GET", "orders") == {"orders": [], "cursor": cursor}
+    _, error = await acme.call("POST", "orders", build_order() | {"price": 10.5})
+    assert error["message"].endswith('`$.price`; send numbers as decimal text in quotes, such as "10.25"')
+
+
+async def test_the_kill_switch_applies(venue: RunningVenue, acme: MemberClient) -> None:
+    order = await acme.enter()
+    administer(venue, "kill", "session", "acme@venue", "--why", "test")
+    assert await acme.fail("POST", "orders", build_order()) == (422, "KILL_SWITCH")
+    administer(venue, "unkill", "session", "acme@venue", "--why", "test")
+    assert (await acme.expect("GET", f"orders/{order['order_id']}"))["reason"] == "KILL_SWITCH"
+
+
+# --- fills and positions
+
+
+async def test_fills_have_fees_corrections_and_busts(venue: RunningVenue, acme: MemberClient, bolt: MemberClient) -> None:
+    for symbol in ("BETA", "GAMA", "BETA"):
+        await acme.enter("buy", "100", "20.00", symbol=symbol)
+        await bolt.enter("sell", "100", "20.00", symbol=symbol)
+    [taken] = (await bolt.expect("GET", "fills", limit=1))["fills"]
+    assert select(taken, "side", "liquidity", "fee", "fee_asset") == ("sell", "taker", "4.00", "USD")
+    administer(venue, "correct", taken["trade_id"], "--quantity", "50", "--why", "test")
+    administer(venue, "bust", taken["trade_id"], "--why", "test")
+    await poll(acme, "fills", lambda it: it["fills"][0]["kind"] == "bust")
+
+    first = await acme.expect("GET", "fills", limit=3)
+    second = await acme.expect("GET", "fills", limit=2, cursor=first["next"])
+    assert [select(it, "kind", "symbol", "quantity", "fee") for it in first["fills"] + second["fills"]] == [
+        ("bust", "BETA", "0", "0.00"),
+        ("correction", "BETA", "50", "-1.00"),
+        ("fill", "BETA", "100", "-2.00"),
+        ("fill", "GAMA", "100", None),
+        ("fill", "BETA", "100", "-2.00"),
+    ]
+    assert {it["trade_id"] for it in first["fills"]} == {taken["trade_id"]}
+    assert select(await acme.expect("GET", "fills", symbol="DLTA"), "fills", "next") == ([], None)
+
+
+async def test_a_trade_appears_in_balances_and_positions(acme: MemberClient, bolt: MemberClient) -> None:
+    def find_gain(valuation: Json) -> list[tuple[object, ...]]:
+        rows = (it for it in valuation["positions"] if it["asset"] == "DLTA")
+        return [(Decimal(it["quantity"]) - Decimal(it["net_deposits"]), it["price"]) for it in rows]
+
+    await acme.enter("buy", "7", "12.00", symbol="DLTA")
+    await bolt.enter("sell", "7", "12.00", symbol="DLTA")
+    valuation = await poll(acme, "positions", lambda it: find_gain(it) == [(7, "12.00")])
+    balances = await acme.expect("GET", "balances")
+    assert (valuation["participant"], balances["account"], "DLTA" in balances["balances"]) == ("ACME", "ACME", True)
+
+
+# --- the WebSocket
+
+
+async def test_a_stream_resumes_after_any_event(acme: MemberClient, bolt: MemberClient) -> None:
+    async with acme.open_stream() as stream:
+        await acme.enter("buy", "5", "10.00")
+        await acme.enter(symbol="GAMA")
+        await bolt.enter("sell", "5", "10.00")
+        await acme.expect("DELETE", "orders")
+        events = [await stream.receive() for _ in range(4)]
+    assert sorted(it["event"] for it in events) == ["accepted", "accepted", "canceled", "fill"]
+    for count, event in enumerate((stream.first, *events[:-1])):
+        async with acme.open_stream(cursor=event["cursor"]) as resumed:
+            rest = [await resumed.receive() for _ in events[count:]]
+        assert sorted(it["exec_id"] for it in rest) == sorted(it["exec_id"] for it in events[count:])
+
+
+async def test_a_stream_catches_up_from_the_log(acme: MemberClient) -> None:
+    async with acme.open_stream() as stream:
+        for number in range(300):
+            order = build_order(client_order_id=f"log-{number}", time_in_force="ioc")
+            await stream.socket.send_json({"type": "enter", "request_id": str(number), "order": order})
+        assert {(await stream.receive("event"))["type"] for _ in range(300)} == {"order"}
+    async with acme.open_stream(cursor=stream.first["cursor"]) as resumed:
+        events = [select(await resumed.receive(), "client_order_id", "event") for _ in range(600)]
+    assert events == [(f"log-{number}", event) for number in range(300) for event in ("accepted", "canceled")]
+
+
+async def test_orders_are_managed_over_the_websocket(acme: MemberClient) -> None:
+    async with acme.open_stream() as stream:
+        assert select(stream.first, "type", "participant", "may_trade") == ("authenticated", "ACME", True)
+        order_id = (await stream.request("enter", order=build_order()))["order"]["order_id"]
+        replaced = await stream.request("replace", order_id=order_id, amendment={"quantity": "3"})
+        assert (replaced["request_id"], replaced["order"]["quantity"]) == ("r1", "3")
+        assert (await stream.request("cancel", order_id=order_id))["order"]["status"] == "canceled"
+        assert await stream.request("cancel_all") == {"type": "canceled", "canceled": 0, "request_id": "r1"}
+        assert (await stream.request("enter", order=build_order(symbol="NONE")))["code"] == "UNKNOWN_SYMBOL"
+        assert (await stream.request("enter", order={}))["code"] == "invalid_request"
+        await stream.socket.send_str("{")
+        assert select(await stream.receive("event"), "request_id", "code") == (None, "malformed_json")
+        assert (await stream.socket.receive()).data == 1008
+
+
+@pytest.mark.parametrize(
+    ("fields", "code"),
+    [
+        ({"token": "wrong"}, "unauthorized"),
+        ({"token": "demo"}, "forbidden"),
+        ({"cursor": "1"}, "invalid_request"),
+        ({"cursor": "sym-1:999999999"}, "conflict"),
+    ],
+)
+async def test_a_stream_needs_a_member_token_and_a_valid_cursor(acme: MemberClient, fields: Json, code: str) -> None:
+    async with acme.open_stream(**fields) as stream:
+        assert select(stream.first, "type", "code") == ("error", code)
+
+
+async def test_another_origin_is_rejected(acme: MemberClient) -> None:
+    with pytest.raises(aiohttp.WSServerHandshakeError, match="403"):
+        await acme.session.ws_connect("/api/v1/member/stream", origin="https://evil.example")
+    headers = {"Origin": "https://evil.example", "Authorization": "Bearer acme"}
+    async with acme.session.post("/api/v1/orders", json=build_order(), headers=headers) as reply:
+        assert (await reply.json())["code"] == "forbidden_origin"
+
+
+# --- tokens
+
+
+async def test_a_member_cannot_see_or_change_the_orders_of_another(acme: MemberClient, bolt: MemberClient) -> None:
+    async with bolt.open_stream() as stream:
+        order = await acme.enter(client_order_id="shared-id")
+        path = f"orders/{order['order_id']}"
+        for method, body in (("GET", None), ("PATCH", {"price": "1.00"}), ("DELETE", None)):
+            assert await bolt.fail(method, path, body) == (404, "unknown_order")
+        assert (await bolt.expect("GET", "orders", client_order_id="shared-id"))["orders"] == []
+        assert await bolt.expect("DELETE", "orders") == {"canceled": 0}
+        own = await bolt.enter(client_order_id="shared-id")
+        assert (await stream.receive())["order"] == own
+    assert await acme.expect("GET", path) == order
+
+
+async def test_a_member_token_opens_no_operator_route(venue: RunningVenue, acme: MemberClient) -> None:
+    paths = [path for path in DOCUMENT["paths"] if path.startswith(("/api/v1/admin/", "/api/v1/operator/"))]
+    assert len(paths) > 30
+    for path in paths:
+        for method in DOCUMENT["paths"][path]:
+            target = path.removeprefix("/api/v1/").replace("{", "").replace("}", "")
+            assert await acme.fail(method.upper(), target) == (403, "forbidden"), path
+    async with aiohttp.ClientSession(venue.ledger_url, headers={"Authorization": "Bearer acme"}) as ledger:
+        routes = (await (await ledger.get("/openapi.json")).json())["paths"]
+        allowed = set()
+        for path in routes:
+            for method in routes[path]:
+                target = path.format(account="BOLT", id=10**9, day="2026-01-01", name="f", reference="r")
+                async with ledger.request(method, target) as reply:
+                    allowed |= set() if reply.status == 403 else {path}
+        assert allowed == {"/v1/assets", "/v1/transactions/{id}"}
+        assert (await (await ledger.get("/v1/accounts/ACME/balances")).json())["account"] == "ACME"
+    async with open_member(venue, "demo") as operator:
+        assert await operator.fail("POST", "orders", build_order()) == (403, "forbidden")
+
+
+async def test_a_read_only_token_cannot_trade_even_by_fix(venue: RunningVenue, acme: MemberClient) -> None:
+    secret, order = add_token(venue, "risk", "ACME", "viewer"), await acme.enter()
+    fix = await FixClient.connect(venue.order_entry_port, "risk@venue")
+    await fix.log_on(f"98=0|108=30|141=Y|554={secret}|")
+    await fix.send("q", "11=all|530=7|60=20260101-00:00:00|")
+    assert (await fix.receive())["35"] == "j"
+    await fix.close()
+    async with open_member(venue, secret) as viewer, viewer.open_stream() as stream:
+        assert await viewer.expect("GET", "member") == {"token": "risk", "participant": "ACME", "may_trade": False}
+        assert (await viewer.expect("GET", "orders"))["orders"] == [order]
+        assert await viewer.fail("POST", "orders", build_order()) == (403, "forbidden")
+        assert await viewer.fail("DELETE", "orders") == (403, "forbidden")
+        assert (await stream.request("cancel_all"))["code"] == "forbidden"
+
+
+async def test_revocation_closes_streams_and_removes_the_session(venue: RunningVenue) -> None:
+    secret = add_token(venue, "desk", "CRUX")
+    async with open_member(venue, secret) as desk, desk.open_stream() as stream:
+        await desk.enter("sell", "1", "500.00", symbol="GAMA")
+        assert admin(venue, "session", "remove", "desk@venue")[0] != 0
+        administer(venue, "token", "revoke", "desk")
+        assert select(await stream.receive("event"), "code", "message") == ("unauthorized", "the token was revoked")
+        assert await desk.fail("GET", "orders") == (401, "unauthorized")
+    assert "desk@venue" not in administer(venue, "session", "list")
+    async with open_member(venue, add_token(venue, "desk", "BOLT")) as renewed:
+        assert (await renewed.enter())["session"] == "desk@venue"
+        assert await renewed.expect("DELETE", "orders", symbol="GAMA") == {"canceled": 0}
+    files = [path for path in (venue.log, *venue.data.rglob("*")) if path.is_file()]
+    assert [path for path in files if secret.encode() in path.read_bytes()] == []
+
+
+async def test_a_token_has_a_rate_limit(venue: RunningVenue, bolt: MemberClient) -> None:
+    async with open_member(venue, add_token(venue, "flood", "CRUX", "viewer")) as flood, asyncio.timeout(DEADLINE_S):
+        while 429 not in [it[0] for it in await asyncio.gather(*(flood.call("GET", "fills") for _ in range(50)))]:
+            pass
+    await bolt.expect("GET", "fills")
+
+
+def test_the_demo_lists_its_member_tokens(venue: RunningVenue) -> None:
+    assert json.loads(venue.http("/api/v1/demo-tokens")[1]) == {
+        "tokens": [{"token": "acme", "participant": "ACME"}, {"token": "bolt", "participant": "BOLT"}]
+    }
