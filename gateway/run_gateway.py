@@ -30,7 +30,7 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.streams.api import LogError, StreamClient, StreamClientError, retry_until_connected
-from ordinal.exchange.streams.tls import server_context
+from ordinal.exchange.streams.tls import server_context, trust_own_certificate
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import GatewayCounters, GatewayStatus, SessionStatus
 from ordinal.gateway.clock import instant
@@ -303,7 +303,9 @@ class Gateway:
             await self.market_data.follow(self._config.market_data_partitions)
         for purpose, number in entry.ports.items():
             port = self.ports[purpose]
-            await port.acceptor.listen(entry.host, number, None if entry.tls is None else server_context(entry.tls))
+            # The member API logs on with the venue's own certificate.
+            tls = None if entry.tls is None else trust_own_certificate(server_context(entry.tls), entry.tls)
+            await port.acceptor.listen(entry.host, number, tls)
             log.info(
                 "port open",
                 purpose=purpose,

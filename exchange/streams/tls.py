@@ -71,8 +71,13 @@ def streams_context(entry: TlsEntry, server_side: bool) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.load_cert_chain(entry.certificate, entry.key)
+    return trust_own_certificate(context, entry)
+
+
+def trust_own_certificate(context: ssl.SSLContext, entry: TlsEntry) -> ssl.SSLContext:
+    """Make a context accept a peer that presents the venue's certificate, and return it. Raises OSError."""
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     before, end, _ = Path(entry.certificate).read_text("latin-1").partition("-----END CERTIFICATE-----")
     _, begin, own = before.rpartition("-----BEGIN CERTIFICATE-----")
     context.load_verify_locations(cadata=begin + own + end)  # only the first certificate; the rest are CAs

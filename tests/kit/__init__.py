@@ -17,6 +17,7 @@ FIX clients:
     members                                A session that reconnects and resends by itself, for long runs with faults.
     load.client                            Thousands of prepared orders a second.
     stock_quickfix                         QuickFIX with the documented settings, as a member would run it.
+    member_client                          Not FIX: the member API as plain JSON, checked against its OpenAPI document.
     engines                                Three third-party engines behind one interface.
 
 A running venue gets its instruments and sessions from `configs` or `load.layout`. Later changes and operator commands

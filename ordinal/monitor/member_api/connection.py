@@ -150,8 +150,8 @@ class MemberConnection:
         try:
             renew_connection(self._request, is_protected=True)
             self._positions = await access.open_desk().run(partial(self._find_start, hello.cursor))
-            member = msgspec.structs.astuple(present_member(access.token))
-            await self._send(messages.Authenticated(*member, format_cursor(self._positions)))
+            member = msgspec.structs.asdict(present_member(access.token))
+            await self._send(messages.Authenticated(**member, cursor=format_cursor(self._positions)))
             self._start(self._send_events())
             self._start(self._send_heartbeats())
             await self._read_requests()

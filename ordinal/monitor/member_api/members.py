@@ -37,7 +37,8 @@ def locate_gateways(venue: Venue, node: str | None) -> Gateways:
     gateways = [it for it in venue.processes_running("gateway") if "order_entry" in it.ports]
     gateways.sort(key=lambda each: each.node != node)
     addresses = [(_LOOPBACK.get(host := venue.listen_host(it), host), it.ports["order_entry"]) for it in gateways]
-    return Gateways(venue.comp_id, addresses, venue.tls and streams_context(venue.tls, server_side=False))
+    tls = None if venue.tls is None else streams_context(venue.tls, server_side=False)
+    return Gateways(venue.comp_id, addresses, tls)
 
 
 def present_member(token: Token) -> Member:

@@ -15,7 +15,9 @@ LIMITS = "\n[limits]\nstall_timeout_ms = 120_000\n"
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("member-api")
-    config = write_demo(directory, DISTANT_DAY_END, FEES, append=LIMITS, clearing=True, market_data=True, layout="single")
+    config = write_demo(
+        directory, DISTANT_DAY_END, FEES, append=LIMITS, clearing=True, market_data=True, layout="single"
+    )
     with running_venue(directory / "data", config) as running:
         yield running
         assert running.list_role_failures() == []

@@ -9,7 +9,7 @@ import aiohttp
 import pytest
 
 from tests.gateway.public_api.api_client import DOCUMENT, Json
-from tests.kit.fix_client import FixClient
+from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.member_client import MemberClient, add_token, build_order, open_member
 from tests.kit.operations import admin, administer
 from tests.kit.running_venue import RunningVenue
@@ -70,9 +70,9 @@ async def test_order_types_reach_the_matcher(acme: MemberClient, bolt: MemberCli
 
 async def test_cancel_all_covers_every_partition_and_session(venue: RunningVenue, acme: MemberClient) -> None:
     fix = await venue.logged_on("ACME-1")
-    await fix.send("D", "11=by-fix|55=ALFA|54=2|38=1|40=2|44=99|60=20260101-00:00:00|")
+    await fix.order("by-fix", "sell ALFA 1 @ 99")
     await poll(acme, "orders", lambda it: [order["session"] for order in it["orders"]] == ["ACME-1"])
-    await fix.close()
+    fix.close()
     await acme.enter()
     await acme.enter(symbol="GAMA")
     await acme.enter(symbol="GAMA")
@@ -102,7 +102,9 @@ async def test_an_id_with_other_terms_is_a_conflict(acme: MemberClient, change: 
     order = build_order()
     replies = await asyncio.gather(*(acme.call("POST", "orders", each) for each in (order, order | change)))
     assert sorted(status for status, _ in replies) == [200, 409]
-    assert [(await acme.call("POST", "orders", each))[0] for each in (order, order | change)] == [it[0] for it in replies]
+    assert [(await acme.call("POST", "orders", each))[0] for each in (order, order | change)] == [
+        it[0] for it in replies
+    ]
     [entered] = (await acme.expect("GET", "orders"))["orders"]
     amendment = {"client_order_id": order["client_order_id"], "price": "9.00"}
     assert await acme.fail("PATCH", f"orders/{entered['order_id']}", amendment) == (409, "conflict")
@@ -137,7 +139,9 @@ async def test_the_kill_switch_applies(venue: RunningVenue, acme: MemberClient) 
 # --- fills and positions
 
 
-async def test_fills_have_fees_corrections_and_busts(venue: RunningVenue, acme: MemberClient, bolt: MemberClient) -> None:
+async def test_fills_have_fees_corrections_and_busts(
+    venue: RunningVenue, acme: MemberClient, bolt: MemberClient
+) -> None:
     for symbol in ("BETA", "GAMA", "BETA"):
         await acme.enter("buy", "100", "20.00", symbol=symbol)
         await bolt.enter("sell", "100", "20.00", symbol=symbol)
@@ -278,9 +282,9 @@ async def test_a_read_only_token_cannot_trade_even_by_fix(venue: RunningVenue, a
     secret, order = add_token(venue, "risk", "ACME", "viewer"), await acme.enter()
     fix = await FixClient.connect(venue.order_entry_port, "risk@venue")
     await fix.log_on(f"98=0|108=30|141=Y|554={secret}|")
-    await fix.send("q", "11=all|530=7|60=20260101-00:00:00|")
-    assert (await fix.receive())["35"] == "j"
-    await fix.close()
+    await fix.send(fix.frame("q", f"11=all|530=7|60={utc_now()}|"))
+    assert values(await fix.until("35=j"), 372) == ["q"]
+    fix.close()
     async with open_member(venue, secret) as viewer, viewer.open_stream() as stream:
         assert await viewer.expect("GET", "member") == {"token": "risk", "participant": "ACME", "may_trade": False}
         assert (await viewer.expect("GET", "orders"))["orders"] == [order]
