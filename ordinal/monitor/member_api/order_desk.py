@@ -3,7 +3,9 @@
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from decimal import Decimal
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 from ordinal.client.member_messages import Amendment, NewOrder, Order
@@ -15,12 +17,14 @@ from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.http.errors import ApiError
 from ordinal.monitor.member_api import requests
 from ordinal.monitor.member_api.presenter import OrderState, derive_status, explain_reject, present_order
-from ordinal.monitor.member_api.reports import MEMBER_HISTORY, FoundOrder, MemberReports, is_pending, locate_order
+from ordinal.monitor.member_api.reports import MEMBER_HISTORY, FoundOrder, MemberReports, is_pending
 from ordinal.monitor.member_api.token_session import Responses, TokenSession
 
 MEMBER_REQUEST_TIMEOUT_S = 10
 """Time for which a request waits for the venue."""
 _LIST_RETRY_S = 0.25
+_PARKED_S = 7
+"""Longer than a request can wait for funds."""
 
 _Result = TypeVar("_Result")
 
@@ -142,7 +146,7 @@ class OrderDesk:
         partition, outcome = self.reports.find_outcome(cl_ord_id) or ("", None)
         if not isinstance(outcome, OrderState):
             return None
-        return FoundOrder(partition, self.reports.streams[partition].find_order(locate_order(outcome)) or outcome)
+        return FoundOrder(partition, self.reports.streams[partition].find_order(outcome.order_position) or outcome)
 
     async def complete_list(self) -> None:
         """Make sure that `reports` has every open order."""
@@ -184,13 +188,21 @@ class OrderDesk:
                     del attempts[next(iter(attempts))]
             self._remedy = remedy
             for response in await asyncio.shield(attempt.responses):
-                if is_pending(response[1]):
-                    await self.reports.wait_until(lambda: self.reports.find_outcome(cl_ord_id))
+                await self._wait_if_parked(cl_ord_id, response[1])
                 outcome = self.reports.find_outcome(cl_ord_id) or response
         attempts.pop(cl_ord_id, None)
         if getattr(outcome[1], "reject_reason", None) is RejectReason.DUPLICATE_CL_ORD_ID:
             raise _build_conflict(cl_ord_id)
         return outcome
+
+    async def _wait_if_parked(self, cl_ord_id: str, response: tape.Report) -> None:
+        """Wait for the first outcome, if the response to a retry means that the request may be parked."""
+        is_known = partial(self.reports.find_outcome, cl_ord_id)
+        if is_pending(response):
+            await self.reports.wait_until(is_known)
+        elif type(response) is tape.ReplaceRejected and response.reject_reason is RejectReason.DUPLICATE_CL_ORD_ID:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self.reports.wait_until(is_known), _PARKED_S)
 
 
 def _check_prices(order: NewOrder) -> None:
@@ -230,7 +242,7 @@ def _has_amounts(replaced: Order, new: Amendment) -> bool:
 
 def _require_attributes(found: FoundOrder) -> OrderAttributes:
     if isinstance(found.record, tape.OrderRejected):
-        order_id = format_order_id(found.partition, found.record.cause)
+        order_id = format_order_id(found.partition, found.record.order_position)
         raise ApiError(RejectReason.ORDER_ENDED.name, "the order was rejected", {"order_id": order_id})
     return found.record.attributes
 

@@ -87,14 +87,14 @@ def present_order(partition: str, record: OrderState) -> Order:
         return _present_unread_order(partition, record)
     texts, options, average = UNIT_TEXTS[units], attributes.options or _NO_OPTIONS, None
     if isinstance(record, tape.OrderRejected):
-        position, filled, leaves, reason = record.cause, 0, 0, record.reject_reason.name
+        filled, leaves, reason = 0, 0, record.reject_reason.name
     else:
-        position, filled, leaves = record.order_position, record.cum_qty, record.leaves_qty
+        filled, leaves = record.cum_qty, record.leaves_qty
         reason = record.reason.name if type(record) is tape.OrderCanceled else ""
         if filled:
             average = _as_number(average_price(record.notional, filled, units))
     return Order(
-        format_order_id(partition, position),
+        format_order_id(partition, record.order_position),
         record.cl_ord_id,
         attributes.symbol,
         "buy" if attributes.side == Side.BUY else "sell",
@@ -120,7 +120,7 @@ def _present_unread_order(partition: str, record: tape.OrderRejected) -> Order:
     fields = (field.partition("=") for field in record.amounts.decode("latin-1").split("\x01"))
     amounts = {tag: _as_number(value) for tag, _, value in fields}
     return Order(
-        order_id=format_order_id(partition, record.cause),
+        order_id=format_order_id(partition, record.order_position),
         client_order_id=record.cl_ord_id,
         symbol=record.symbol,
         side="buy" if record.side == Side.BUY else "sell",

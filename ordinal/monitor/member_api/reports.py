@@ -47,11 +47,6 @@ def format_cursor(positions: Mapping[str, int]) -> str:
     return ",".join([f"{partition}:{position}" for partition, position in positions.items()])
 
 
-def locate_order(record: OrderState) -> int:
-    """Return the position that forms an order's ID."""
-    return record.cause if isinstance(record, tape.OrderRejected) else record.order_position
-
-
 class ReportStream:
     """What one user stream says up to `end`. Old records are kept encoded, which takes a third of the memory."""
 
@@ -83,7 +78,7 @@ class ReportStream:
             if Reject(record.reject_reason).consumes_cl_ord_id:
                 _remember(self._outcomes, record.cl_ord_id, payload)
             if isinstance(record, tape.OrderRejected):
-                _remember(self._ended, record.cause, payload)
+                _remember(self._ended, record.order_position, payload)
         return record
 
     def _update_order(self, record: tape.OrderReport, payload: bytes) -> None:
