@@ -70,7 +70,7 @@ class Amendment(Request, frozen=True):
     stop_price: DecimalText | None = None
 
 
-class Member(Response, frozen=True):
+class MemberIdentity(Response, frozen=True):
     """The holder of a member token. `token` is the token's name."""
 
     token: str
@@ -200,7 +200,7 @@ class CancelOrders(Request, frozen=True, tag="cancel_all"):
     side: Side | None = None
 
 
-class Authenticated(Member, frozen=True, tag="authenticated"):
+class Authenticated(MemberIdentity, frozen=True, tag="authenticated"):
     """The reply to `authenticate`. The events after `cursor` follow."""
 
     cursor: str

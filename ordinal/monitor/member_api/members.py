@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from ordinal.client.member_messages import Member
+from ordinal.client.member_messages import MemberIdentity
 from ordinal.config.venue import Venue
 from ordinal.exchange.records.trading.entities import Token, name_token_session
 from ordinal.exchange.streams.api import StreamClient
@@ -41,12 +41,12 @@ def locate_gateways(venue: Venue, node: str | None) -> Gateways:
     return Gateways(venue.comp_id, addresses, tls)
 
 
-def present_member(token: Token) -> Member:
+def present_member(token: Token) -> MemberIdentity:
     """Describe a member token. Raises ApiError for any other token."""
     if token.participant is None:
         remedy = "create one with `ordinal admin token add NAME --role trader --participant NAME`"
         raise ApiError("forbidden", f"token {token.name} is not a member token; {remedy}")
-    return Member(token.name, token.participant, token.role == "trader")
+    return MemberIdentity(token.name, token.participant, token.role == "trader")
 
 
 class TokenAccess:

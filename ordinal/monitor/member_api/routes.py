@@ -14,7 +14,7 @@ from ordinal.client.member_messages import (
     DemoTokens,
     Fills,
     Identifier,
-    Member,
+    MemberIdentity,
     NewOrder,
     Order,
     Orders,
@@ -66,7 +66,7 @@ class _FillsQuery(Request, frozen=True):
     cursor: Cursor | None = None
 
 
-async def get_member(context: Context, parameters: Request) -> Member:
+async def get_member(context: Context, parameters: Request) -> MemberIdentity:
     """Return the token's participant, and whether the token may trade."""
     return present_member(context.token)
 
@@ -106,7 +106,7 @@ async def replace_order(context: Context, parameters: _ById, body: Amendment) ->
     return await context.desk.replace(parameters.order_id, body)
 
 
-async def cancel_order(context: Context, parameters: _ById) -> Order:
+async def cancel_own_order(context: Context, parameters: _ById) -> Order:
     """Cancel an order. This also succeeds if it has been canceled already."""
     return await context.desk.cancel(parameters.order_id)
 
@@ -147,7 +147,7 @@ MEMBER_ROUTES = (
     Route("DELETE", "/api/v1/orders", cancel_own_orders, "trader", scoped=True),
     Route("GET", "/api/v1/orders/{order_id}", get_order, "viewer", scoped=True),
     Route("PATCH", "/api/v1/orders/{order_id}", replace_order, "trader", scoped=True, remedies=REMEDIES),
-    Route("DELETE", "/api/v1/orders/{order_id}", cancel_order, "trader", scoped=True),
+    Route("DELETE", "/api/v1/orders/{order_id}", cancel_own_order, "trader", scoped=True),
     Route("GET", "/api/v1/fills", list_fills, "viewer", scoped=True),
     Route("GET", "/api/v1/balances", get_own_balances, "viewer", scoped=True),
     Route("GET", "/api/v1/positions", get_own_positions, "viewer", scoped=True),

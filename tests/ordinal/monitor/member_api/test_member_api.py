@@ -70,7 +70,7 @@ async def test_order_types_reach_the_matcher(acme: MemberClient, bolt: MemberCli
 
 async def test_cancel_all_covers_every_partition_and_session(venue: RunningVenue, acme: MemberClient) -> None:
     fix = await venue.logged_on("ACME-1")
-    await fix.order("by-fix", "sell ALFA 1 @ 99")
+    await fix.order("by-fix", "sell 1 ALFA 99")
     await poll(acme, "orders", lambda it: [order["session"] for order in it["orders"]] == ["ACME-1"])
     fix.close()
     await acme.enter()
