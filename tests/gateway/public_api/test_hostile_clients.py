@@ -101,14 +101,19 @@ async def test_websockets_are_shared_between_addresses(venue: RunningVenue) -> N
         await wait_until_counted(api, "websocket_evicted")
 
 
-async def test_public_port_serves_only_the_public_api(venue: RunningVenue) -> None:
+async def test_public_port_serves_only_market_data_and_the_member_api(venue: RunningVenue) -> None:
     async with aiohttp.ClientSession(f"http://127.0.0.3:{venue.http_port - 10}") as session:
         api = ApiClient(session)
         await api.wait_for("book", symbol="ALFA")
         async with session.get("/api/v1/openapi.json", headers=PAGE) as response:
             assert response.headers["Access-Control-Allow-Origin"] == "https://app.test"
             names = [path.removeprefix("/api/v1/") for path in (await response.json())["paths"]]
-        assert names == ["instruments", "book", "trades", "candles", "leaderboard", "stream"]
+        assert names == [
+            "instruments", "book", "trades", "candles", "leaderboard", "member", "orders", "orders/{order_id}", "fills",
+            "balances", "positions", "demo-tokens", "stream", "member/stream",
+        ]  # fmt: skip
+        async with session.get("/api/v1/orders") as response:
+            assert response.status == 401
         for path in (
             "/",
             "/metrics",

@@ -371,7 +371,7 @@ def test_session_options_have_defaults_and_can_be_set(tmp_path: Path) -> None:
         "scope_accounts": (), "scope_sessions": (), "feed_heartbeat_s": 0,
         "dialect": "strict", "addresses": (), "versions": (), "time_decimals": None, "ignored_tags": (),
         "echo_tags": (),
-        "sequence_reset": True, "reset_notice_s": 0, "password_change": False, "stale_after_s": 30,
+        "sequence_reset": True, "reset_notice_s": 0, "password_change": False, "stale_after_s": 30, "read_only": False,
         "orders_at_logon": False, "default_account": None, "self_trade_prevention": None,
     }  # fmt: skip
     keys = (

@@ -13,6 +13,7 @@ from ordinal.errors import ConfigError
 from tests.kit.configs import CONFIGS
 from tests.kit.program import ordinal
 
+TOKENS = "tokens.demo, tokens.acme, tokens.bolt"
 HASHER = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1)
 
 
@@ -27,16 +28,21 @@ def list_refused(venue: Venue) -> list[str]:
 def test_every_published_credential_is_refused_only_off_loopback() -> None:
     passwords = "passwords.ACME-1, passwords.ACME-2, passwords.BOLT-1, passwords.CRUX-1, passwords.CRUX-2 and 9 more"
     for name, expected in (
-        ("demo", [passwords, "tokens.demo"]),
-        ("cluster", [passwords, "tokens.demo", "secrets.jetstream"]),
+        ("demo", [passwords, TOKENS]),
+        ("cluster", [passwords, TOKENS, "secrets.jetstream"]),
         ("ledger", ["tokens.demo"]),
     ):
         file = CONFIGS / f"{name}.toml"
         assert [list_refused(load_venue(file, host=host)) for host in (None, "::1", "::")] == [[], [], expected]
 
 
-def test_only_the_demo_token_is_refused_behind_a_proxy() -> None:
-    assert list_refused(replace(load_venue(CONFIGS / "demo.toml"), http_hosts=("venue.test",))) == ["tokens.demo"]
+def test_only_the_demo_tokens_are_refused_behind_a_proxy() -> None:
+    assert list_refused(replace(load_venue(CONFIGS / "demo.toml"), http_hosts=("venue.test",))) == [TOKENS]
+
+
+def test_only_the_member_tokens_are_refused_on_the_public_port() -> None:
+    venue = replace(load_venue(CONFIGS / "demo.toml"), public_host="0.0.0.0")
+    assert list_refused(venue) == ["tokens.acme, tokens.bolt"]
 
 
 def test_demo_password_is_found_among_many_and_with_another_salt() -> None:
@@ -56,7 +62,7 @@ def test_command_names_the_flag_and_creates_nothing(command: str, tmp_path: Path
     result = ordinal(verb, str(CONFIGS / f"{name}.toml"), *rest, *options)
     assert (result.returncode, list(tmp_path.iterdir())) == (2, [])
     assert (
-        "tokens.demo: the published demo token is not allowed on 0.0.0.0; replace it (with ordinal admin token add), "
+        f"{TOKENS}: the published demo token is not allowed on 0.0.0.0; replace it (with ordinal admin token add), "
         "use a loopback address, or pass --allow-demo-credentials"
     ) in result.stderr
 
