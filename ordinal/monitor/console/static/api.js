@@ -1,7 +1,8 @@
 // Requests to the monitor. Every function takes an AbortSignal that ends it when its view is closed.
 
-const TOKEN_KEY = "ordinal-token";
 const TOKEN_CODES = ["unauthorized", "forbidden"];
+const OPERATOR_PATH = /^(operator|admin)\//;
+const MEMBER_PATH = /^(member|orders|fills|balances|positions)\b/;
 const TIMEOUT_MS = 5000;
 const RETRY_MS = 1000;
 
@@ -11,48 +12,66 @@ export class ApiError extends Error {
     super(message);
     Object.assign(this, { status, code });
   }
+
+  /** Whether the venue has rejected the request. Otherwise it, or an earlier attempt, may have taken effect. */
+  get isFinal() {
+    return this.status >= 400 && this.status < 500 && this.status !== 429;
+  }
 }
 
-export const token = {
-  get: () => sessionStorage.getItem(TOKEN_KEY),
-  set: (value) => sessionStorage.setItem(TOKEN_KEY, value),
-  clear: () => sessionStorage.removeItem(TOKEN_KEY),
-};
+function storedToken(key) {
+  return {
+    get: () => sessionStorage.getItem(key),
+    set: (value) => sessionStorage.setItem(key, value),
+    clear: () => sessionStorage.removeItem(key),
+  };
+}
+
+export const operatorToken = storedToken("ordinal-token");
+export const memberToken = storedToken("ordinal-member-token");
+
+/** Return a new identifier. `crypto.randomUUID` would need HTTPS. */
+export function randomId() {
+  return [...crypto.getRandomValues(new Uint8Array(8))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
+async function request(path, options) {
+  const token = OPERATOR_PATH.test(path) ? operatorToken.get() : MEMBER_PATH.test(path) && memberToken.get();
+  const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...options.headers };
+  let response, body;
+  try {
+    response = await fetch(`api/v1/${path}`, { ...options, headers });
+    body = await response.json();
+  } catch {
+    throw new ApiError(0, "unreachable", "The venue does not respond.");
+  }
+  if (!response.ok) throw new ApiError(response.status, body.code, body.message);
+  return body;
+}
 
 /** GET a path below /api/v1/ and return its JSON. Throws ApiError, or the signal's reason once it is aborted. */
 export async function get(path, query, signal) {
-  const isPrivate = path.startsWith("operator/");
-  const headers = isPrivate && token.get() ? { Authorization: `Bearer ${token.get()}` } : {};
+  const isOperators = OPERATOR_PATH.test(path);
   // The monitor limits the time of operator queries, some of which are slow.
-  const limited = isPrivate ? signal : AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]);
-  let response, body;
+  const limited = isOperators ? signal : AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]);
   try {
-    response = await fetch(`api/v1/${path}?${new URLSearchParams(query)}`, { headers, signal: limited });
-    body = await response.json();
-  } catch {
+    return await request(`${path}?${new URLSearchParams(query)}`, { signal: limited });
+  } catch (error) {
     signal.throwIfAborted();
-    throw new ApiError(0, "unreachable", "The venue does not respond.");
+    if (error.code === "overloaded") return sleep(RETRY_MS).then(() => get(path, query, signal));
+    if (isOperators && TOKEN_CODES.includes(error.code)) dispatchEvent(new CustomEvent("unauthorized", { detail: error }));
+    throw error;
   }
-  if (response.ok) return body;
-  if (body.code === "overloaded") return sleep(RETRY_MS).then(() => get(path, query, signal));
-  const error = new ApiError(response.status, body.code, body.message);
-  if (TOKEN_CODES.includes(error.code)) dispatchEvent(new CustomEvent("unauthorized", { detail: error }));
-  throw error;
 }
 
 /** Send a request that changes something, and return its JSON. `body` is text. Throws ApiError. */
-export async function send(method, path, body) {
-  const response = await fetch(`api/v1/${path}`, { method, body }).catch(() => {
-    throw new ApiError(0, "unreachable", "The venue does not respond.");
-  });
-  const answer = await response.json();
-  if (!response.ok) throw new ApiError(response.status, answer.code, answer.message);
-  return answer;
+export function send(method, path, body, headers) {
+  return request(path, { method, body, headers });
 }
 
 /** Exchange the code of a sign-in link for a token, and keep that. Throws an Error with a message for the user. */
 export async function signIn(code) {
-  token.set((await send("POST", `sign-in?${new URLSearchParams({ code })}`)).secret);
+  operatorToken.set((await send("POST", `sign-in?${new URLSearchParams({ code })}`)).secret);
 }
 
 /** Run `task` once. An ApiError goes to `onError`. */
@@ -74,6 +93,6 @@ export async function poll(task, onError, intervalMs, signal) {
   }
 }
 
-function sleep(ms) {
+export function sleep(ms) {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }

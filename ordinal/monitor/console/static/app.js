@@ -2,13 +2,17 @@
 //
 // A route is #/VIEW?QUERY. A view is a function of (root, query, signal) that stops its work when the signal aborts.
 
-import { get, poll, signIn, token } from "./api.js";
+import { get, memberToken, operatorToken, poll, signIn } from "./api.js";
 import { el, patch } from "./dom.js";
 import { timeOfDay, toLabel } from "./format.js";
-import { field, form, healthStatus, panel, status } from "./widgets.js";
+import { openSignIn, tokenForm } from "./sign-in.js";
+import { healthStatus, panel, status } from "./widgets.js";
 import { showHistory } from "./views/history.js";
+import { showLeaderboard } from "./views/leaderboard.js";
 import { showLedger } from "./views/ledger.js";
 import { showMarket } from "./views/market.js";
+import { showMessages } from "./views/messages.js";
+import { showOperator } from "./views/operator.js";
 import { showPipeline } from "./views/pipeline.js";
 import { showSandbox } from "./views/sandbox.js";
 import { showSessions } from "./views/sessions.js";
@@ -17,8 +21,11 @@ import { showTrace } from "./views/trace.js";
 const VIEWS = new Map([
   ["sandbox", showSandbox],
   ["market", showMarket],
+  ["leaderboard", showLeaderboard],
+  ["operator", showOperator],
   ["pipeline", showPipeline],
   ["sessions", showSessions],
+  ["messages", showMessages],
   ["trace", showTrace],
   ["ledger", showLedger],
   ["history", showHistory],
@@ -39,8 +46,12 @@ function route() {
   if (path === "sign-in") return redeem(new URLSearchParams(query).get("code") ?? "");
   const name = VIEWS.has(path) ? path : "market";
   document.title = `${toLabel(name)} · Ordinal`;
-  for (const link of document.querySelectorAll("nav a")) link.ariaCurrent = link.hash === `#/${name}` ? "page" : null;
+  const section = name === "messages" ? "#/sessions" : `#/${name}`;
+  for (const link of document.querySelectorAll(".top nav a")) link.ariaCurrent = link.hash === section ? "page" : null;
+  const hadFocus = main.contains(document.activeElement);
   VIEWS.get(name)(openView(name), new URLSearchParams(query), view.signal);
+  if (hadFocus && !main.contains(document.activeElement)) main.focus({ preventScroll: true });
+  showUser();
 }
 
 async function redeem(code) {
@@ -54,23 +65,14 @@ async function redeem(code) {
 }
 
 function promptForToken({ detail: error }) {
-  const wasRejected = token.get() !== null;
-  token.clear();
-  const input = el("input", { type: "password", required: "", pattern: "[ -~]+", autocomplete: "off" });
-  const submit = () => {
-    token.set(input.value.trim());
-    route();
-  };
-  const body = form(
-    submit,
-    el("p", "This view shows private data. Enter a token, or create one with: ordinal admin token add NAME. It is kept until you close this tab."),
-    field("Token", input),
-    el("button.primary", "Unlock"),
-    wasRejected &&
-      el("p.down", { role: "alert" }, error.status === 401 ? "The venue does not know this token." : error.message),
-  );
+  const problem = error?.status === 401 ? "The venue does not know this token." : error?.message;
+  const alert = operatorToken.get() !== null && el("p.down", { role: "alert" }, problem);
+  operatorToken.clear();
+  const hint = el("p.hint", "This view is for the operator. Create a token with: ordinal admin token add NAME. It is kept until you close this tab.");
+  const body = tokenForm(operatorToken, "Token", alert, hint);
   openView("locked").append(panel("token", "Token required", body));
-  input.focus();
+  body.querySelector("input").focus();
+  showUser();
 }
 
 function showConnection(badge, isOffline) {
@@ -87,13 +89,34 @@ async function refreshHeader() {
   showConnection(healthStatus(pipeline.health), false);
 }
 
+async function showLeaderboardLink() {
+  const { total } = await get("leaderboard", { limit: 1 }, neverAborted);
+  document.querySelector('nav a[href="#/leaderboard"]').hidden = !total;
+}
+
+function showUser() {
+  patch(document.getElementById("user"), memberToken.get() || operatorToken.get() ? "Signed in" : "Sign in");
+}
+
+function focusSearch(event) {
+  if (event.key !== "/" || event.target.matches("input, textarea, select")) return;
+  event.preventDefault();
+  main.querySelector('input[type="search"], .query input')?.focus();
+}
+
 function showClock() {
   patch(document.getElementById("clock"), `${timeOfDay(new Date().toISOString())} UTC`);
 }
 
 const neverAborted = new AbortController().signal;
 addEventListener("hashchange", route);
+addEventListener("tokenchange", route);
+addEventListener("userchange", showUser);
 addEventListener("unauthorized", promptForToken);
+addEventListener("keydown", focusSearch);
+document.getElementById("user").addEventListener("click", openSignIn);
+document.getElementById("skip").addEventListener("click", () => main.focus());
+poll(showLeaderboardLink, () => {}, 5000, neverAborted);
 setInterval(showClock, 250);
 poll(refreshHeader, () => showConnection(status("error", "Disconnected"), true), 1000, neverAborted);
 route();

@@ -5,34 +5,44 @@ import { formatLike, grouped } from "./format.js";
 
 const LONGEST_BAR_PERCENT = 74; // leaves the price column clear
 
-/** Show `depth` rows on each side, including empty ones, so that the spread never moves. */
-export function ladder({ bids, asks }, depth) {
+/**
+ * Show `depth` rows on each side, including empty ones, so that the spread never moves.
+ * With `own`, the open orders of a member in this instrument, each price is a button.
+ */
+export function ladder({ bids, asks }, depth, own) {
   const largest = Math.max(...[...bids.slice(0, depth), ...asks.slice(0, depth)].map((level) => level.quantity));
   const headings = ["Price", "Size", "Total", "Orders"].map((text) => el("th", { scope: "col" }, text));
+  const firstPrice = (asks[0] ?? bids[0])?.price;
+
+  function rows(levels, side, emptyText) {
+    let total = 0;
+    return Array.from({ length: depth }, (_, index) => {
+      if (index >= levels.length) return el("tr.empty", el("td", { colspan: 4 }, index === 0 && emptyText));
+      const { price, quantity, orders } = levels[index];
+      total += Number(quantity);
+      const totalText = formatLike(total, ...levels.map((level) => level.quantity));
+      const priceCell = own ? priceButton(price, side, own, price === firstPrice) : grouped(price);
+      const cells = [priceCell, grouped(quantity), totalText, grouped(orders)].map((content) => el("td", content));
+      return el("tr.level", { style: `--bar: ${((LONGEST_BAR_PERCENT * quantity) / largest).toFixed(1)}%` }, cells);
+    });
+  }
+
   return el(
     "table.ladder",
     el("thead", el("tr", headings)),
-    el("tbody.asks", { "aria-label": "Asks" }, rows(asks, depth, largest, "No asks").reverse()),
+    el("tbody.asks", { "aria-label": "Asks" }, rows(asks, "sell", "No asks").reverse()),
     el("tbody.spread", el("tr", el("td", { colspan: 4 }, spread(bids[0], asks[0])))),
-    el("tbody.bids", { "aria-label": "Bids" }, rows(bids, depth, largest, "No bids")),
+    el("tbody.bids", { "aria-label": "Bids" }, rows(bids, "buy", "No bids")),
   );
 }
 
-function rows(levels, depth, largest, emptyText) {
-  let total = 0;
-  return Array.from({ length: depth }, (_, index) => {
-    if (index >= levels.length) return el("tr.empty", el("td", { colspan: 4 }, index === 0 && emptyText));
-    const { price, quantity, orders } = levels[index];
-    total += Number(quantity);
-    const totalText = formatLike(total, ...levels.map((level) => level.quantity));
-    const cells = [grouped(price), grouped(quantity), totalText, grouped(orders)];
-    const bar = `--bar: ${((LONGEST_BAR_PERCENT * quantity) / largest).toFixed(1)}%`;
-    return el(
-      "tr.level",
-      { style: bar },
-      cells.map((text) => el("td", text)),
-    );
-  });
+function priceButton(price, side, own, isTabStop) {
+  const resting = own.filter((order) => order.side === side && Number(order.price) === Number(price));
+  const quantities = resting.map((order) => order.open_quantity);
+  const mine = resting.length > 0 && formatLike(quantities.reduce((sum, text) => sum + Number(text), 0), ...quantities);
+  const label = `Use ${side === "buy" ? "bid" : "ask"} price ${price}${mine ? `, where you have ${mine}` : ""}`;
+  const attributes = { value: price, "aria-label": label, tabindex: isTabStop ? 0 : -1 };
+  return el("button", attributes, grouped(price), mine && el("span.own", { title: "Your open quantity" }, mine));
 }
 
 function spread(bid, ask) {

@@ -1,10 +1,11 @@
 // Elements that several views share.
 
 import { el } from "./dom.js";
-import { toLabel } from "./format.js";
+import { grouped, toLabel } from "./format.js";
 
 export const HEALTH_SEVERITIES = { ok: "ok", degraded: "warning", failed: "error", down: "error" };
 const MARKS = { ok: "●", warning: "▲", error: "■", idle: "○" };
+const TYPING_PAUSE_MS = 200;
 
 /** A titled panel. `extras` go at the right of its heading. */
 export function panel(name, title, body, ...extras) {
@@ -27,6 +28,26 @@ export function status(severity, text) {
 
 export function healthStatus(health) {
   return status(HEALTH_SEVERITIES[health], health === "ok" ? "Healthy" : toLabel(health));
+}
+
+/** An instrument's trading phase. */
+export function phaseStatus(phase) {
+  if (phase === "continuous") return status("ok", "Trading");
+  return status({ halted: "error", closed: "idle", delisted: "idle" }[phase] ?? "warning", toLabel(phase));
+}
+
+export function sideText(side) {
+  return el(side === "buy" ? "span.up" : "span.down", toLabel(side));
+}
+
+/** Decimal text, which is red if it is negative. */
+export function amount(text) {
+  return text == null ? null : el(text.startsWith("-") ? "span.down" : "span", grouped(text).replace("-", "−"));
+}
+
+/** A profit or loss, with its sign. */
+export function profit(text) {
+  return Number(text) > 0 ? el("span.up", `+${grouped(text)}`) : amount(text);
 }
 
 /** An empty, loading or error state. */
@@ -70,8 +91,63 @@ export function facts(pairs) {
   );
 }
 
-export function field(label, input) {
-  return el("label.field", el("span", label), input);
+export function field(label, input, classes = "") {
+  return el(`label.field.${classes}`, el("span", label), input);
+}
+
+/** An input for names and numbers, which the browser must not correct. */
+export function textInput(attributes) {
+  return el("input", { spellcheck: "false", autocapitalize: "off", autocomplete: "off", ...attributes });
+}
+
+/** A drop-down list of {value: text}. */
+export function select(name, options) {
+  return el("select", { name }, Object.entries(options).map(([value, text]) => el("option", { value }, text)));
+}
+
+export function searchBox(label, value) {
+  return textInput({ type: "search", value, maxlength: 128, placeholder: label, "aria-label": label });
+}
+
+/** Call `search` with an input's text when the user pauses. */
+export function onSearch(input, search) {
+  let timer;
+  input.addEventListener("input", () => {
+    clearTimeout(timer);
+    timer = setTimeout(() => search(input.value.trim()), TYPING_PAUSE_MS);
+  });
+}
+
+/** A button for `onAction`. Screen readers also announce its `subject`, such as the symbol of its row. */
+export function actionButton(action, text, subject = "") {
+  const label = subject && `${text} ${subject}`;
+  return el("button.secondary", { type: "button", "data-action": action, value: subject, "aria-label": label || null }, text);
+}
+
+/** Call `handlers[action](subject)` for the buttons in `parent`, which `patch` may reuse for other rows. */
+export function onAction(parent, handlers) {
+  parent.addEventListener("click", ({ target, detail }) => {
+    const button = target.closest("[data-action]");
+    // The second click of a double click may land on a row that has just moved up.
+    if (!button || button.ariaDisabled === "true" || (detail > 1 && button.closest("tr"))) return;
+    handlers[button.dataset.action]?.(button.value);
+  });
+}
+
+/** Let the up and down arrows move the focus between the buttons in `parent`, of which Tab reaches only one. */
+export function moveWithArrows(parent) {
+  parent.addEventListener("keydown", (event) => {
+    const step = { ArrowUp: -1, ArrowDown: 1 }[event.key];
+    const buttons = [...parent.querySelectorAll("button")];
+    if (!step || !buttons.length) return;
+    event.preventDefault();
+    buttons[buttons.indexOf(event.target) + step]?.focus();
+  });
+}
+
+/** Return a link to a view. */
+export function viewLink(view, query, ...children) {
+  return el("a", { href: `#/${view}?${new URLSearchParams(query)}` }, children);
 }
 
 /** A form that calls `submit` instead of loading a page. */

@@ -1,41 +1,47 @@
-// History: an instrument's book at a past log position.
+// History: an instrument's book at a past time, or at the log position that a trace links to.
 
 import { attempt, get } from "../api.js";
 import { el, patch } from "../dom.js";
 import { dateAndTime, grouped, toLabel } from "../format.js";
 import { ladder } from "../ladder.js";
-import { errorNotice, facts, field, form, notice, panel } from "../widgets.js";
+import { symbolInput } from "../symbols.js";
+import { errorNotice, facts, field, form, notice, onAction, panel } from "../widgets.js";
 
 const DEPTH = 14;
+const STEPS_MS = { "−1 min": -60_000, "−1 s": -1000, "+1 s": 1000, "+1 min": 60_000, Latest: "" };
+const SLIDER_STEP_MS = 1000;
 
 export function showHistory(root, query, signal) {
-  const symbol = el("input", { value: query.get("symbol"), list: "symbols", required: "", spellcheck: "false" });
-  const position = el("input", { value: query.get("position"), type: "number", min: 0, placeholder: "Latest" });
-  const slider = el("input", { type: "range", min: 0, max: 0, disabled: "" });
-  const [symbols, book, summary] = [el("datalist", { id: "symbols" }), el("div"), el("div")];
+  const [symbol, symbols] = symbolInput(query.get("symbol"), load, signal);
+  const time = el("input", { type: "datetime-local", step: "0.001", max: "9999-01-01T00:00" });
+  const slider = el("input", { type: "range", step: SLIDER_STEP_MS, disabled: "" });
+  const [book, summary] = [el("div", notice("Choose an instrument")), el("div")];
+  const steps = el("div.steps", { role: "group", "aria-label": "Move in time" }, Object.entries(STEPS_MS).map(stepButton));
+  // {time}, {position}, or {} for the latest book.
+  let moment = Object.fromEntries([...query].filter(([name]) => name === "time" || name === "position"));
   let isLoading = false;
   let needsReload = false;
+  const controls = [field("Symbol", symbol), symbols, field("Time (UTC)", time, "time"), el("button.primary", "Show")];
   root.append(
-    el(
-      "section.panel.query",
-      form(
-        load,
-        field("Symbol", symbol),
-        symbols,
-        field("Log position", position),
-        el("button.primary", "Show"),
-        field("Move through the log", slider),
-      ),
-    ),
+    el("section.panel.query", form(load, controls, steps, field("Move through the log", slider))),
     panel("past-book", "Order book", book),
-    panel("summary", "Replay", [
-      summary,
-      el("p.hint", "Replayed from the nearest checkpoint. The book reflects every record before the position."),
-    ]),
+    panel("summary", "Replay", [summary, el("p.hint", "Replayed from the nearest checkpoint.")]),
   );
-  patch(book, notice("Choose an instrument", "Leave the position empty for the latest settled book."));
-  slider.addEventListener("input", () => (position.value = slider.value));
-  slider.addEventListener("change", load);
+
+  const showTime = (ms) => (time.value = new Date(ms).toISOString().slice(0, -1));
+  const readTime = () => (time.value ? { time: new Date(`${time.value}Z`).toISOString() } : {});
+
+  /** Show the book at a time in milliseconds, or the latest one for null. */
+  function moveTo(ms) {
+    if (ms !== null) showTime(ms);
+    moment = ms === null ? {} : readTime();
+    load();
+  }
+
+  time.addEventListener("change", () => (moment = readTime()));
+  slider.addEventListener("input", () => showTime(slider.valueAsNumber));
+  slider.addEventListener("change", () => moveTo(slider.value === slider.max ? null : slider.valueAsNumber));
+  onAction(steps, { step: (ms) => moveTo(ms && time.value ? Date.parse(`${time.value}Z`) + Number(ms) : null) });
 
   /** Run one query at a time, because each costs the venue a process. */
   async function load() {
@@ -52,12 +58,17 @@ export function showHistory(root, query, signal) {
   }
 
   async function loadBook() {
-    const wanted = { symbol: symbol.value.trim(), ...(position.value && { position: position.value }) };
+    const asked = moment;
+    const wanted = { symbol: symbol.value.trim(), ...asked };
     history.replaceState(null, "", `#/history?${new URLSearchParams(wanted)}`);
     if (!book.querySelector("table")) patch(book, notice("Replaying the log…"));
     const past = await get("operator/book", { ...wanted, depth: DEPTH }, signal);
     if (needsReload) return;
-    Object.assign(slider, { disabled: false, max: past.end, value: past.position });
+    if (past.end_time && asked === moment) {
+      const shown = Date.parse(asked.time ?? past.time ?? past.first_time);
+      showTime(shown);
+      placeSlider(slider, past, shown);
+    }
     patch(book, ladder(past, DEPTH));
     patch(summary, describe(past));
   }
@@ -67,28 +78,31 @@ export function showHistory(root, query, signal) {
     patch(summary);
   }
 
-  async function suggestSymbols() {
-    const { instruments } = await get("instruments", {}, signal);
-    patch(
-      symbols,
-      instruments.map((instrument) => el("option", { value: instrument.symbol })),
-    );
-    if (symbol.value || !instruments.length) return;
-    symbol.value = (instruments.find(({ bid, ask }) => bid || ask) ?? instruments[0]).symbol;
-    load();
-  }
-
   if (symbol.value) load();
-  attempt(suggestSymbols, () => {}, signal); // without market data, the user types the symbol
 }
 
-function describe({ symbol, status, partition, position, end, time }) {
-  return facts([
-    ["Symbol", symbol],
-    ["Status", toLabel(status)],
-    ["Partition", partition],
-    ["Log position", grouped(position)],
-    ["Settled end", grouped(end)],
-    ["Time (UTC)", time && dateAndTime(time, 6)],
-  ]);
+function stepButton([text, ms]) {
+  return el("button.secondary", { type: "button", "data-action": "step", value: ms }, text);
+}
+
+function placeSlider(slider, past, shownMs) {
+  const [first, last] = [past.first_time, past.end_time].map((time) => Math.floor(Date.parse(time) / SLIDER_STEP_MS));
+  const [min, max] = [first * SLIDER_STEP_MS, (last + 1) * SLIDER_STEP_MS];
+  Object.assign(slider, { disabled: false, min, max, value: past.position === past.end ? max : shownMs });
+  slider.ariaValueText = dateAndTime(new Date(shownMs).toISOString());
+}
+
+function describe({ symbol, status, partition, position, time, first_time, end_time }) {
+  return [
+    facts([
+      ["Symbol", symbol],
+      ["Status", toLabel(status)],
+      ["Last record (UTC)", time && dateAndTime(time, 6)],
+      ["Log position", `${grouped(position)} of ${partition}`],
+    ]),
+    facts([
+      ["The log begins", first_time && dateAndTime(first_time)],
+      ["Settled until", end_time && dateAndTime(end_time)],
+    ]),
+  ];
 }

@@ -1,49 +1,80 @@
-// Ledger: the balances of a page of accounts.
+// Ledger: a page of accounts with their first balances, or all balances of one account.
 
-import { get, poll } from "../api.js";
+import { attempt, get, poll } from "../api.js";
 import { el, patch } from "../dom.js";
-import { grouped } from "../format.js";
-import { errorNotice, notice, panel, scroller, table } from "../widgets.js";
+import { grouped, toLabel } from "../format.js";
+import { pagedList, pager } from "../list.js";
+import { amount, errorNotice, notice, onAction, onSearch, panel, scroller, searchBox, table, viewLink } from "../widgets.js";
 
 const EXPLANATION =
   "Totals include held amounts. Every settled trade is booked, even if it overdraws an account. " +
   "Accounts whose names start with @ belong to the venue.";
+const REFRESH_MS = 2000;
+const ACCOUNT_COLUMNS = [
+  ["Account", ({ account }) => viewLink("ledger", { account }, el("b", account)), "title"],
+  ["Balances", summarize, "text"],
+];
 
 export function showLedger(root, query, signal) {
-  const cursor = query.get("cursor") ?? "";
-  const [result, pages] = [scroller(notice("Loading…")), el("span.pages")];
-  root.append(panel("balances", "Balances", result, pages), el("p.hint", EXPLANATION));
+  const account = query.get("account");
+  root.append(account ? showAccount(account, signal) : showAccounts(signal), el("p.hint", EXPLANATION));
+}
+
+function showAccounts(signal) {
+  const [result, footer] = [scroller(notice("Loading…")), el("footer.pager")];
+  const [accounts, assets] = [searchBox("Search accounts"), searchBox("Search assets")];
+  // The ledger pages by cursor. `cursors` has that of each page up to the current one.
+  let wanted = { search: "", asset: "", cursors: [""] };
+  let nextCursor = null;
 
   async function refresh() {
-    const { items, next } = await get("operator/balances", { cursor }, signal);
-    patch(result, items.length ? balanceTable(items) : notice("No accounts"));
-    patch(
-      pages,
-      cursor !== "" && el("a", { href: "#/ledger" }, "First page"),
-      next && el("a", { href: `#/ledger?${new URLSearchParams({ cursor: next })}` }, "Next page"),
-    );
+    const query = wanted;
+    const { search, asset, cursors } = query;
+    const { items, next } = await get("operator/balances", { search, asset, cursor: cursors.at(-1) }, signal);
+    if (query !== wanted) return;
+    nextCursor = next;
+    patch(result, items.length ? table(ACCOUNT_COLUMNS, items, "cards") : notice(search ? "No matches" : "No accounts"));
+    patch(footer, (next !== null || cursors.length > 1) && pager(`Page ${cursors.length}`, cursors.length > 1, next));
   }
 
   function showError(error) {
     patch(result, error.status === 404 ? notice("This venue has no ledger", error.message) : errorNotice(error));
   }
 
-  poll(refresh, showError, 2000, signal);
+  function move(change) {
+    [wanted, nextCursor] = [{ ...wanted, ...change }, null];
+    attempt(refresh, showError, signal);
+  }
+
+  onSearch(accounts, (search) => move({ search, cursors: [""] }));
+  onSearch(assets, (asset) => move({ asset }));
+  onAction(footer, {
+    previous: () => wanted.cursors.length > 1 && move({ cursors: wanted.cursors.slice(0, -1) }),
+    next: () => nextCursor && move({ cursors: [...wanted.cursors, nextCursor] }),
+  });
+  poll(refresh, showError, REFRESH_MS, signal);
+  return panel("list.balances", "Balances", [result, footer], el("div.tools", accounts, assets));
 }
 
-function balanceTable(accounts) {
-  const assets = [...new Set(accounts.flatMap(({ balances }) => Object.keys(balances)))].sort();
-  const columns = assets.map((asset) => [
-    asset,
-    ({ balances }) => (Object.hasOwn(balances, asset) ? amount(balances[asset]) : null),
-    "number",
-  ]);
-  return table([["Account", ({ account }) => el("b", account), "title"], ...columns], accounts, "cards.even");
+function summarize({ account, balances, total }) {
+  const shown = Object.entries(balances);
+  if (!shown.length) return null;
+  return el(
+    "div.holdings",
+    shown.map(([asset, balance]) => el("div", el("span.muted", asset), amount(balance.total))),
+    total > shown.length && viewLink("ledger", { account }, `${grouped(total - shown.length)} more`),
+  );
 }
 
-function amount({ total, held }) {
-  return [
-    el(total.startsWith("-") ? "span.down" : "span", grouped(total).replace("-", "−")),
-    Number(held) !== 0 && el("small.muted", `${grouped(held)} held`),
-  ];
+function showAccount(account, signal) {
+  async function load(page) {
+    const { balances, total } = await get("operator/account", { account, ...page }, signal);
+    const rows = Object.entries(balances);
+    const amounts = Object.keys(rows[0]?.[1] ?? {}).map((name) => [toLabel(name), (row) => amount(row[1][name]), "number"]);
+    return { total, content: table([["Asset", ([asset]) => el("b", asset), "title"], ...amounts], rows, "cards.even") };
+  }
+
+  const options = { name: "balances", title: `Balances of ${account}`, searchLabel: "Search assets", load };
+  const extras = viewLink("ledger", {}, "All accounts");
+  return pagedList({ ...options, extras, empty: notice("No balances"), intervalMs: REFRESH_MS }, signal).node;
 }

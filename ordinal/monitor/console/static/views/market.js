@@ -1,49 +1,73 @@
-// Market: instruments, chart, depth ladder, and time and sales.
+// Market: instruments, chart, depth ladder, time and sales, and a member's order ticket and blotter.
 
 import { get, poll } from "../api.js";
+import { showBlotter } from "../blotter.js";
 import { Chart } from "../chart.js";
 import { el, patch } from "../dom.js";
 import { subscribe } from "../feed.js";
 import { dateAndTime, formatLike, grouped, timeOfDay, toLabel } from "../format.js";
 import { ladder } from "../ladder.js";
-import { errorNotice, facts, notice, panel, scroller, status, table } from "../widgets.js";
+import { pagedList } from "../list.js";
+import { Member } from "../member.js";
+import { Ticket } from "../ticket.js";
+import { errorNotice, facts, moveWithArrows, notice, panel, phaseStatus, scroller, status, table } from "../widgets.js";
 
 const INTERVALS_S = { "1s": 1, "5s": 5, "1m": 60, "5m": 300, "1h": 3600 };
 const FEED_DEPTH = 20;
 const LADDER_ROW_PX = 22;
 const MIN_5S_CANDLES = 24; // with fewer, the chart opens at 1s
-let chosenInterval = null; // kept when the user leaves the view
+// These are kept when the user leaves the view.
+let chosenInterval = null;
+let chosenSymbol = null;
 
 export function showMarket(root, query, signal) {
-  let screen = null;
+  const member = new Member(signal);
+  const ticket = new Ticket(member);
+  const blotter = showBlotter(member, (content) => ticket.report(content));
+  const opening = new AbortController();
+  const untilOpen = AbortSignal.any([signal, opening.signal]);
+  chosenSymbol = query.get("symbol") ?? chosenSymbol;
   patch(root, notice("Loading market data…"));
 
-  async function refresh() {
-    const { instruments } = await get("instruments", {}, signal);
-    if (!instruments.length) return patch(root, notice("No instruments", "This venue lists no instruments yet."));
-    screen ??= new MarketScreen(root, query.get("symbol"), signal);
-    screen.showInstruments(instruments);
+  async function open() {
+    const instrument = (chosenSymbol && (await findInstrument(chosenSymbol, signal))) ?? (await findBusiest(signal));
+    if (!instrument) return patch(root, notice("No instruments", "This venue lists no instruments yet."));
+    opening.abort();
+    new MarketScreen(root, instrument, { member, ticket, blotter }, signal);
   }
 
   function showError(error) {
-    if (screen) return; // the feed's status and the page's banner show the outage
-    if (error.status === 404) patch(root, notice("This venue publishes no market data", error.message));
-    else patch(root, notice("Waiting for market data…", error.message));
+    if (error.status !== 404) return patch(root, notice("Waiting for market data…", error.message));
+    opening.abort();
+    root.classList.add("without-data");
+    ticket.askForSymbol(chosenSymbol);
+    root.replaceChildren(ticket.node, blotter, el("p.hint", `This venue publishes no market data: ${error.message}`));
   }
 
-  poll(refresh, showError, 1000, signal);
+  poll(open, showError, 1000, untilOpen);
+}
+
+async function findInstrument(symbol, signal) {
+  const { instruments } = await get("instruments", { search: symbol, limit: 1 }, signal);
+  return instruments.find((instrument) => instrument.symbol === symbol);
+}
+
+/** Return the instrument with the most trades or, before the first trade, one with orders. */
+async function findBusiest(signal) {
+  const { instruments } = await get("instruments", { sort: "trades", limit: 50 }, signal);
+  return instruments.find((it) => hasTraded(it) || it.bid || it.ask) ?? instruments[0];
 }
 
 class MarketScreen {
-  #instruments = [];
+  #page = [];
   #instrument = null;
   #feed = null;
   #subscription = new AbortController();
-  #wanted;
   #interval = null;
   #chartKey = null;
+  #ticket;
+  #member;
   #parts = {
-    list: el("div.instrument-list"),
     statistics: el("div"),
     quote: el("div.quote"),
     intervals: el("div.segments", { role: "group", "aria-label": "Interval" }),
@@ -55,11 +79,15 @@ class MarketScreen {
     trades: scroller(),
   };
 
-  constructor(root, symbol, signal) {
+  constructor(root, instrument, { member, ticket, blotter }, signal) {
     const parts = this.#parts;
-    this.#wanted = symbol;
+    [this.#ticket, this.#member] = [ticket, member];
+    const options = { name: "instruments", title: "Instruments", searchLabel: "Search instruments", intervalMs: 1000 };
+    const list = pagedList({ ...options, load: (page) => this.#loadPage(page, signal) }, signal);
+    parts.list = list.body;
+    parts.list.removeAttribute("tabindex");
     root.replaceChildren(
-      panel("instruments", "Instruments", parts.list),
+      list.node,
       el(
         "section.panel.chart",
         { "aria-label": "Chart" },
@@ -68,34 +96,55 @@ class MarketScreen {
         el("div.canvas", parts.plot, parts.overlay),
       ),
       panel("book", "Order book", parts.ladder, parts.feed),
+      ticket.node,
+      blotter,
       panel("trades", "Time and sales", parts.trades),
       panel("statistics", "Day statistics", parts.statistics),
     );
     this.chart = new Chart(parts.plot, (candle) => patch(parts.candle, candle && describeCandle(candle)), signal);
     parts.list.addEventListener("click", ({ target }) => {
-      const symbol = target.closest("button")?.value;
-      if (symbol === undefined) return;
-      this.#wanted = symbol;
-      history.replaceState(null, "", `#/market?${new URLSearchParams({ symbol })}`);
-      this.showInstruments(this.#instruments);
+      const chosen = this.#page.find(({ symbol }) => symbol === target.closest("button")?.value);
+      if (!chosen) return;
+      chosenSymbol = chosen.symbol;
+      history.replaceState(null, "", `#/market?${new URLSearchParams({ symbol: chosenSymbol })}`);
+      if (chosen.symbol !== this.#instrument.symbol) this.#show(chosen);
     });
     parts.intervals.addEventListener("click", ({ target }) => {
       this.#interval = chosenInterval = target.value ?? this.#interval;
       this.#render();
     });
+    parts.ladder.addEventListener("click", ({ target }) => {
+      const price = target.closest("tr.level")?.querySelector("button").value;
+      if (price) ticket.setPrice(price);
+    });
+    [parts.list, parts.ladder].forEach(moveWithArrows);
+    member.addEventListener("change", () => this.#render());
     signal.addEventListener("abort", () => this.#subscription.abort());
+    this.#show(instrument);
   }
 
-  /** Until the user chooses an instrument, show the one with the most trades. */
-  showInstruments(instruments) {
-    this.#instruments = instruments;
-    const wanted = instruments.find(({ symbol }) => symbol === this.#wanted);
-    const [busiest] = instruments.filter(hasTraded).sort((a, b) => b.statistics.trades - a.statistics.trades);
-    const next = wanted ?? busiest ?? instruments.find((it) => it.bid || it.ask) ?? instruments[0];
-    if (hasTraded(next)) this.#wanted = next.symbol;
-    const isNew = next.symbol !== this.#instrument?.symbol;
-    this.#instrument = next;
-    if (isNew) this.#subscribe(next.symbol);
+  async #loadPage(page, signal) {
+    const { instruments, total } = await get("instruments", page, signal);
+    this.#page = instruments;
+    return { total, content: this.#listRows() };
+  }
+
+  /** The feed is ahead of the polled list. */
+  get #current() {
+    const book = this.#feed?.book;
+    return { ...this.#instrument, ...(book && { ...book, bid: book.bids[0], ask: book.asks[0] }) };
+  }
+
+  #listRows() {
+    const selected = this.#page.findIndex(({ symbol }) => symbol === this.#instrument.symbol);
+    return this.#page.map((it, index) =>
+      instrumentRow(index === selected ? this.#current : it, index === selected, index === Math.max(selected, 0)),
+    );
+  }
+
+  #show(instrument) {
+    this.#instrument = instrument;
+    this.#subscribe(instrument.symbol);
     this.#render();
   }
 
@@ -137,14 +186,9 @@ class MarketScreen {
   #render() {
     if (document.hidden) return;
     const [parts, book] = [this.#parts, this.#feed?.book];
-    // The feed is ahead of the polled list.
-    const current = { ...this.#instrument, ...(book && { ...book, bid: book.bids[0], ask: book.asks[0] }) };
-    patch(
-      parts.list,
-      this.#instruments.map((it) =>
-        it === this.#instrument ? instrumentRow(current, true) : instrumentRow(it, false),
-      ),
-    );
+    const current = this.#current;
+    if (parts.list.querySelector("button") && this.#page.length) patch(parts.list, this.#listRows());
+    this.#ticket.showInstrument(current);
     patch(parts.quote, quote(current));
     patch(parts.statistics, dayStatistics(current));
     patch(
@@ -155,7 +199,8 @@ class MarketScreen {
     );
     patch(parts.feed, feedStatus(this.#feed));
     const depth = Math.min(FEED_DEPTH, Math.floor((parts.ladder.clientHeight / LADDER_ROW_PX - 2.6) / 2));
-    patch(parts.ladder, book ? ladder(book, depth) : notice("Loading…", this.#feed?.error));
+    const own = [...this.#member.orders.values()].filter(({ symbol }) => symbol === current.symbol);
+    patch(parts.ladder, book ? ladder(book, depth, own) : notice("Loading…", this.#feed?.error));
     patch(parts.trades, book ? tradeTable(book.trades) : notice("Loading…"));
     for (const part of [parts.ladder, parts.trades])
       part.classList.toggle("outdated", Boolean(book && (book.stale || !this.#feed.connected)));
@@ -172,10 +217,7 @@ function feedStatus(feed) {
 }
 
 function tradingStatus(instrument) {
-  if (instrument.stale) return status("warning", "Stale");
-  if (instrument.status === "continuous") return status("ok", "Trading");
-  const severity = { halted: "error", closed: "idle", delisted: "idle" }[instrument.status] ?? "warning";
-  return status(severity, toLabel(instrument.status));
+  return instrument.stale ? status("warning", "Stale") : phaseStatus(instrument.status);
 }
 
 /** The change since the previous close or, without one, since the day's first trade. */
@@ -190,13 +232,14 @@ function change(instrument, withAmount) {
   ][Math.sign(last - base) + 1];
   const size = Math.abs(last - base);
   const percent = Number(base) ? `${sign}${((100 * size) / Math.abs(base)).toFixed(2)}%` : "–";
-  return el(`span.change.${direction}`, withAmount ? `${sign}${formatLike(size, last, base)} (${percent})` : percent);
+  const title = `Since ${instrument.previous_close ? "the previous close" : "today's first trade"}, ${grouped(base)}`;
+  return el(`span.change.${direction}`, { title }, withAmount ? `${sign}${formatLike(size, last, base)} (${percent})` : percent);
 }
 
-function instrumentRow(instrument, isSelected) {
+function instrumentRow(instrument, isSelected, isTabStop) {
   return el(
     "button.instrument",
-    { value: instrument.symbol, "aria-pressed": String(isSelected) },
+    { value: instrument.symbol, "aria-pressed": String(isSelected), title: instrument.name, tabindex: isTabStop ? 0 : -1 },
     el("b", instrument.symbol),
     el("span.last", grouped(instrument.statistics?.last) ?? "–"),
     tradingStatus(instrument),
@@ -225,7 +268,7 @@ function indicationFacts({ price, volume, imbalance, imbalance_side }) {
   ]);
 }
 
-function dayStatistics({ statistics, close, previous_close, tick, lot, partition, position }) {
+function dayStatistics({ statistics, close, previous_close, tick, lot }) {
   const rows = { Open: "open", High: "high", Low: "low", Last: "last", Volume: "volume", Trades: "trades" };
   return [
     facts(Object.entries(rows).map(([term, name]) => [term, grouped(statistics?.[name])])),
@@ -236,8 +279,6 @@ function dayStatistics({ statistics, close, previous_close, tick, lot, partition
     facts([
       ["Tick size", tick],
       ["Lot size", lot],
-      ["Partition", partition],
-      ["Log position", grouped(position)],
     ]),
   ];
 }

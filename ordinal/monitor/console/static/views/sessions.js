@@ -1,12 +1,13 @@
-// Sessions: every FIX session, and the rejected logons.
+// Sessions: every FIX session, and the rejected logons. Each links to its messages.
 
-import { get, poll } from "../api.js";
+import { get } from "../api.js";
 import { el, patch } from "../dom.js";
 import { dateAndTime, grouped, toLabel } from "../format.js";
-import { errorNotice, notice, panel, scroller, status, table } from "../widgets.js";
+import { pagedList } from "../list.js";
+import { notice, panel, scroller, status, table, viewLink } from "../widgets.js";
 
 const SESSION_COLUMNS = [
-  ["Session", (session) => el("b", session.name), "title"],
+  ["Session", (session) => messagesLink(session.name, session.name), "title"],
   ["State", sessionState, "aside"],
   ["Participant", (session) => session.participant],
   ["Purpose", (session) => toLabel(session.purpose)],
@@ -16,7 +17,7 @@ const SESSION_COLUMNS = [
   ["In flight", (session) => grouped(session.in_flight), "number"],
 ];
 const LOGON_COLUMNS = [
-  ["Session", (logon) => el("b", logon.session ?? "Unknown"), "title"],
+  ["Session", (logon) => messagesLink(logon.session ?? "_unidentified", logon.session ?? "Unknown"), "title"],
   ["Latest (UTC)", (logon) => dateAndTime(logon.time), "aside.muted"],
   ["Count", (logon) => grouped(logon.count), "number"],
   ["Reason", (logon) => logon.reason, "text"],
@@ -27,24 +28,37 @@ function sessionState(session) {
   return session.gateway ? status("ok", "Connected") : status("idle", "Not connected");
 }
 
-export function showSessions(root, _query, signal) {
-  const [sessions, logons, count] = [scroller(notice("Loading…")), scroller(notice("Loading…")), el("span.hint")];
-  root.append(panel("session-list", "FIX sessions", sessions, count), panel("logons", "Rejected logons", logons));
+export function showSessions(root, query, signal) {
+  const [logons, count] = [scroller(notice("Loading…")), el("span.hint")];
 
-  async function refresh() {
-    const { sessions: rows, rejected_logons: rejected } = await get("operator/sessions", {}, signal);
-    patch(count, `${rows.filter((row) => row.gateway).length} of ${rows.length} connected`);
-    patch(
-      sessions,
-      rows.length ? table(SESSION_COLUMNS, rows, "cards.even") : notice("No sessions", "No gateway is running."),
-    );
+  async function load(page) {
+    const { sessions, rejected_logons: rejected, total, connected } = await get("operator/sessions", page, signal);
+    patch(count, `${grouped(connected)} connected`);
     patch(
       logons,
       rejected.length
         ? table(LOGON_COLUMNS, rejected, "cards")
         : notice("No rejected logons", "A rejected Logon appears here with its reason."),
     );
+    return { total, content: table(SESSION_COLUMNS, sessions, "cards.even") };
   }
 
-  poll(refresh, (error) => [sessions, logons].forEach((part) => patch(part, errorNotice(error))), 1000, signal);
+  const sessions = pagedList(
+    {
+      name: "session-list",
+      title: "FIX sessions",
+      searchLabel: "Search sessions",
+      search: query.get("search") ?? "",
+      empty: notice("No sessions", "No gateway is running."),
+      extras: count,
+      intervalMs: 1000,
+      load,
+    },
+    signal,
+  );
+  root.append(sessions.node, panel("logons", "Rejected logons", logons));
+}
+
+function messagesLink(session, text) {
+  return viewLink("messages", { session }, el("b", text));
 }

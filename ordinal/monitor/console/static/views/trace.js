@@ -1,51 +1,63 @@
-// Trace: every record that one order caused. Without an OrderID, the latest orders to choose from.
+// Trace: every record that one order caused. Without an ID, the latest orders to choose from.
 
 import { attempt, get } from "../api.js";
 import { el, patch } from "../dom.js";
-import { grouped, timeOfDay, toLabel } from "../format.js";
-import { errorNotice, field, form, notice, panel, scroller, table } from "../widgets.js";
+import { dateAndTime, grouped, timeOfDay, toLabel } from "../format.js";
+import { errorNotice, field, form, notice, panel, scroller, sideText, table, textInput, viewLink } from "../widgets.js";
 
+const ORDER_ID_COLUMN = ["OrderID", ({ order_id }) => viewLink("trace", { order_id }, order_id), "title"];
 const ORDER_COLUMNS = [
-  ["OrderID", ({ order_id }) => el("a", { href: traceLink(order_id) }, order_id), "title"],
-  ["Time (UTC)", (order) => timeOfDay(order.time, 6), "aside.muted"],
+  ORDER_ID_COLUMN,
+  ["Time (UTC)", (order) => timeOfDay(order.time, 3), "aside.muted"],
   ["Session", (order) => order.session],
   ["ClOrdID", (order) => order.cl_ord_id, "wraps"],
   ["Symbol", (order) => order.symbol],
-  ["Side", ({ side }) => el(side === "buy" ? "span.up" : "span.down", toLabel(side))],
+  ["Side", (order) => sideText(order.side)],
   ["Quantity", (order) => grouped(order.quantity), "number"],
   ["Price", (order) => grouped(order.price) ?? "Market", "number"],
-  ["Type", (order) => order.terms, "aside.wraps"],
+  ["Type", (order) => toLabel(order.terms), "wraps.wide"],
 ];
+const MATCH_COLUMNS = [
+  ORDER_ID_COLUMN,
+  ["Time (UTC)", (match) => dateAndTime(match.time), "aside.muted"],
+  ["Session", (match) => match.session],
+];
+// Other fields are named by `toLabel`.
+const FIELD_NAMES = {
+  cl_ord_id: "ClOrdID",
+  exec_id: "ExecID",
+  msg_seq_num: "MsgSeqNum",
+  id: "Transaction",
+  last_qty: "Fill quantity",
+  last_px: "Fill price",
+  cum_qty: "Filled",
+  leaves_qty: "Open",
+  min_qty: "Minimum quantity",
+  max_floor: "Displayed quantity",
+  ord_status: "Status",
+  who: "By",
+  why: "Reason",
+  sent: "Sent as",
+};
+const CODED_FIELDS = ["kind", "side", "order_type", "time_in_force", "liquidity", "status", "ord_status", "reason"];
 
 export function showTrace(root, query, signal) {
-  const orderId = query.get("order_id");
-  const input = el("input", {
-    value: orderId,
-    placeholder: "sym-1-1234",
-    required: "",
-    spellcheck: "false",
-    autocapitalize: "off",
-  });
+  const key = query.get("order_id") ? "order_id" : "search";
+  const wanted = query.get(key);
+  const input = textInput({ value: wanted, required: "", maxlength: 256 });
   const result = scroller(notice("Reading the log…"));
-  const load = () => attempt(orderId ? loadTrace : loadOrders, (error) => patch(result, errorNotice(error)), signal);
-  const submit = () => (input.value.trim() === orderId ? load() : (location.hash = traceLink(input.value.trim())));
-  root.append(
-    el(
-      "section.panel.query",
-      form(
-        submit,
-        field("OrderID (37)", input),
-        el("button.primary", "Trace"),
-        el("p.hint", "Shows every record that the order caused, from its request to the ledger."),
-      ),
-    ),
-    panel(
-      "result",
-      orderId ? `Order ${orderId}` : "Latest orders",
-      result,
-      orderId && el("a", { href: "#/trace" }, "Latest orders"),
-    ),
-  );
+  const matches = el("div", { hidden: "" });
+  const title = wanted ? `Order ${wanted}` : "Latest orders";
+  const records = panel("records", title, result, wanted && el("a", { href: "#/trace" }, "Latest orders"));
+  const load = () => attempt(wanted ? loadTrace : loadOrders, (error) => patch(result, errorNotice(error)), signal);
+  const hint = el("p.hint", "Shows every record that the order caused, from its request to the ledger.");
+  const search = form(submit, field("OrderID, ClOrdID or ExecID", input), el("button.primary", "Trace"), hint);
+  root.append(el("section.panel.query", search), records, matches);
+
+  function submit() {
+    if (input.value.trim() === wanted) load();
+    else location.hash = `#/trace?${new URLSearchParams({ search: input.value.trim() })}`;
+  }
 
   async function loadOrders() {
     const { orders } = await get("operator/orders", {}, signal);
@@ -53,22 +65,24 @@ export function showTrace(root, query, signal) {
       result,
       orders.length
         ? table(ORDER_COLUMNS, orders, "cards")
-        : notice("No recent orders", "Send an order, or enter the OrderID of an older one."),
+        : notice("No recent orders", "Send an order, or enter the ID of an older one."),
     );
   }
 
   async function loadTrace() {
-    const { records, omitted } = await get("operator/trace", { order_id: orderId }, signal);
+    const trace = await get("operator/trace", { [key]: wanted }, signal);
+    const [first] = trace.records;
     const rest =
-      omitted > 0 && notice(`${grouped(omitted)} later records are omitted`, "ordinal trace prints them all.");
-    patch(result, table(recordColumns(records[0]), records, "cards"), rest);
+      trace.omitted > 0 && notice(`${grouped(trace.omitted)} later records are omitted`, "ordinal trace prints them all.");
+    const hasOthers = trace.matches.length > 1;
+    const remark = hasOthers ? `, the latest of several with the ID ${wanted}` : "";
+    patch(records.querySelector("h2"), `Order ${trace.order_id} of ${first.time.slice(0, 10)}${remark}`);
+    patch(result, table(recordColumns(first), trace.records, "cards"), rest);
+    patch(matches, panel("matches", "Orders with this ID", scroller(table(MATCH_COLUMNS, trace.matches, "cards"))));
+    matches.hidden = !hasOthers;
   }
 
   load();
-}
-
-function traceLink(orderId) {
-  return `#/trace?${new URLSearchParams({ order_id: orderId })}`;
 }
 
 function recordColumns(first) {
@@ -77,10 +91,10 @@ function recordColumns(first) {
   return [
     ["Record", (record) => el("b", toLabel(record.kind)), "title"],
     ["Elapsed", elapsed, "number.aside"],
-    ["Time (UTC)", (record) => timeOfDay(record.time, 6), "muted.minor"],
+    ["Time (UTC)", (record) => timeOfDay(record.time, 6), "muted"],
     ["Partition", (record) => record.partition],
     ["Position", (record) => positionLink(record, first), "number"],
-    ["Stream", (record) => record.stream, "muted"],
+    ["Stream", (record) => record.stream, "muted.minor"],
     ["Details", details, "text"],
   ];
 }
@@ -97,6 +111,9 @@ function details({ details, exec_id, session, msg_seq_num }) {
   const pairs = Object.entries({ ...details, exec_id, session, msg_seq_num }).filter(([, value]) => value !== null);
   return el(
     "div.pairs",
-    pairs.map(([name, value]) => el("span", el("span.muted", `${name} `), value)),
+    pairs.map(([name, value]) => {
+      const text = CODED_FIELDS.includes(name) ? toLabel(value.toLowerCase()) : value;
+      return el("span", el("span.muted", `${FIELD_NAMES[name] ?? toLabel(name)} `), text);
+    }),
   );
 }

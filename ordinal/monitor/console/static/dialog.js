@@ -1,0 +1,72 @@
+// Modal dialogs, and the confirmation of an operator's command.
+
+import { ApiError, randomId, send } from "./api.js";
+import { el, patch } from "./dom.js";
+import { field, form } from "./widgets.js";
+
+/** Show a modal dialog, which Escape and any button with the value "close" remove. */
+export function openDialog(title, ...children) {
+  const dialog = el("dialog", { "aria-label": title }, el("h2", title), children);
+  dialog.addEventListener("click", ({ target, detail }) => target.value === "close" && detail < 2 && dialog.close());
+  dialog.addEventListener("close", () => dialog.remove());
+  document.body.append(dialog);
+  dialog.showModal();
+  return dialog;
+}
+
+export function closeButton(text) {
+  return el("button.secondary", { type: "button", value: "close" }, text);
+}
+
+/**
+ * Ask for a confirmation and a reason, and then run a command of the operator API.
+ *
+ * `run(values, call)` gets the values of the named `fields`, and returns what the dialog then shows.
+ * `call(method, path, body)` adds the reason and an idempotency key, which stays the same until the outcome is known.
+ */
+export function confirmCommand({ title, effect, verb, isDangerous, fields, run }, onDone) {
+  const reason = el("input", { name: "why", required: "", pattern: ".*\\S.*", maxlength: 200, autocomplete: "off" });
+  const inputs = el("fieldset", fields, field("Reason", reason, "wide"));
+  const button = el(isDangerous ? "button.primary.danger" : "button.primary", verb);
+  const problem = el("p.down", { role: "alert" });
+  const body = form(submit, el("p", effect), inputs, problem, el("div.buttons", closeButton("Cancel"), button));
+  const dialog = openDialog(title, body);
+  const keys = new Map();
+  let values;
+
+  async function call(method, path, content = {}) {
+    if (!keys.has(path)) keys.set(path, randomId());
+    try {
+      const text = JSON.stringify({ ...content, why: values.why });
+      return await send(method, `admin/${path}`, text, { "Idempotency-Key": keys.get(path) });
+    } catch (error) {
+      if (error.isFinal) keys.delete(path);
+      throw error;
+    }
+  }
+
+  async function submit() {
+    if (button.ariaDisabled === "true") return;
+    if (!inputs.disabled) values = Object.fromEntries([...new FormData(body)].map(([key, text]) => [key, text.trim()]));
+    [button.ariaDisabled, inputs.disabled] = ["true", true];
+    patch(problem);
+    try {
+      showOutcome(await run(values, call));
+    } catch (error) {
+      if (!(error instanceof ApiError)) throw error;
+      inputs.disabled = !error.isFinal; // a retry must repeat the same request
+      patch(problem, error.message, !error.isFinal && " The command may have run. A retry cannot run it twice.");
+      patch(button, error.isFinal ? verb : "Retry");
+      button.ariaDisabled = "false";
+    }
+    onDone();
+  }
+
+  function showOutcome(outcome) {
+    const done = closeButton("Close");
+    body.replaceWith(el("div.outcome", el("div", { role: "status" }, outcome), el("div.buttons", done)));
+    if (!dialog.isConnected) document.body.append(dialog); // closed while it ran, but the outcome may have a secret
+    if (!dialog.open) dialog.showModal();
+    done.focus();
+  }
+}

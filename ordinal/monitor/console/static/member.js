@@ -1,0 +1,129 @@
+// The signed-in member's orders, fills and positions, kept current over its event stream (docs/members/member-api.md).
+
+import { ApiError, attempt, get, memberToken, poll, sleep } from "./api.js";
+
+const KEPT_FILLS = 100;
+const SILENCE_MS = 12_000; // the server sends a heartbeat every five seconds
+const RETRY_MS = 1000;
+const VALUATION_MS = 2000;
+const BOOKING_MS = 300; // the ledger books a trade shortly after its fill
+const REDRAW_MS = 50;
+
+/** Dispatches "change". It only reads, so a reconnect cannot send an order. */
+export class Member extends EventTarget {
+  participant = null;
+  mayTrade = true;
+  isLive = false;
+  /** Why the venue rejected the token. */
+  problem = null;
+  /** The open orders, by OrderID. */
+  orders = new Map();
+  /** Newest first. */
+  fills = [];
+  /** The positions and PnL, or the ApiError of the request for them. */
+  valuation = null;
+  #signal;
+  #redraw = null;
+  #booking = null;
+
+  constructor(signal) {
+    super();
+    this.#signal = signal;
+    if (memberToken.get()) this.#follow();
+  }
+
+  signIn(secret) {
+    memberToken.set(secret);
+    dispatchEvent(new Event("userchange"));
+    this.#follow();
+  }
+
+  #changed() {
+    this.#redraw ??= setTimeout(() => {
+      this.#redraw = null;
+      if (!this.#signal.aborted) this.dispatchEvent(new Event("change"));
+    }, REDRAW_MS);
+  }
+
+  /** Load a snapshot and apply the events after it. Start again after any interruption. */
+  async #follow() {
+    const rejected = new AbortController();
+    const signal = AbortSignal.any([this.#signal, rejected.signal]);
+    const onError = (error) => {
+      if (error.status !== 401 && error.status !== 403) return;
+      this.problem = error.status === 401 ? "The venue does not know this token." : error.message;
+      [this.participant, this.orders, this.fills, this.valuation] = [null, new Map(), [], null];
+      memberToken.clear();
+      dispatchEvent(new Event("userchange"));
+      rejected.abort();
+    };
+    this.problem = null;
+    poll(() => this.#value(signal), () => {}, VALUATION_MS, signal);
+    while (!signal.aborted) {
+      await attempt(() => this.#synchronize(signal), onError, signal);
+      this.isLive = false;
+      this.#changed();
+      await sleep(RETRY_MS * (1 + Math.random()));
+    }
+  }
+
+  async #synchronize(signal) {
+    const { participant, may_trade } = await get("member", {}, signal);
+    [this.participant, this.mayTrade] = [participant, may_trade];
+    const { orders, cursor } = await get("orders", {}, signal);
+    this.fills = (await get("fills", { cursor, limit: KEPT_FILLS }, signal)).fills;
+    this.orders = new Map(orders.map((order) => [order.order_id, order]));
+    this.#changed();
+    await readStream(cursor, (message) => this.#receive(message, signal), signal);
+  }
+
+  #receive({ type, order, fill }, signal) {
+    if (type === "authenticated") this.isLive = true;
+    if (order && Number(order.open_quantity)) this.orders.set(order.order_id, order);
+    else if (order) this.orders.delete(order.order_id);
+    if (fill) {
+      this.fills = [fill, ...this.fills.slice(0, KEPT_FILLS - 1)];
+      clearTimeout(this.#booking);
+      this.#booking = setTimeout(() => attempt(() => this.#value(signal), () => {}, signal), BOOKING_MS);
+    }
+    this.#changed();
+  }
+
+  async #value(signal) {
+    if (this.valuation?.status === 404) return; // the venue has no ledger, or no market data
+    try {
+      this.valuation = await get("positions", {}, signal);
+    } catch (error) {
+      if (!(error instanceof ApiError)) throw error;
+      this.valuation = error;
+    }
+    this.#changed();
+  }
+}
+
+/** Pass each message after `cursor` to `receive`, until the connection ends, falls silent or is aborted. */
+function readStream(cursor, receive, signal) {
+  signal.throwIfAborted();
+  return new Promise((resolve) => {
+    const socket = new WebSocket(new URL("api/v1/member/stream", document.baseURI).href.replace(/^http/, "ws"));
+    let timer = setTimeout(end, SILENCE_MS);
+
+    function end() {
+      clearTimeout(timer);
+      signal.removeEventListener("abort", end);
+      socket.onmessage = socket.onclose = null;
+      if (socket.readyState === WebSocket.CONNECTING) socket.onopen = () => socket.close();
+      else socket.close();
+      resolve();
+    }
+
+    socket.onopen = () => socket.send(JSON.stringify({ type: "authenticate", token: memberToken.get(), cursor }));
+    socket.onclose = end;
+    socket.onmessage = ({ data }) => {
+      clearTimeout(timer);
+      timer = setTimeout(end, SILENCE_MS);
+      receive(JSON.parse(data));
+    };
+    signal.addEventListener("abort", end);
+  });
+}

@@ -1,0 +1,210 @@
+// Operator: kill switches, and a tab each for instruments, members, trades, the ranking and past commands.
+
+import { attempt, get, operatorToken, poll } from "../api.js";
+import * as commands from "../commands.js";
+import { confirmCommand } from "../dialog.js";
+import { el, patch } from "../dom.js";
+import { dateAndTime, grouped, toLabel } from "../format.js";
+import { pagedList } from "../list.js";
+import { symbolInput } from "../symbols.js";
+import {
+  actionButton,
+  amount,
+  errorNotice,
+  field,
+  form,
+  notice,
+  onAction,
+  panel,
+  phaseStatus,
+  profit,
+  scroller,
+  status,
+  table,
+  viewLink,
+} from "../widgets.js";
+
+const TABS = new Map([
+  ["instruments", showInstruments],
+  ["members", showMembers],
+  ["trades", showTrades],
+  ["ranking", showRanking],
+  ["commands", showCommands],
+]);
+
+export function showOperator(root, query, signal) {
+  if (!operatorToken.get()) return dispatchEvent(new CustomEvent("unauthorized"));
+  const tab = TABS.has(query.get("tab")) ? query.get("tab") : "instruments";
+  const links = [...TABS.keys()].map((name) =>
+    el("a", { href: `#/operator?tab=${name}`, "aria-current": name === tab && "page" }, toLabel(name)),
+  );
+  const { node, refresh, actions } = TABS.get(tab)(signal);
+  root.append(showKillSwitches(signal), el("nav.tabs", { "aria-label": "Operator" }, links), node);
+  onCommand(node, actions, refresh);
+}
+
+/** Confirm and run the command that `actions` describes for a button. */
+function onCommand(parent, actions = {}, onDone = () => {}) {
+  const confirm = (describe) => (subject) => document.querySelector("dialog") ?? confirmCommand(describe(subject), onDone);
+  onAction(parent, Object.fromEntries(Object.entries(actions).map(([name, describe]) => [name, confirm(describe)])));
+}
+
+function buttons(...children) {
+  return el("div.steps", children);
+}
+
+function showKillSwitches(signal) {
+  const [active, state] = [scroller(), el("span")];
+  const killAll = actionButton("kill", "Kill all trading");
+  killAll.classList.add("danger");
+  const node = panel("kill-switches", "Kill switches", active, el("div.tools", state, killAll));
+  const columns = [
+    ["Scope", ({ scope, name }) => status("error", el("b", `${toLabel(scope)} ${name}`)), "title"],
+    ["By", (row) => row.who],
+    ["Reason", (row) => row.why, "text"],
+    ["Action", ({ scope, name }) => actionButton("lift", "Lift", `${scope} ${name}`.trim()), "aside.number"],
+  ];
+
+  async function refresh() {
+    const { kill_switches: switches } = await get("operator/kill-switches", {}, signal);
+    patch(state, switches.length ? status("error", `${switches.length} active`) : status("ok", "None active"));
+    patch(active, switches.length > 0 && table(columns, switches, "cards"));
+    active.hidden = !switches.length;
+  }
+
+  onCommand(node, { kill: () => commands.kill("venue"), lift: (subject) => commands.lift(...subject.split(" ")) });
+  poll(refresh, () => patch(state, status("idle", "Unknown")), 1000, signal);
+  return node;
+}
+
+function showInstruments(signal) {
+  const rowButtons = ({ symbol, status: phase, cash_settled }) =>
+    buttons(
+      cash_settled && actionButton("settle", "Settle", symbol),
+      phase === "halted" ? actionButton("resume", "Resume", symbol) : actionButton("halt", "Halt", symbol),
+      actionButton("phase", "Set phase", symbol),
+    );
+  const columns = [
+    ["Symbol", ({ symbol }) => viewLink("market", { symbol }, el("b", symbol)), "title"],
+    ["Status", (row) => phaseStatus(row.status), "aside"],
+    ["Name", (row) => row.name, "wraps"],
+    ["Partition", (row) => row.partition, "minor"],
+    ["Actions", rowButtons, "actions"],
+  ];
+
+  async function load(page) {
+    const { instruments, total } = await get("operator/instruments", page, signal);
+    return { total, content: table(columns, instruments, "cards.even") };
+  }
+
+  const extras = [actionButton("phase", "Set phase of all"), actionButton("add", "Add instrument")];
+  const options = { name: "listing", title: "Instruments", searchLabel: "Search instruments", intervalMs: 1000 };
+  const { halt, resume, settle, setPhase: phase, addInstrument: add } = commands;
+  return { ...pagedList({ ...options, extras, load }, signal), actions: { halt, resume, settle, phase, add } };
+}
+
+function showMembers(signal) {
+  const columns = [
+    ["Member", ({ name }) => el("b", name), "title"],
+    ["Credit check", (row) => (row.credit_check ? "On" : "Off")],
+    ["Leaderboard", (row) => (row.leaderboard ? "Public" : "Hidden")],
+    [
+      "Details",
+      ({ name }) => buttons(viewLink("sessions", { search: name }, "Sessions"), viewLink("ledger", { account: name }, "Balances")),
+      "aside",
+    ],
+    ["Actions", ({ name }) => buttons(actionButton("access", "New access", name), actionButton("kill", "Kill", name)), "actions"],
+  ];
+
+  async function load(page) {
+    const { participants, total } = await get("admin/participants", page, signal);
+    return { total, content: table(columns, participants, "cards.even") };
+  }
+
+  const options = { name: "members", title: "Members", searchLabel: "Search members", load };
+  return {
+    ...pagedList({ ...options, extras: actionButton("add", "Add member") }, signal),
+    actions: { add: commands.addMember, access: commands.giveAccess, kill: (name) => commands.kill("participant", name) },
+  };
+}
+
+/** The list is not polled, so that a row stays under the pointer. */
+function showTrades(signal) {
+  const result = scroller(notice("Choose an instrument"));
+  const refresh = () => symbol.value && attempt(load, (error) => patch(result, errorNotice(error)), signal);
+  const [symbol, symbols] = symbolInput("", refresh, signal);
+  const columns = [
+    ["Trade ID", (trade) => el("b", trade.id), "title"],
+    ["Time (UTC)", (trade) => dateAndTime(trade.time, 3), "muted.wide"],
+    ["Quantity", (trade) => grouped(trade.quantity), "number"],
+    ["Price", (trade) => grouped(trade.price), "number"],
+    ["Taker", (trade) => toLabel(trade.aggressor ?? "auction")],
+    ["Action", (trade) => actionButton("bust", "Bust", trade.id), "aside.number"],
+  ];
+  let shown = { trades: [] };
+
+  async function load() {
+    shown = await get("trades", { symbol: symbol.value.trim() }, signal);
+    patch(result, shown.trades.length ? table(columns, shown.trades.toReversed(), "cards") : notice("No trades"));
+  }
+
+  function bust(id) {
+    const trade = shown.trades.find((each) => each.id === id);
+    return commands.bust(id, trade && `${grouped(trade.quantity)} ${shown.symbol} at ${grouped(trade.price)}`);
+  }
+
+  const choice = form(refresh, field("Symbol", symbol), symbols, el("button.primary", "Show"));
+  const node = panel("list.past-trades", "Latest trades", [choice, result], actionButton("bust", "Bust by ID"));
+  // Market data follows the matcher by a moment.
+  return { node, refresh: () => setTimeout(refresh, 500), actions: { bust } };
+}
+
+function showRanking(signal) {
+  const state = el("span");
+
+  async function load(page) {
+    const [{ members, total, currency }, published] = await Promise.all([
+      get("operator/ranking", page, signal),
+      get("leaderboard", { limit: 1 }, signal),
+    ]);
+    patch(state, published.total ? status("ok", `${grouped(published.total)} public`) : status("idle", "Not public"));
+    const columns = [
+      ["Member", ({ rank, participant: account }) => [el("span.rank", rank), viewLink("ledger", { account }, el("b", account))], "title"],
+      [`PnL (${currency})`, (row) => profit(row.pnl), "aside.number"],
+      ["Equity", (row) => amount(row.equity), "number"],
+      ["Net deposits", (row) => amount(row.net_deposits), "number"],
+      ["Positions without a price", (row) => row.unpriced || null, "number"],
+    ];
+    return { total, content: table(columns, members, "cards.even") };
+  }
+
+  const extras = [state, actionButton("publish", "Publish"), actionButton("hide", "Hide")];
+  const options = { name: "ranking", title: "Members by PnL", searchLabel: "Search members", intervalMs: 2000 };
+  return {
+    ...pagedList({ ...options, extras, empty: notice("No members"), load }, signal),
+    actions: { publish: () => commands.publishLeaderboard(true), hide: () => commands.publishLeaderboard(false) },
+  };
+}
+
+function showCommands(signal) {
+  const result = scroller(notice("Reading the log…"));
+  const describe = ({ details }) =>
+    Object.entries(details)
+      .filter(([, value]) => value !== null && value !== "")
+      .map(([name, value]) => el("span", el("span.muted", `${toLabel(name)} `), typeof value === "object" ? JSON.stringify(value) : String(value)));
+  const columns = [
+    ["Command", (row) => el("b", toLabel(row.kind)), "title"],
+    ["Time (UTC)", (row) => dateAndTime(row.time), "aside.muted"],
+    ["By", (row) => row.who],
+    ["Reason", (row) => row.why || null, "wraps"],
+    ["Details", (row) => el("div.pairs", describe(row)), "text"],
+  ];
+
+  async function load() {
+    const { commands: past } = await get("admin/commands", {}, signal);
+    patch(result, past.length ? table(columns, past, "cards") : notice("No commands"));
+  }
+
+  attempt(load, (error) => patch(result, errorNotice(error)), signal);
+  return { node: panel("past-commands", "Latest commands", result) };
+}
